@@ -5,6 +5,7 @@ import http.client
 import json
 import threading
 
+import access
 from broker import free_ports
 from programs import App, Java, until
 from rolling import REPLICAS, Cluster
@@ -26,7 +27,6 @@ class Connect(App):
         (self.port,) = free_ports(1)
         converter = "org.apache.kafka.connect.storage.StringConverter"
         settings = {
-            "bootstrap.servers": self.cluster.bootstrap,
             "group.id": "connect",
             "listeners": f"http://127.0.0.1:{self.port}",
             "key.converter": converter,
@@ -34,6 +34,8 @@ class Connect(App):
             "offset.flush.interval.ms": 1000,
             "plugin.discovery": "service_load",
         }
+        for client in ("", "producer.", "consumer.", "admin."):
+            settings |= {client + key: value for key, value in access.java(self.cluster.bootstrap).items()}
         for topic in ("config", "offset", "status"):
             settings[f"{topic}.storage.topic"] = f"connect-{topic}"
             settings[f"{topic}.storage.replication.factor"] = REPLICAS

@@ -1,6 +1,6 @@
 """Apache Kafka's own applications while the three nodes that they use are ended one after the other.
 
-    main.py --broker BINARY --installed DIR [--apache] [--only APP] [--work DIR]
+    main.py --broker BINARY --installed DIR [--apache | --secure] [--only APP] [--work DIR]
 
 Needs confluent-kafka and Java. Each application lives through a `kill -9` of every node, and a clean stop of every
 node. Prints a line for each check and ends with `N passed, N failed`; the exit code is 1 when one failed.
@@ -17,7 +17,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "kill"), str(HERE.parent / "cluster")]
 
 from network import Loopback
-from nodes import Node, Nodes
+from nodes import Node, Nodes, secured
 from tally import Tally
 
 from apache import ApacheNodes
@@ -44,7 +44,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--broker", type=pathlib.Path, required=True, help="the nodes' binary")
     parser.add_argument("--installed", type=pathlib.Path, required=True, help="where `cargo xtask apps` installs")
-    parser.add_argument("--apache", action="store_true", help="have the nodes be Apache Kafka's, to compare with")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--apache", action="store_true", help="have the nodes be Apache Kafka's, to compare with")
+    kind.add_argument("--secure", action="store_true", help="nodes as `chronik secure init` makes them")
     parser.add_argument("--only", choices=APPS, help="the one application to run")
     parser.add_argument("--work", type=pathlib.Path, help="directory for data and logs [default: a new one]")
     options = parser.parse_args()
@@ -61,6 +63,9 @@ def main() -> int:
         cluster = Cluster(nodes)
         cluster.until_whole()
         for name in [options.only] if options.only else APPS:
+            if options.secure and APPS[name] is GroupTest:
+                print(f"     {name} is left out: its test cannot log in", flush=True)
+                continue
             live(tally, cluster, name, APPS[name](cluster, java))
     if not tally.failed:
         shutil.rmtree(work, ignore_errors=True)
@@ -71,10 +76,11 @@ def nodes_of(options, java: Java) -> Nodes:
     if options.apache:
         return ApacheNodes(REPLICAS, java, SETTINGS)
     homes = Loopback(range(1, REPLICAS + 1)).homes()
+    if options.secure:
+        homes = secured(homes, options.broker.resolve(), java.work)
     nodes = Nodes({n: Node(n, homes, options.broker.resolve(), java.work, None) for n in homes})
     for node in nodes:
-        node.arguments += [word for key, value in SETTINGS.items() for word in ("--set", f"{key}={value}")]
-        node.run_from_now_on(options.broker.resolve())
+        node.set(SETTINGS)
     return nodes
 
 

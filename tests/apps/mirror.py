@@ -3,6 +3,7 @@
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
 
+import access
 from apache import ApacheNodes
 from load import RECONNECT
 from orders import Orders, Reader
@@ -33,7 +34,7 @@ class Mirror(App):
         settings = {
             "clusters": "kafka, chronik",
             "kafka.bootstrap.servers": self.source,
-            "chronik.bootstrap.servers": self.cluster.bootstrap,
+            **{f"chronik.{key}": value for key, value in access.java(self.cluster.bootstrap).items()},
             "kafka->chronik.enabled": "true",
             "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
             "replication.factor": REPLICAS,

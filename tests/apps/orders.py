@@ -6,6 +6,7 @@ from collections import defaultdict
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+import access
 from load import GIVE_UP_MS, RECONNECT
 from programs import LIMIT_S
 
@@ -18,7 +19,7 @@ class Orders:
 
     def __init__(self, bootstrap: str, topic: str):
         self.topic = topic
-        config = {"bootstrap.servers": bootstrap, "enable.idempotence": True, "message.timeout.ms": GIVE_UP_MS}
+        config = access.librdkafka(bootstrap) | {"enable.idempotence": True, "message.timeout.ms": GIVE_UP_MS}
         self.producer = Producer(config | RECONNECT)
         self.lock, self.over = threading.Lock(), threading.Event()
         self.number, self.failed = 0, []
@@ -77,7 +78,7 @@ class Reader:
     """All records of a topic, from the first one on."""
 
     def __init__(self, bootstrap: str, topic: str, partitions: int):
-        config = {"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False}
+        config = access.librdkafka(bootstrap) | {"group.id": "none", "enable.auto.commit": False}
         self.consumer = Consumer(config | RECONNECT)
         self.consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
 

@@ -5,6 +5,7 @@ import time
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import access
 from load import RECONNECT
 from programs import until
 
@@ -19,7 +20,7 @@ class Cluster:
     def __init__(self, nodes):
         self.nodes = nodes
         self.bootstrap = ",".join(node.bootstrap for node in nodes)
-        self.admin = AdminClient({"bootstrap.servers": self.bootstrap} | RECONNECT)
+        self.admin = AdminClient(access.librdkafka(self.bootstrap) | RECONNECT)
 
     def create(self, topic: str, partitions: int) -> None:
         self.admin.create_topics([NewTopic(topic, partitions, REPLICAS)])[topic].result()

@@ -3,6 +3,7 @@
 import pathlib
 import shutil
 
+import access
 from orders import Orders, Reader
 from programs import App, Java, until
 from rolling import REPLICAS, Cluster
@@ -26,7 +27,7 @@ class Streams(App):
             "streams",
             {
                 "application.id": "sums",
-                "bootstrap.servers": self.cluster.bootstrap,
+                **access.java(self.cluster.bootstrap),
                 "state.dir": self.state,
                 "processing.guarantee": "at_least_once",
                 "replication.factor": REPLICAS,

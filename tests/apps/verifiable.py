@@ -3,6 +3,7 @@
 import json
 import re
 
+import access
 from programs import LIMIT_S, App, Java, Program, until
 from rolling import Cluster
 
@@ -27,13 +28,15 @@ class Verifiable(App):
     def begin(self) -> None:
         self.cluster.create(self.topic, PARTITIONS)
         patient = {"retries": 2**31 - 1, "enable.idempotence": "true", "delivery.timeout.ms": LIMIT_S * 1000}
+        login = access.java(self.cluster.bootstrap)
+        self.login = self.java.settings(self.topic, login)
         to = ("--bootstrap-server", self.cluster.bootstrap, "--topic", self.topic)
         self.members = [
             Member(
                 self.start(
                     f"{self.topic}-consumer-{n}",
                     *(f"{TOOLS}.VerifiableConsumer", *to, "--group-id", self.group, "--verbose"),
-                    *("--group-protocol", self.protocol),
+                    *("--group-protocol", self.protocol, "--command-config", self.login),
                 )
             )
             for n in range(MEMBERS)
@@ -41,7 +44,7 @@ class Verifiable(App):
         self.producer = self.start(
             f"{self.topic}-producer",
             *(f"{TOOLS}.VerifiableProducer", *to, "--throughput", A_SECOND, "--repeating-keys", 100),
-            *("--command-config", self.java.settings(f"{self.topic}-producer", patient)),
+            *("--command-config", self.java.settings(f"{self.topic}-producer", login | patient)),
         )
 
     def sent(self) -> dict:
@@ -85,7 +88,7 @@ class Verifiable(App):
         told = self.java.run(
             f"{TOOLS}.consumer.group.ConsumerGroupCommand",
             *("--bootstrap-server", self.cluster.bootstrap, "--describe", "--group", self.group),
-            *("--timeout", f"{LIMIT_S * 1000}"),
+            *("--timeout", f"{LIMIT_S * 1000}", "--command-config", self.login),
         )
         # Group, topic, partition, offset, log end, lag, member.
         rows = re.findall(rf"^{self.group}\s+{self.topic}\s+\d+\s+\d+\s+\d+\s+(\d+)\s+(\S+)", told, re.MULTILINE)

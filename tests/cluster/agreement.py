@@ -17,6 +17,8 @@ from kafka.protocol.metadata import FindCoordinatorRequest, MetadataRequest
 from wire import Unanswered, ask, decode, difference
 
 META = "__meta"
+INTERNAL = {META, "__audit"}
+"""Topics that no client has made."""
 TOPIC = 2
 """Kafka's number of the type of resource."""
 NOT_COORDINATOR = 16
@@ -116,7 +118,7 @@ def group_answers(node, groups: list) -> tuple:
 
 def look(nodes, ledger: Ledger) -> View:
     metadata = cluster(nodes)
-    topics = [topic.name for topic in metadata.topics if topic.name != META]
+    topics = [topic.name for topic in metadata.topics if topic.name not in INTERNAL]
     named = [DescribeTopicPartitionsRequest.TopicRequest(name=name) for name in topics]
     same(nodes, DescribeTopicPartitionsRequest[0](topics=named, response_partition_limit=MOST_PARTITIONS, cursor=None))
     same(nodes, describe_configs(topics, None))

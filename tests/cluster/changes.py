@@ -8,6 +8,7 @@ who was answered only at a second try.
 import time
 from collections import Counter, defaultdict
 
+import access
 from clients import LASTING, PATIENCE_S, Confluent, KafkaPython, Refused
 from confluent_kafka import Consumer
 from load import RECONNECT, PausingWorker, Worker
@@ -170,7 +171,7 @@ class Member(Worker):
         self.bootstrap = bootstrap
 
     def work(self) -> None:
-        own = {"bootstrap.servers": self.bootstrap, "client.id": self.name, "group.id": MEMBERS}
+        own = access.librdkafka(self.bootstrap) | {"client.id": self.name, "group.id": MEMBERS}
         times = {"session.timeout.ms": 3_000, "heartbeat.interval.ms": 500, "socket.timeout.ms": 5_000}
         consumer = Consumer(own | times | RECONNECT | self.errors)
         consumer.subscribe([LASTING])

@@ -16,6 +16,7 @@ from kafka import TopicPartition as Partition
 from kafka.admin import ConfigResource as Resource
 from kafka.structs import OffsetAndMetadata
 
+import access
 from load import LOST_COMMITS, RECONNECT
 
 PATIENCE_S = 5
@@ -42,7 +43,7 @@ class Confluent:
     """librdkafka. It finds its way by itself for as long as it lives."""
 
     def __init__(self, bootstrap: str):
-        self.config = {"bootstrap.servers": bootstrap, "socket.timeout.ms": PATIENCE_S * 1000} | RECONNECT
+        self.config = access.librdkafka(bootstrap) | {"socket.timeout.ms": PATIENCE_S * 1000} | RECONNECT
         self.admin = AdminClient(self.config)
         self.consumer = self.group = None
 
@@ -136,9 +137,8 @@ class KafkaPython:
         try:
             if self.admin is None:
                 patience_ms = PATIENCE_S * 1000
-                self.admin = KafkaAdminClient(
-                    bootstrap_servers=self.bootstrap, request_timeout_ms=patience_ms, bootstrap_timeout_ms=patience_ms
-                )
+                config = access.kafka_python(self.bootstrap)
+                self.admin = KafkaAdminClient(**config, request_timeout_ms=patience_ms, bootstrap_timeout_ms=patience_ms)
             return work(self.admin)
         except errors.KafkaError as error:
             self.forget()

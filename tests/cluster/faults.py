@@ -8,10 +8,11 @@ import shutil
 import time
 from dataclasses import dataclass
 
+import disks
 from agreement import META, Disagreement, cluster, eventually, whole
 from load import PLACES, TOPICS
 from scene import Scene, brokers, is_committed, names
-from wire import Unanswered, repeat
+from wire import Question, Unanswered, repeat
 
 HALT_S = 4.0
 """Longer than the sessions of brokers and of members of groups."""
@@ -34,7 +35,7 @@ class Fault:
     is_peaceful: bool = False
     """Clients may be told of nothing but what goes away when they try again."""
     cuts_links: bool = False
-    cuts_power: bool = False
+    needs_disks: bool = False
     takes_long: bool = False
     """Too long for a run in which each fault comes once."""
 
@@ -135,10 +136,12 @@ def halt(scene: Scene, node) -> None:
     """The node is asked while it stands still: it takes up the question with what it knew before."""
     began, topic = time.monotonic(), next(scene.names)
     scene.may_be_stale = True
+    # Later it could not let anybody in.
+    question = Question(node.bootstrap)
     node.halt()
     scene.until_changes("while a node stands still", scene.nodes.others(node))
     scene.until_gone(node, scene.nodes.others(node))
-    question = scene.ask_for(node, topic)
+    scene.ask_for(question, topic)
     scene.hold(began + HALT_S)
     node.go_on()
     with contextlib.suppress(Unanswered):
@@ -296,8 +299,8 @@ FAULTS = [
     Fault("the controller is cut off", cut_off_controller, cuts_links=True),
     Fault("the controller stands still", halt_controller),
     Fault("all nodes are killed at once", kill_all),
-    Fault("the power of all nodes fails at once", cut_all_power, cuts_power=True),
-    Fault("the power of a node fails", cut_power, cuts_power=True),
+    Fault("the power of all nodes fails at once", cut_all_power, needs_disks=True),
+    Fault("the power of a node fails", cut_power, needs_disks=True),
     Fault("nodes are restarted one by one", restart_one_by_one, is_peaceful=True),
     Fault("a node is heard by no other", mute, cuts_links=True),
     Fault("anything happens at any moment", anything),
@@ -307,6 +310,9 @@ FAULTS = [
     Fault("a node hears no other", deafen, cuts_links=True),
     Fault("a follower is killed", kill_follower),
     Fault("a node loses its disk", empty_disk),
+    Fault("the disk of a node runs short", disks.run_short, needs_disks=True),
+    Fault("the disk of a node is full", disks.fill, needs_disks=True),
+    Fault("the disk of a node fails", disks.fail, needs_disks=True),
     Fault("a bit of one node's records flips", flip_a_bit),
     Fault("a node misses what the log was cut by", miss_a_snapshot, takes_long=True),
     Fault("a follower stands still", halt_follower),

@@ -1,7 +1,7 @@
 """Three nodes under faults, while real clients change topics, settings and offsets through each of them.
 
     main.py --broker BINARY [--previous BINARY] [--minutes N] [--seed N] [--only FAULT] [--within SECONDS]
-        [--rate N] [--work DIR]
+        [--rate N] [--client NAME=COMMAND]... [--work DIR] [--secure]
 
 Needs confluent-kafka and kafka-python, and for cutting links root and iproute2. Prints a line for each fault and ends
 with `N passed, N failed`; the exit code is 1 when something was forgotten, invented or not agreed upon.
@@ -39,8 +39,10 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
     parser.add_argument("--only", help="the one fault to make, by a part of its name")
     parser.add_argument("--within", type=float, default=5, help="seconds in which all nodes have to agree again")
+    parser.add_argument("--client", action="append", default=[], help="java or franz-go, and its program: it produces too")
     parser.add_argument("--rate", type=int, default=RECORDS_A_SECOND, help="records a second of each producer")
     parser.add_argument("--work", type=pathlib.Path, help="directory for data and logs [default: a new one]")
+    parser.add_argument("--secure", action="store_true", help="nodes as `chronik secure init` makes them")
     options = parser.parse_args()
     # An ending by signal passes through every `finally`, so that nothing stays started.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -64,11 +66,14 @@ def run(tally: Tally, options, work: pathlib.Path) -> None:
     from changes import Ledger, Load
     from faults import disturb, upgrade_to
     from load import LOST_ANSWERS, Records
-    from nodes import NodesOnDisks
+    from nodes import NodesOnDisks, secured
+    from relay import with_relays
     from scene import Scene
 
     links = network.make(NODES)
-    with NodesOnDisks(links.homes(), (options.previous or options.broker).resolve(), work) as nodes:
+    binary = (options.previous or options.broker).resolve()
+    homes = secured(links.homes(), binary, work) if options.secure else links.homes()
+    with NodesOnDisks(homes, binary, work) as nodes:
         rng = random.Random(options.seed)
         forming = "a cluster forms, whatever happens at first"
         # Without a majority that has joined, a disk may be all that there is.
@@ -76,16 +81,14 @@ def run(tally: Tally, options, work: pathlib.Path) -> None:
             return
         addresses = {node.number: node.bootstrap for node in nodes}
         everywhere = ",".join(addresses.values())
-        with (
-            Load(Ledger(), addresses) as load,
-            Records(everywhere, options.rate, LOST_ANSWERS, replicas=len(addresses)) as records,
-        ):
+        records = Records(everywhere, options.rate, LOST_ANSWERS, replicas=len(addresses))
+        with Load(Ledger(), addresses) as load, with_relays(records, options.rate, options.client):
             scene = Scene(nodes, links, load, records, options.seed, options.within)
             faults = plan(options)
             if options.previous:
                 faults = itertools.chain([upgrade_to(options.broker.resolve())], faults)
             for fault in faults:
-                if (fault.cuts_links and not links.can_cut) or (fault.cuts_power and not nodes.can_cut_power):
+                if (fault.cuts_links and not links.can_cut) or (fault.needs_disks and not nodes.can_cut_power):
                     continue
                 if not tally.check(fault.name, lambda fault=fault: scene.round(fault)):
                     return

@@ -29,6 +29,8 @@ class Home:
     peer_listener: str
     """What other nodes use; the clients' listener where there is no other."""
     http_port: int
+    secure: object = None
+    """Where the node finds its settings and certificates, if it is secured."""
 
 
 class Namespace:

@@ -1,12 +1,14 @@
 """The nodes of one cluster: started, stopped, killed and halted by their process ids."""
 
 import contextlib
+import dataclasses
 import os
 import pathlib
 import signal
 import time
 
-from broker import READY_S, Broker, BrokerFailed, ends_with_us
+import access
+from broker import READY_S, Broker, BrokerFailed, ends_with_us, free_ports
 from mounts import LoopExt4, PowerCut
 from tally import Skipped
 
@@ -22,6 +24,25 @@ SETTINGS = [
 """Nodes that are gone are noticed sooner than by default, and their disks are small."""
 
 
+def secured(homes: dict, binary: pathlib.Path, work: pathlib.Path) -> dict:
+    """The homes, for nodes as `chronik secure init` makes them. Clients log in there from now on."""
+    addresses = {address for home in homes.values() for address in (home.listener, home.peer_listener)}
+    secure = access.Secure(binary, work / "secure", set(map(host, addresses)))
+    taken = addresses | {f"127.0.0.1:{home.http_port}" for home in homes.values()}
+    spare = {f"127.0.0.1:{port}" for port in free_ports(len(taken) + len(homes))} - taken
+    found = {}
+    for number, home in homes.items():
+        access.SECURED[home.listener] = secure
+        # Such nodes do not come in where clients do.
+        peers = spare.pop() if home.peer_listener == home.listener else home.peer_listener
+        found[number] = dataclasses.replace(home, peer_listener=peers, secure=secure)
+    return found
+
+
+def host(address: str) -> str:
+    return address.rsplit(":", 1)[0]
+
+
 class Node(Broker):
     def __init__(self, number: int, homes: dict, binary: pathlib.Path, work: pathlib.Path, power: PowerCut | None):
         disk = power.disk.root if power else work
@@ -32,11 +53,19 @@ class Node(Broker):
         self.bootstrap = home.listener
         listeners = [f"PLAINTEXT://{home.listener}"]
         settings = list(SETTINGS)
-        if home.peer_listener != home.listener:
+        security = ["--insecure"]
+        if home.secure:
+            # A certificate is for one host, and clients may know a node as another one than nodes do.
+            of_clients, of_peers = (home.secure.path / host(at) for at in (home.listener, home.peer_listener))
+            security = ["--config", f"{of_peers}/server.properties"]
+            listeners = [f"SASL_SSL://{home.listener}", f"SSL://{home.peer_listener}"]
+            settings.append(f"advertised.listeners={','.join(listeners)}")
+            settings.append(f"listener.name.sasl_ssl.ssl.keystore.location={of_clients}/keystore.pem")
+        elif home.peer_listener != home.listener:
             listeners.append(f"PEERS://{home.peer_listener}")
             settings.append("controller.listener.names=PEERS")
         settings.append(f"listeners={','.join(listeners)}")
-        self.arguments = ["start", "--node-id", f"{number}", "--data-dir", f"{self.data}", "--insecure"]
+        self.arguments = ["start", "--node-id", f"{number}", "--data-dir", f"{self.data}", *security]
         self.arguments += ["--http", f"127.0.0.1:{self.http_port}"]
         self.arguments += ["--join", ",".join(home.peer_listener for home in homes.values())]
         for setting in settings:
@@ -46,6 +75,12 @@ class Node(Broker):
     def run_from_now_on(self, binary: pathlib.Path) -> None:
         """The program of the next start."""
         self.command = [*ends_with_us(), f"{binary}", *self.arguments]
+
+    def set(self, settings: dict) -> None:
+        """More settings for the next start, over those that it has."""
+        words = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
+        self.arguments += words
+        self.command += words
 
     def spawn(self) -> None:
         with self.namespace:

@@ -1,6 +1,6 @@
 """How long partitions take nothing while nodes are stopped cleanly and started again, one by one.
 
-    rolling.py --broker BINARY [--rounds N] [--work DIR]
+    rolling.py --broker BINARY [--rounds N] [--work DIR] [--secure]
 
 An idempotent producer with librdkafka's defaults writes to each partition a hundred times a second. Beside the partitions that a node
 leads when it is stopped stand those of other nodes: their pauses are the machine's.
@@ -19,8 +19,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "kill"))
 
+import access
 import network
-from nodes import Node, Nodes
+from nodes import Node, Nodes, secured
 
 TOPIC, PARTITIONS, REPLICAS = "rolling", 12, 3
 PAUSE_S = 0.01
@@ -32,7 +33,7 @@ class Load:
     """Writes to all partitions, and notes when each of them has acknowledged something."""
 
     def __init__(self, bootstrap: str):
-        self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 2})
+        self.producer = Producer(access.librdkafka(bootstrap) | {"enable.idempotence": True, "linger.ms": 0, "log_level": 2})
         self.acknowledged = [[] for _ in range(PARTITIONS)]
         self.failures = []
         self.stopping = threading.Event()
@@ -72,14 +73,17 @@ def main() -> int:
     parser.add_argument("--broker", type=pathlib.Path, required=True)
     parser.add_argument("--rounds", type=int, default=10, help="stops of each node")
     parser.add_argument("--work", type=pathlib.Path, help="where the nodes' data go for the time, as a disk in memory")
+    parser.add_argument("--secure", action="store_true", help="nodes as `chronik secure init` makes them")
     options = parser.parse_args()
     homes = network.Loopback(range(1, REPLICAS + 1)).homes()
     moved, others = [], []
     with tempfile.TemporaryDirectory(prefix="rolling-", dir=options.work) as work:
+        if options.secure:
+            homes = secured(homes, options.broker.resolve(), pathlib.Path(work))
         with Nodes({n: Node(n, homes, options.broker.resolve(), pathlib.Path(work), None) for n in homes}) as nodes:
             nodes.start()
             bootstrap = ",".join(node.bootstrap for node in nodes)
-            admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 2})
+            admin = AdminClient(access.librdkafka(bootstrap) | {"log_level": 2})
             admin.create_topics([NewTopic(TOPIC, PARTITIONS, REPLICAS)])[TOPIC].result()
             with Load(bootstrap) as load:
                 for node in list(nodes) * options.rounds:

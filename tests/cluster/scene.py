@@ -7,7 +7,7 @@ import time
 from collections import defaultdict
 from itertools import count
 
-from agreement import META, Disagreement, agreed, eventually, retentions, same, violations, whole
+from agreement import INTERNAL, Disagreement, agreed, eventually, retentions, same, violations, whole
 from changes import MEMBERS, Load
 from clients import LASTING
 from kafka.protocol.admin import CreateTopicsRequest, DescribeGroupsRequest, ListGroupsRequest
@@ -101,10 +101,10 @@ class Scene:
     def follower(self):
         return self.rng.choice(self.nodes.others(self.controller()))
 
-    def ask_for(self, node, topic: str, patience_s: float = PATIENCE_S) -> Question:
+    def ask_for(self, question: Question, topic: str) -> Question:
         """Sends a node the request for a topic."""
         self.ledger.expect(self.ledger.topics, topic, RETENTION)
-        return Question(node.bootstrap, creation(topic), patience_s)
+        return question.send(creation(topic))
 
     def is_acknowledged(self, topic: str, question: Question) -> bool:
         with question:
@@ -117,7 +117,7 @@ class Scene:
     def create(self, node, topic: str, patience_s: float = PATIENCE_S) -> bool:
         """Whether the node itself acknowledges a topic."""
         try:
-            return self.is_acknowledged(topic, self.ask_for(node, topic, patience_s))
+            return self.is_acknowledged(topic, self.ask_for(Question(node.bootstrap, patience_s=patience_s), topic))
         except Unanswered:
             return False
 
@@ -229,4 +229,4 @@ def brokers(node) -> set:
 
 
 def names(node) -> set:
-    return {topic.name for topic in metadata(node).topics} - {META}
+    return {topic.name for topic in metadata(node).topics} - INTERNAL

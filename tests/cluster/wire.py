@@ -3,6 +3,10 @@
 import socket
 import struct
 
+import access
+from kafka.net.sasl.scram import ScramClient
+from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
+
 PATIENCE_S = 5.0
 
 
@@ -17,18 +21,46 @@ def ask(address: str, request, patience_s: float = PATIENCE_S) -> bytes:
 
 
 class Question:
-    """A request that is sent; its answer can wait."""
+    """A request on a connection of its own; its answer can wait. One that is not given at first is sent later.
 
-    def __init__(self, address: str, request, patience_s: float = PATIENCE_S):
+    A `stranger` is the address from which somebody comes who does not log in."""
+
+    def __init__(self, address: str, request=None, patience_s: float = PATIENCE_S, stranger: str | None = None):
         host, port = address.rsplit(":", 1)
-        self.request, self.address = request, address
-        request.with_header(correlation_id=1, client_id="chaos")
+        self.address, secure = address, access.of(address)
         try:
-            self.connection = socket.create_connection((host, int(port)), patience_s)
-            self.connection.sendall(request.encode(header=True, framed=True))
+            self.connection = socket.create_connection((host, int(port)), patience_s, stranger and (stranger, 0))
+            self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if secure:
+                self.connection = secure.tls.wrap_socket(self.connection, server_hostname=host)
             self.stream = self.connection.makefile("rb")
         except OSError as error:
             raise Unanswered(f"{address}: {error}") from error
+        if secure and not stranger:
+            self.log_in(secure)
+        if request is not None:
+            self.send(request)
+
+    def log_in(self, secure: access.Secure) -> None:
+        def step(request):
+            told = decode(request, self.send(request).answer())
+            if told.error_code:
+                raise AssertionError(f"{self.address} does not let {secure.user} in: {told}")
+            return told
+
+        scram = ScramClient(secure.user, secure.password, secure.mechanism)
+        step(SaslHandshakeRequest[1](mechanism=secure.mechanism))
+        scram.process_server_first_message(step(SaslAuthenticateRequest[1](auth_bytes=scram.first_message())).auth_bytes)
+        scram.process_server_final_message(step(SaslAuthenticateRequest[1](auth_bytes=scram.final_message())).auth_bytes)
+
+    def send(self, request) -> "Question":
+        self.request = request
+        request.with_header(correlation_id=1, client_id="chaos")
+        try:
+            self.connection.sendall(request.encode(header=True, framed=True))
+        except OSError as error:
+            raise Unanswered(f"{self.address}: {error}") from error
+        return self
 
     def __enter__(self):
         return self

@@ -13,6 +13,7 @@ from functools import partial
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import access
 import contents
 from check import UNKNOWN_OFFSET, Read
 
@@ -40,10 +41,11 @@ class Stream:
     name: str
     idempotent: bool
     acks: str
-    codec: str
-    linger_ms: int
+    codec: str = "none"
+    linger_ms: int = 0
     lives_s: float | None = None
     rebootstraps: bool = False
+    client: str = "confluent"
 
     def config(self) -> dict:
         own = {
@@ -69,6 +71,12 @@ STREAMS = [
     Stream("acks=1 gzip", False, "1", "gzip", 5, rebootstraps=True),
     Stream("acks=1 none", False, "1", "none", 0),
 ]
+RELAYED = [
+    Stream(f"{client} {'idempotent' if idempotent else 'acks=all'}", idempotent, "all", client=client)
+    for client in ("java", "franz-go")
+    for idempotent in (True, False)
+]
+"""Of other clients, with their own settings, where a run has them. Their numbers follow those of `STREAMS`."""
 TOPICS = {
     "wide": (4, {"retention.ms": "-1"}),
     "rolling": (2, {"retention.ms": "-1", "segment.bytes": "1048576"}),
@@ -171,7 +179,7 @@ class ProducerWorker(PausingWorker):
     """Sends one stream, `rate` records a second, to all places in turn."""
 
     def __init__(self, ledger: Ledger, bootstrap: str, number: int, rate: int):
-        self.stream, self.number, self.rate = STREAMS[number], number, rate
+        self.stream, self.number, self.rate = (STREAMS + RELAYED)[number], number, rate
         super().__init__(ledger, self.stream.name)
         self.bootstrap = bootstrap
         self.waiting = 0
@@ -180,11 +188,10 @@ class ProducerWorker(PausingWorker):
 
     def work(self) -> None:
         while not self.stopping.is_set():
-            self.life()
+            self.life(Producer(self.stream.config() | self.errors | access.librdkafka(self.bootstrap)))
 
-    def life(self) -> None:
+    def life(self, producer) -> None:
         """One producer from its start until everything it sent is acknowledged."""
-        producer = Producer(self.stream.config() | self.errors | {"bootstrap.servers": self.bootstrap})
         end = time.monotonic() + (self.stream.lives_s or float("inf"))
         while not self.stopping.is_set() and time.monotonic() < end:
             if self.heeds_pause() or not self.burst(producer):
@@ -236,8 +243,7 @@ class ProducerWorker(PausingWorker):
 
 
 def reading_config(bootstrap: str) -> dict:
-    own = {
-        "bootstrap.servers": bootstrap,
+    own = access.librdkafka(bootstrap) | {
         "group.id": "not-used",
         "enable.auto.commit": False,
         "auto.offset.reset": "error",
@@ -282,7 +288,7 @@ class TopicWorker(PausingWorker):
 
     def __init__(self, ledger: Ledger, bootstrap: str):
         super().__init__(ledger, "topics")
-        self.admin = AdminClient({"bootstrap.servers": bootstrap} | RECONNECT | self.errors)
+        self.admin = AdminClient(access.librdkafka(bootstrap) | RECONNECT | self.errors)
         self.exists = {}
         """Topic → whether it has to be there. One whose answer was lost is in neither state."""
 
@@ -433,7 +439,7 @@ class Records:
         self.pausing = list(self.producers)
 
     def __enter__(self):
-        admin = AdminClient({"bootstrap.servers": self.bootstrap})
+        admin = AdminClient(access.librdkafka(self.bootstrap))
         safe = {"min.insync.replicas": f"{self.replicas // 2 + 1}"}
         new = [
             NewTopic(name, count, self.replicas, config=config | safe) for name, (count, config) in TOPICS.items()

@@ -5,14 +5,15 @@ import time
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+import access
 import check
 from check import History, Read
-from load import PLACES, STREAMS, Ledger, reading_config, take
+from load import PLACES, RELAYED, STREAMS, Ledger, reading_config, take
 
 SETTLE_S = 60
 READ_S = 120
-IDEMPOTENT = {number for number, stream in enumerate(STREAMS) if stream.idempotent}
-PLAIN = frozenset(range(len(STREAMS))) - IDEMPOTENT
+IDEMPOTENT = {number for number, stream in enumerate(STREAMS + RELAYED) if stream.idempotent}
+PLAIN = frozenset(range(len(STREAMS + RELAYED))) - IDEMPOTENT
 
 
 def until(what: str, limit_s: float, condition, must=lambda: None) -> None:
@@ -105,7 +106,7 @@ class Judge:
         """Deletes a record that was acknowledged, which has to be found; the last thing to do with a load."""
         place = max(range(len(PLACES)), key=lambda place: len(self.load.ledger.acknowledged[place]))
         offsets = [offset for offset, _ in self.load.ledger.acknowledged[place] if offset != check.UNKNOWN_OFFSET]
-        admin = AdminClient({"bootstrap.servers": self.load.bootstrap})
+        admin = AdminClient(access.librdkafka(self.load.bootstrap))
         for future in admin.delete_records([TopicPartition(*PLACES[place], min(offsets) + 1)]).values():
             future.result(30)
         found = [violation for violation in self.violations(must) if violation.kind == check.LOST]

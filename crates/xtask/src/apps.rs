@@ -11,16 +11,12 @@ use crate::{clients, compat};
 /// How long all applications together may take; two free cores need a quarter of an hour.
 const LIMIT: Duration = Duration::from_secs(3 * 3600);
 
-/// `[BROKER]`, and anything that the program takes.
+/// `args` are the program's own.
 ///
 /// # Errors
 /// When an application cannot be installed, a check fails, or the time limit is over. The program's output, which goes to ours, has the
 /// details.
 pub fn run(broker: &Path, args: &[String]) -> Result<(), Failed> {
-    let (broker, args) = match args.split_first().filter(|(first, _)| !first.starts_with('-')) {
-        Some((given, rest)) => (Path::new(given), rest),
-        None => (broker, args),
-    };
     let installed = clients::apps().map_err(|e| Failed(e.to_string()))?;
     compat::build_franz_go(&installed)?;
     let mut command = Command::new(clients::python().map_err(|e| Failed(e.to_string()))?);

@@ -25,13 +25,21 @@ pub fn each_fault(broker: &Path) -> Result<(), Failed> {
     run(broker, &["--within", WITHIN], SHORT_LIMIT)
 }
 
-/// Draws faults: `[MINUTES] [SEED]`, and anything that the program takes.
+/// Draws faults, while Java and franz-go produce as well: `[MINUTES] [SEED]`, and anything that the program takes.
 ///
 /// # Errors
 /// As [`each_fault`].
 pub fn drawn_faults(broker: &Path, args: &[String]) -> Result<(), Failed> {
     let (minutes, args) = drawn(args)?;
-    let args: Vec<_> = args.iter().map(String::as_str).collect();
+    let mut args: Vec<_> = args.iter().map(String::as_str).collect();
+    // They do not log in.
+    let relays = if args.contains(&"--secure") {
+        Ok(Vec::new())
+    } else {
+        clients::commands(|name| ["java", "franz-go"].contains(&name))
+    };
+    let relays = relays.map_err(|e| Failed(e.to_string()))?;
+    args.extend(relays.iter().flat_map(|client| ["--client", client.as_str()]));
     run(broker, &args, Duration::from_secs(60) * minutes + MORE)
 }
 

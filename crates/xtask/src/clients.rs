@@ -147,13 +147,13 @@ pub fn run(options: &ClientsOptions) -> Result<(), ClientsError> {
     report(&results)
 }
 
-/// Each client that reads through groups as `NAME=PROGRAM ARGUMENT...`, installed when it is not there.
+/// Each client that reads through groups and is `wanted` as `NAME=PROGRAM ARGUMENT...`, installed when it is not there.
 ///
 /// # Errors
 /// One could not be installed.
-pub fn commands() -> Result<Vec<String>, ClientsError> {
+pub fn commands(wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, ClientsError> {
     let install = install_into(&target_dir().join("clients").join("logs"))?;
-    let groups = CLIENTS.iter().filter(|client| client.writes_codecs);
+    let groups = CLIENTS.iter().filter(|client| client.writes_codecs && wanted(client.name));
     let command = |client: &Client| match (client.install)(&install) {
         Ok(program) => Ok(format!("{}={}", client.name, program.words())),
         Err(e) => Err(ClientsError::Installation(client.name, e.to_string())),
@@ -188,6 +188,15 @@ pub fn apps() -> Result<PathBuf, ClientsError> {
     let install = Install::new(root().join("tests"), target_dir(), &logs);
     install::jars(&install, "apps").map_err(|e| ClientsError::Installation("the applications", e.to_string()))?;
     Ok(target)
+}
+
+/// Java, and the directory with the jars of Apache Kafka's command line tools.
+///
+/// # Errors
+/// They could not be installed.
+pub fn tools() -> Result<PathBuf, ClientsError> {
+    let install = install_into(&target_dir().join("clients").join("logs"))?;
+    install::jars(&install, "kafka-tools").map_err(|e| ClientsError::Installation("kafka-tools", e.to_string()))
 }
 
 /// Brings `ip`, with which networks are made, where it is not there.

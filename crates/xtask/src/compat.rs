@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::clients;
 use crate::clients::process::{Broker, ProcessError, Program, output_of, run_logged};
 use crate::run::{Failed, cargo, root, run, target_dir};
 
@@ -14,7 +15,7 @@ use crate::run::{Failed, cargo, root, run, target_dir};
 const TEST_LIMIT: Duration = Duration::from_secs(240);
 const SLOW_LIMIT: Duration = Duration::from_secs(1200);
 /// Tests that mostly wait, by the beginnings of their names.
-const SLOW: [&str; 3] = ["0045", "0105", "0113"];
+const SLOW: [&str; 4] = ["0045", "0081", "0105", "0113"];
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
 /// The suites, and the settings of the broker each was written for: the partitions of a topic made by a produce, and for two
 /// consumers that share a group from the start Kafka's default delay.
@@ -23,6 +24,20 @@ const SUITES: [(&str, &[&str]); 4] = [
     ("rdkafka", &["--set", "num.partitions=3"]),
     ("rskafka", &["--set", "num.partitions=3"]),
     ("franz-go", &[]),
+];
+/// The suite of those tests of librdkafka that do more where a broker asks who a client is. Each has brokers of its own.
+const SECURED: &str = "librdkafka-secured";
+/// The number of a test, how it connects, and the part of it that is run, if not all: a test ends with the first part that fails.
+const SECURED_TESTS: &[(&str, &str, &str)] = &[
+    ("0081", "SASL_SSL", ""),
+    ("0097", "SASL_SSL", ""),
+    ("0097", "SSL", ""),
+    ("0133", "SSL", ""),
+    ("0135", "SASL_SSL", ""),
+    ("0142", "SASL_SSL", "do_test_consumer"),
+    ("0142", "SASL_SSL", "do_test_producer"),
+    ("0142", "SASL_SSL", "do_test_reauth_failure"),
+    ("0142", "SASL_SSL", "do_test_txn_producer"),
 ];
 /// The module whose tests are run, at the version that the checks of `tests/clients` are made with.
 const FRANZ_GO: &str = "github.com/twmb/franz-go";
@@ -35,7 +50,8 @@ const PAGE: &str = "docs/compatibility.md";
 const OWN: &str = "chronik";
 /// Several nodes of it.
 const CLUSTER: &str = "cluster";
-const COLUMNS: [&str; 3] = [OWN, CLUSTER, "kafka"];
+const KAFKA: &str = "kafka";
+const COLUMNS: [&str; 3] = [OWN, CLUSTER, KAFKA];
 
 const USAGE: &str = "[--broker FILE] [--nodes N | --bootstrap HOST:PORT --name NAME] [--only SUITE] [--test NAME,..]";
 
@@ -45,8 +61,10 @@ struct Options {
     broker: Option<String>,
     /// So many nodes of it share one cluster.
     nodes: Option<String>,
-    /// A broker that is there, and the name of its column.
-    other: Option<(String, String)>,
+    /// A broker that is there.
+    bootstrap: Option<String>,
+    /// Where the outcomes go.
+    column: String,
     only: Option<String>,
     /// Beginnings of the names of the tests to run; all where there is none.
     tests: Vec<String>,
@@ -70,13 +88,14 @@ impl Options {
             *place = Some(args.next().ok_or_else(|| Failed(format!("{arg} needs a value")))?.clone());
         }
         let tests = tests.map(|names| names.split(',').map(str::to_owned).collect()).unwrap_or_default();
-        match (bootstrap, name) {
-            (None, None) => Ok(Options { broker, nodes, other: None, only, tests }),
-            (Some(bootstrap), Some(name)) if nodes.is_none() && COLUMNS.contains(&name.as_str()) => {
-                Ok(Options { broker, nodes, other: Some((bootstrap, name)), only, tests })
-            }
-            _ => Err(Failed(format!("--bootstrap goes with --name {}, without --nodes", COLUMNS.join(" or ")))),
-        }
+        let column = match (&bootstrap, name, &nodes) {
+            (None, None, None) => OWN.to_owned(),
+            (None, None, Some(_)) => CLUSTER.to_owned(),
+            (Some(_), Some(name), None) if COLUMNS.contains(&name.as_str()) => name,
+            (None, Some(name), None) if name == KAFKA && only.as_deref() == Some(SECURED) => name,
+            _ => return Err(Failed(format!("--bootstrap goes with --name {}, without --nodes", COLUMNS.join(" or ")))),
+        };
+        Ok(Options { broker, nodes, bootstrap, column, only, tests })
     }
 
     fn runs(&self, test: &Test) -> bool {
@@ -126,34 +145,38 @@ pub fn measure(args: &[String]) -> Result<(), Failed> {
             continue;
         }
         let own =
-            if options.other.is_none() { Some(start_own(&binary, &dir, &options, suite, settings)?) } else { None };
-        let (bootstrap, column) = match (&own, &options.other) {
-            (Some(broker), _) if options.nodes.is_some() => (broker.bootstrap(), CLUSTER),
-            (Some(broker), _) => (broker.bootstrap(), OWN),
-            (None, Some((bootstrap, name))) => (bootstrap.as_str(), name.as_str()),
-            (None, None) => return Err(Failed("there is no broker".into())),
-        };
+            options.bootstrap.is_none().then(|| start_own(&binary, &dir, &options, suite, settings)).transpose()?;
+        let bootstrap = own.as_ref().map(Broker::bootstrap).or(options.bootstrap.as_deref());
+        let bootstrap = bootstrap.ok_or_else(|| Failed("there is no broker".into()))?;
         let tests = match suite {
             "librdkafka" => librdkafka(&dir, &sources, &binary, bootstrap)?,
             "franz-go" => franz_go(&dir, bootstrap)?,
             name => crate_tests(&dir, &sources, name, bootstrap)?,
         };
-        let mut outcomes = BTreeMap::new();
-        for test in tests.iter().filter(|test| options.runs(test)) {
-            let log = dir.join("logs").join(format!("{column}-{suite}-{}.log", test.name.replace("::", ".")));
-            let began = Instant::now();
-            let outcome = run_test(test, &log);
-            println!("{suite} {}: {} ({:.1} s)", test.name, outcome.name(), began.elapsed().as_secs_f64());
-            outcomes.insert(test.name.clone(), outcome);
-        }
-        write_page(suite, column, &outcomes, options.tests.is_empty())?;
+        run_suite(&dir, &options, suite, &tests)?;
         own.map_or(Ok(()), Broker::stop).map_err(|e| Failed(e.to_string()))?;
+    }
+    if options.bootstrap.is_none() && options.only.as_deref().is_none_or(|only| only == SECURED) {
+        run_suite(&dir, &options, SECURED, &librdkafka_secured(&dir, &sources, &binary, &options)?)?;
     }
     Ok(())
 }
 
+fn run_suite(dir: &Path, options: &Options, suite: &str, tests: &[Test]) -> Result<(), Failed> {
+    let column = &options.column;
+    let mut outcomes = BTreeMap::new();
+    for test in tests.iter().filter(|test| options.runs(test)) {
+        let log = dir.join("logs").join(format!("{column}-{suite}-{}.log", test.name.replace("::", ".")));
+        let began = Instant::now();
+        let outcome = run_test(test, &log);
+        println!("{suite} {}: {} ({:.1} s)", test.name, outcome.name(), began.elapsed().as_secs_f64());
+        outcomes.insert(test.name.clone(), outcome);
+    }
+    write_page(suite, column, &outcomes, options.tests.is_empty())
+}
+
 /// The broker, which is also Kafka's tools by their names: the one that is given, else one built for this.
-fn binary(given: Option<&str>) -> Result<PathBuf, Failed> {
+pub fn binary(given: Option<&str>) -> Result<PathBuf, Failed> {
     if let Some(given) = given {
         return fs::canonicalize(given).map_err(|e| failed(Path::new(given), &e));
     }
@@ -199,17 +222,20 @@ fn logged(dir: &Path, name: &str, program: &Program) -> Result<(), Failed> {
 /// What some tests take for an installation of Kafka: its tools, which ours are as well.
 fn kafka_path(dir: &Path, binary: &Path) -> Result<PathBuf, Failed> {
     let path = dir.join("kafka");
-    let (bin, tool) = (path.join("bin"), path.join("bin").join("kafka-topics.sh"));
+    let bin = path.join("bin");
     fs::create_dir_all(&bin).map_err(|e| failed(&bin, &e))?;
-    match fs::remove_file(&tool) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed(&tool, &e)),
-        _ => {}
+    for tool in ["kafka-topics.sh", "kafka-acls.sh"].map(|name| bin.join(name)) {
+        match fs::remove_file(&tool) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed(&tool, &e)),
+            _ => {}
+        }
+        std::os::unix::fs::symlink(binary, &tool).map_err(|e| failed(&tool, &e))?;
     }
-    std::os::unix::fs::symlink(binary, &tool).map_err(|e| failed(&tool, &e))?;
     Ok(path)
 }
 
-fn librdkafka(dir: &Path, sources: &Path, binary: &Path, bootstrap: &str) -> Result<Vec<Test>, Failed> {
+/// Builds librdkafka's tests. Returns their directory, and their names.
+fn build_librdkafka(dir: &Path, sources: &Path) -> Result<(PathBuf, Vec<String>), Failed> {
     let build = dir.join("librdkafka");
     copied(&sources.join("rdkafka-sys").join("librdkafka"), &build)?;
     let tests = build.join("tests");
@@ -219,8 +245,6 @@ fn librdkafka(dir: &Path, sources: &Path, binary: &Path, bootstrap: &str) -> Res
         logged(dir, "make", &Program::new("make").args(["-j2", "libs"]).dir(&build))?;
         logged(dir, "make-tests", &Program::new("make").args(["-j2", "-C", "tests", "build"]).dir(&build))?;
     }
-    let conf = tests.join("broker.conf");
-    fs::write(&conf, format!("metadata.broker.list={bootstrap}\n")).map_err(|e| failed(&conf, &e))?;
     let mut files: Vec<String> = fs::read_dir(&tests)
         .map_err(|e| failed(&tests, &e))?
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
@@ -229,22 +253,49 @@ fn librdkafka(dir: &Path, sources: &Path, binary: &Path, bootstrap: &str) -> Res
         .filter(|name| name.len() > 5 && name.as_bytes()[..4].iter().all(u8::is_ascii_digit) && !name.starts_with('8'))
         .collect();
     files.sort();
-    let kafka = kafka_path(dir, binary)?;
-    let libraries = format!("{}:{}", build.join("src").display(), build.join("src-cpp").display());
-    let test = |file: String| Test {
-        program: Program::new("./test-runner")
-            .args(["-p1"])
-            .env("TESTS", &file[..4])
-            .env("RDKAFKA_TEST_CONF", conf.as_os_str())
-            .env("TEST_KAFKA_VERSION", KAFKA_VERSION)
-            .env("KAFKA_PATH", kafka.as_os_str())
-            .env("BROKERS", bootstrap)
-            .env("LD_LIBRARY_PATH", libraries.as_str())
-            .dir(&tests),
-        name: file.split('.').next().unwrap_or(&file).to_owned(),
-        skipped: skips_all,
+    Ok((tests, files.iter().filter_map(|file| Some(file.split_once('.')?.0.to_owned())).collect()))
+}
+
+/// `runner` is a command that ends with librdkafka's program of tests; `name` begins with the number of one.
+fn librdkafka_test(runner: Program, tests: &Path, name: String) -> Test {
+    let program = runner
+        .args(["-p1"])
+        .env("TESTS", &name[..4])
+        .env("TEST_KAFKA_VERSION", KAFKA_VERSION)
+        .env("LD_LIBRARY_PATH", format!("{0}/../src:{0}/../src-cpp", tests.display()))
+        .dir(tests);
+    Test { name, program, skipped: skips_all }
+}
+
+fn librdkafka(dir: &Path, sources: &Path, binary: &Path, bootstrap: &str) -> Result<Vec<Test>, Failed> {
+    let (tests, names) = build_librdkafka(dir, sources)?;
+    let conf = tests.join("broker.conf");
+    fs::write(&conf, format!("metadata.broker.list={bootstrap}\n")).map_err(|e| failed(&conf, &e))?;
+    let runner = Program::new("./test-runner")
+        .env("RDKAFKA_TEST_CONF", conf)
+        .env("KAFKA_PATH", kafka_path(dir, binary)?)
+        .env("BROKERS", bootstrap);
+    Ok(names.into_iter().map(|name| librdkafka_test(runner.clone(), &tests, name)).collect())
+}
+
+fn librdkafka_secured(dir: &Path, sources: &Path, binary: &Path, options: &Options) -> Result<Vec<Test>, Failed> {
+    let (tests, names) = build_librdkafka(dir, sources)?;
+    let mut brokers = Program::new(clients::python().map_err(|e| Failed(e.to_string()))?)
+        .args([root().join("tests").join("compat").join("secured.py"), "--broker".into(), binary.into()])
+        .args(options.nodes.iter().flat_map(|nodes| ["--nodes", nodes]))
+        .env("PYTHONDONTWRITEBYTECODE", "1");
+    if options.column == KAFKA {
+        brokers = brokers.args(["--apache".into(), clients::apps().map_err(|e| Failed(e.to_string()))?]);
+    }
+    let test = |&(number, protocol, part): &(&str, &str, &str)| {
+        let file = names.iter().find(|name| name.starts_with(number));
+        let file = file.ok_or_else(|| Failed(format!("librdkafka has no test {number}")))?;
+        let name = [file, protocol, part].join("::").trim_end_matches(':').to_owned();
+        let work = dir.join("logs").join(format!("{}-{}", options.column, name.replace("::", ".")));
+        let runner = brokers.clone().args(["--work".into(), work]).args([protocol, "./test-runner"]);
+        Ok(librdkafka_test(runner.env("SUBTESTS", part), &tests, name))
     };
-    Ok(files.into_iter().map(test).collect())
+    SECURED_TESTS.iter().map(test).collect()
 }
 
 /// Whether none of the tests of one of librdkafka's files was run, by the summary at the end; `<MAIN>` is no test.

@@ -5,9 +5,11 @@ mod chaos;
 mod clients;
 mod compat;
 mod docs;
+mod floods;
 mod fuzz;
 mod kill;
 mod run;
+mod security;
 mod test;
 mod tidy;
 
@@ -24,8 +26,12 @@ cargo xtask <command>
   fuzz [SECONDS] [TARGET...]  fuzz every target, or those named, for SECONDS each (60)
   sim [SEEDS] [FIRST] [BROKERS]  simulate SEEDS (1000) histories from seed FIRST (0) on, of BROKERS (1) each
   sim-quorum [SEEDS] [FIRST] [BROKERS]  the same of BROKERS (3) that share their metadata
-  chaos [MINUTES] [SEED] [--previous BINARY]  faults drawn from SEED for MINUTES (10) on three nodes; first they are upgraded from BINARY
-  apps [BROKER] [--only APP] [--apache]  Apache Kafka's applications while three nodes are killed and stopped in turns
+  chaos [MINUTES] [SEED] [--secure] [--previous BINARY]  faults drawn from SEED for MINUTES (10) on three nodes; first they are upgraded from BINARY
+  apps [BROKER] [--only APP] [--apache | --secure]  Apache Kafka's applications while three nodes are killed and stopped in turns
+  floods [MINUTES]       a secured broker under floods of connections for MINUTES (10): its memory, and a client's times
+  tls-cost               processor time and throughput of large produces and fetches, with TLS and without
+  refusals               the time to a refusal, for unknown users and for wrong passwords
+  security [BROKER] [--only PART]  real clients with each way to log in, on three secured nodes
   planted [WORLDS]       plant known faults of consensus in so many worlds (2000), of replication in ten times as many, of brokers in a
                          hundredth, and say in how many each is found
   bench [ARGS...]        measure against peers; see `cargo xtask bench --help`
@@ -45,6 +51,8 @@ fn main() -> ExitCode {
         Some("sim-quorum") => test::simulate_quorums(rest),
         Some("chaos") => test::chaos(rest),
         Some("apps") => test::apps(rest),
+        Some(name @ ("floods" | "tls-cost" | "refusals")) => floods::run(name, rest),
+        Some("security") => test::security(rest),
         Some("planted") => test::planted(rest),
         Some("bench") => test::bench(rest),
         _ => {

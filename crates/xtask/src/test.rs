@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::clients::{self, ClientsOptions};
 use crate::run::{Failed, cargo, run, target_dir};
-use crate::{apps, chaos, fuzz, kill, tidy};
+use crate::{apps, chaos, fuzz, kill, security, tidy};
 
 /// The profile of everything that is tested: optimised, with every assertion on.
 const PROFILE: &str = "checked";
@@ -33,6 +33,7 @@ const STEPS: &[Step] = &[
     ("unit", unit_tests),
     ("clients", || clients(&[])),
     ("cluster", || clients(&["--nodes", "3"].map(str::to_owned))),
+    ("security", || security(&[])),
     ("chaos", || chaos::each_fault(&broker())),
     ("fuzz", fuzz::smoke),
     ("kill", || kill::run(&broker())),
@@ -77,7 +78,22 @@ pub fn chaos(args: &[String]) -> Result<(), Failed> {
 
 /// Apache Kafka's applications on three nodes.
 pub fn apps(args: &[String]) -> Result<(), Failed> {
-    apps::run(&broker(), args)
+    let (broker, args) = named_broker(args);
+    apps::run(&broker, args)
+}
+
+/// Real clients on three secured nodes.
+pub fn security(args: &[String]) -> Result<(), Failed> {
+    let (broker, args) = named_broker(args);
+    security::run(&broker, args)
+}
+
+/// The broker that the first argument names, or else the one that is tested; and the other arguments.
+fn named_broker(args: &[String]) -> (PathBuf, &[String]) {
+    match args.split_first().filter(|(first, _)| !first.starts_with('-')) {
+        Some((given, rest)) => (given.into(), rest),
+        None => (broker(), args),
+    }
 }
 
 /// The unit and wire tests, which use the broker built before.
@@ -142,7 +158,7 @@ pub fn bench(args: &[String]) -> Result<(), Failed> {
     let mut command = cargo(&["run", "--quiet", "--release", "-p", "chronik-bench", "--"]);
     command.args(args);
     if args.first().is_some_and(|call| call == "first-record") {
-        for client in clients::commands().map_err(|e| Failed(e.to_string()))? {
+        for client in clients::commands(|_| true).map_err(|e| Failed(e.to_string()))? {
             command.args(["--client", &client]);
         }
     }

@@ -328,11 +328,19 @@ class Suite:
 def main(make) -> None:
     """Reads the command line, runs the checks on `make(bootstrap)` and exits."""
     parser = argparse.ArgumentParser()
-    parser.add_argument("--bootstrap", required=True, metavar="HOST:PORT")
+    either = parser.add_mutually_exclusive_group(required=True)
+    either.add_argument("--bootstrap", metavar="HOST:PORT")
+    either.add_argument("--secured", metavar="AUTHORITY", help="no checks, see the README")
     parser.add_argument("--prefix", help="start of every topic name")
     parser.add_argument("--first-record", metavar="TOPIC", help="no checks, see the README")
     parser.add_argument("--doomed", nargs=2, metavar=("GROUP", "TOPIC"), help="no checks: a member, until it is killed")
     args = parser.parse_args()
+    if args.secured:
+        import secured  # beside the client's program
+        from obey import obey
+
+        obey(secured, args.secured)
+        sys.exit(0)
     if args.doomed:
         from groups import Doomed, Owners
 

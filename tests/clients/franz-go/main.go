@@ -23,13 +23,26 @@ func main() {
 	prefix := flag.String("prefix", fmt.Sprintf("franz-go-%d", time.Now().UnixMilli()), "start of every topic name")
 	first := flag.String("first-record", "", "topic: no checks, see the README")
 	doomed := flag.String("doomed", "", "group, and a topic after it: no checks, a member until it is killed")
+	kind := flag.String("relay", "", "idempotent or plain: no checks, see the README")
+	authority := flag.String("secured", "", "file of an authority: no checks, see the README")
 	flag.Parse()
+	if *authority != "" {
+		obey(*authority)
+		return
+	}
 	if *bootstrap == "" {
 		fmt.Fprintln(os.Stderr, "--bootstrap HOST:PORT is missing")
 		os.Exit(2)
 	}
 	if *first != "" {
 		if err := firstRecord(*bootstrap, *first); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	if *kind != "" {
+		if err := relay(*bootstrap, *kind == "idempotent"); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -15,6 +15,7 @@ import tempfile
 import time
 
 TOOLS = "org.apache.kafka.tools"
+REASSIGN = f"{TOOLS}.reassign.ReassignPartitionsCommand"
 LIMIT_S = 60
 
 
@@ -72,6 +73,16 @@ def wants(told: str, *parts: str) -> None:
     for part in parts:
         if part not in plain:
             raise AssertionError(f"{part!r} is not in {plain[:600]!r}")
+
+
+def until(part: str, ask) -> str:
+    """What `ask` tells, once the part is in it."""
+    end = time.monotonic() + LIMIT_S
+    while part not in (told := ask()):
+        if time.monotonic() > end:
+            raise AssertionError(f"{part!r} is not in {told[:600]!r}")
+        time.sleep(0.05)
+    return told
 
 
 class Checks:
@@ -266,25 +277,59 @@ class Checks:
         t.run(f"{TOOLS}.LeaderElectionCommand", "--election-type", "preferred", "--all-topic-partitions")
 
     def partitions_are_reassigned(self):
-        t, tool = self.tools, f"{TOOLS}.reassign.ReassignPartitionsCommand"
-        told = t.topics("--describe", "--topic", self.topic)
-        replicas = [int(node) for node in re.search(r"Partition:\s*0\s.*Replicas:\s*([\d,]+)", told)[1].split(",")]
-        partition = {"topic": self.topic, "partition": 0}
+        _, replicas = self.placed(self.topic)
         # To one that does not lead, if there is one, and back.
         for wanted in ([replicas[-1:]] if len(replicas) > 1 else []) + [replicas]:
-            partition["replicas"] = wanted
-            file = self.json_file("moved.json", {"version": 1, "partitions": [partition]})
-            given = ("--reassignment-json-file", file)
-            wants(t.run(tool, *given, "--execute", "--throttle", "100000000"), "Successfully started")
-            deadline = time.monotonic() + LIMIT_S
-            while "is completed" not in (told := t.run(tool, *given, "--verify")):
-                if time.monotonic() > deadline:
-                    raise AssertionError(told)
+            wants(self.reassign(self.topic, wanted, "--execute", "--throttle", "100000000"), "Successfully started")
+            told = until("is completed", lambda wanted=wanted: self.reassign(self.topic, wanted, "--verify"))
             wants(told, "Clearing topic-level throttles")
-        wants(t.run(tool, "--list"), "No partition reassignments found")
-        partition["replicas"] = [replicas[0] + 1000]
-        file = self.json_file("other.json", {"version": 1, "partitions": [partition]})
-        t.run(tool, "--reassignment-json-file", file, "--execute", ends_well=False)
+        wants(self.tools.run(REASSIGN, "--list"), "No partition reassignments found")
+        self.reassign(self.topic, [replicas[0] + 1000], "--execute", ends_well=False)
+
+    def placed(self, topic: str) -> tuple:
+        """The leader and the replicas of the first partition."""
+        told = self.tools.topics("--describe", "--topic", topic)
+        leader, replicas = re.search(r"Partition:\s*0\s+Leader:\s*(\d+)\s+Replicas:\s*([\d,]+)", told).groups()
+        return int(leader), [int(node) for node in replicas.split(",")]
+
+    def reassign(self, topic: str, replicas: list, *args, **kw) -> str:
+        plan = {"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": replicas}]}
+        return self.tools.run(REASSIGN, "--reassignment-json-file", self.json_file("moved.json", plan), *args, **kw)
+
+    def replicas_are_verified(self):
+        """The tool reads every replica, compares their batches, and reports only when all have answered."""
+        t, topic, place = self.tools, f"{self.topic}-dumped", self.place / "verified"
+        command = [*t.java, f"{TOOLS}.ReplicaVerificationTool", "--broker-list", t.bootstrap, "--topics-include", topic]
+        command += ["--time", "-2", "--report-interval-ms", "1", "--max-wait-ms", "100"]
+        at_the_end = f"max lag is 0 for partition {topic}-0 at offset 1201 "
+        with place.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=out) as tool:
+            try:
+                until(at_the_end, lambda: place.read_text()[-600:])
+            finally:
+                tool.kill()
+        if "doesn't match" in (told := place.read_text()) or "unmatched" in told:
+            raise AssertionError(told[:600])
+
+    def another_replica_is_preferred_and_elected(self):
+        t, topic = self.tools, f"{self.topic}-dumped"
+        leader, replicas = self.placed(topic)
+        wanted = sorted(replicas, key=lambda node: node == leader)
+        self.reassign(topic, wanted, "--execute")
+        t.run(f"{TOOLS}.LeaderElectionCommand", "--election-type", "preferred", "--topic", topic, "--partition", "0")
+        until(f"{wanted[0], wanted}", lambda: f"{self.placed(topic)}")
+
+    def a_throttled_move_is_listed_and_cancelled(self):
+        t, topic = self.tools, f"{self.topic}-throttled"
+        first, *others = self.placed(self.topic)[1]
+        if not others:
+            return  # There is nowhere to move to.
+        t.topics("--create", "--topic", topic, "--replica-assignment", f"{first}")
+        # Several fetches, of which the throttle lets the first pass.
+        t.produce(topic, ["x" * 100_000] * 200)
+        wants(self.reassign(topic, others[:1], "--execute", "--throttle", "1000"), "Successfully started")
+        wants(t.run(REASSIGN, "--list"), f"{topic}-0: ", f"adding: {others[0]}.", f"removing: {first}.")
+        wants(self.reassign(topic, others[:1], "--cancel"), "Successfully cancelled", "Clearing broker-level throttles")
+        until(f"{first, [first]}", lambda: f"{self.placed(topic)}")
 
     def the_quorum_is_described(self):
         told = self.tools.run(f"{TOOLS}.MetadataQuorumCommand", "describe", "--status")
@@ -485,6 +530,9 @@ CHECKS = (
     Checks.the_metadata_log_is_followed,
     Checks.leaders_are_elected,
     Checks.partitions_are_reassigned,
+    Checks.replicas_are_verified,
+    Checks.another_replica_is_preferred_and_elected,
+    Checks.a_throttled_move_is_listed_and_cancelled,
     Checks.the_quorum_is_described,
     Checks.the_cluster_is_named_and_keeps_its_brokers,
     Checks.producers_are_described,

@@ -7,6 +7,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const contents = require('./contents')
 const { Client, TooLarge, DEADLINE_MS } = require('./client')
 const { firstRecord } = require('./first_record')
+const { obey } = require('./secured')
 const { Groups } = require('./groups')
 
 const KEEP = { 'retention.ms': '-1' }
@@ -234,8 +235,13 @@ async function main() {
       bootstrap: { type: 'string' },
       prefix: { type: 'string' },
       'first-record': { type: 'string' },
+      secured: { type: 'string' },
     },
   })
+  if (values.secured) {
+    await obey(values.secured)
+    return true
+  }
   if (!values.bootstrap) throw new Error('--bootstrap HOST:PORT is missing')
   if (values['first-record']) {
     await firstRecord(values.bootstrap, values['first-record'])

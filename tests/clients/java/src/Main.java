@@ -36,6 +36,10 @@ public final class Main {
         for (int at = 0; at + 1 < args.length; at += 2) {
             options.put(args[at], args[at + 1]);
         }
+        if (options.containsKey("--secured")) {
+            Secured.obey(options.get("--secured"));
+            return;
+        }
         String bootstrap = options.get("--bootstrap");
         if (bootstrap == null) {
             System.err.println("--bootstrap HOST:PORT is missing");
@@ -44,6 +48,11 @@ public final class Main {
         String first = options.get("--first-record");
         if (first != null) {
             new FirstRecord(bootstrap, first).run();
+            return;
+        }
+        String kind = options.get("--relay");
+        if (kind != null) {
+            new Relay(bootstrap, kind.equals("idempotent")).run();
             return;
         }
         String prefix = options.getOrDefault("--prefix", "java-" + System.currentTimeMillis());

@@ -1,0 +1,26 @@
+//! A secured broker under floods, and what its security costs: runs `tests/floods/`.
+
+use std::process::{Command, Stdio};
+
+use crate::run::{self, Failed, root, target_dir};
+use crate::{clients, compat};
+
+/// One of the program's commands, with anything that it takes. A broker is built unless `--broker` names one.
+///
+/// # Errors
+/// When something cannot be built or installed, or a check fails. The program's output, which goes to ours, has the details.
+pub fn run(name: &str, args: &[String]) -> Result<(), Failed> {
+    let (source, dir) = (root().join("tests").join("floods"), target_dir().join("floods"));
+    let mut command = Command::new(clients::python().map_err(|e| Failed(e.to_string()))?);
+    command.arg(source.join("main.py")).arg(name).arg("--work").arg(dir.join("work"));
+    if !args.iter().any(|arg| arg.starts_with("--broker") || arg == "--help") {
+        command.arg("--broker").arg(compat::binary(None)?);
+    }
+    if name == "floods" {
+        let (mut go, flood) = (Command::new("go"), dir.join("flood"));
+        go.args(["build", "-buildvcs=false", "-o"]).arg(&flood).current_dir(&source);
+        run::run(go.env("GOTOOLCHAIN", "local").env("CGO_ENABLED", "0"))?;
+        command.arg("--flood").arg(flood);
+    }
+    run::run(command.args(args).env("PYTHONDONTWRITEBYTECODE", "1").stdin(Stdio::null()))
+}

@@ -1,0 +1,3 @@
+module chronik.tests/floods
+
+go 1.26.0
