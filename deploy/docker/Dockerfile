@@ -11,7 +11,7 @@ COPY deploy/docker/etc /etc
 RUN useradd --create-home kafka \
     && install --directory --owner kafka /var/lib/kafka/data \
     && mkdir --parents /opt/kafka/bin \
-    && for tool in topics console-producer console-consumer consumer-groups configs get-offsets delete-records broker-api-versions; do \
+    && for tool in topics console-producer console-consumer consumer-groups configs acls get-offsets delete-records broker-api-versions; do \
         ln --symbolic /usr/local/bin/chronik "/opt/kafka/bin/kafka-$tool.sh"; \
     done
 USER kafka

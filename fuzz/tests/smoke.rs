@@ -123,7 +123,7 @@ macro_rules! smoke_tests {
     };
 }
 
-smoke_tests! { frame request response records storage metadata metadata_log peer config }
+smoke_tests! { frame request response records storage metadata metadata_log peer config authentication }
 
 #[test]
 fn every_target_has_its_test() {

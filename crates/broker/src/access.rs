@@ -5,18 +5,25 @@ use std::sync::Arc;
 
 use chronik_config::{BrokerConfig, NodeListener};
 use chronik_metadata::Image;
+use chronik_metadata::controller::AUDIT_TOPIC;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
 use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
+use chronik_security::delegation::TokenHmac;
 use chronik_security::{Principal, Requester};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 
+use crate::audit::{Actor, Audit};
 use crate::origin::Origin;
 use crate::topics;
 
 /// Whether whoever speaks as a node of the cluster by `listener` may do so. ACLs do not say it: nodes have none before they have spoken to
 /// each other, and could not get them back.
 pub(crate) fn is_node(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
+    if origin.is_delegated {
+        return false;
+    }
     let rules = config.authorizer.as_ref();
     if rules.is_some_and(|rules| rules.super_users.contains(&origin.principal)) {
         return true;
@@ -24,21 +31,26 @@ pub(crate) fn is_node(config: &BrokerConfig, listener: &NodeListener, origin: &O
     if rules.is_some_and(|rules| !rules.allow_everyone_if_no_acl_found) {
         return false;
     }
-    // Where the nodes know each other nobody else is one of them.
-    let is_theirs = || match &listener.login {
-        Some(login) => origin.listener == listener.index && origin.principal.name == login.user,
-        None => origin.listener == listener.index,
-    };
-    !listener.authenticates || is_theirs()
+    // Where the nodes know each other nobody else is one of them; nor is a client that had to say who it is.
+    let is_open = || config.listeners.get(origin.listener).is_some_and(|own| !own.authenticates());
+    comes_as_nodes_do(listener, origin) || !listener.authenticates && is_open()
+}
+
+fn comes_as_nodes_do(listener: &NodeListener, origin: &Origin) -> bool {
+    origin.listener == listener.index && listener.login.as_ref().is_none_or(|login| origin.principal.name == login.user)
 }
 
 /// By the ACLs of the moment in which a request began. There is none without an authorizer: then everybody may do everything.
+///
+/// What is denied goes to the audit log, but for what nobody asked for: see [`Access::has`].
 pub(crate) struct Access {
-    principal: Arc<Principal>,
+    origin: Origin,
     host: Arc<str>,
     config: Arc<BrokerConfig>,
     image: Arc<Image>,
+    audit: Arc<Audit>,
     /// Of the request.
+    api: &'static str,
     pub(crate) version: i16,
     /// See [`Access::may_read`].
     readable: Mutex<BTreeMap<String, bool>>,
@@ -49,31 +61,88 @@ impl Access {
         origin: &Origin,
         config: Arc<BrokerConfig>,
         image: Arc<Image>,
-        version: i16,
+        audit: &Arc<Audit>,
+        (api, version): (&'static str, i16),
     ) -> Option<Arc<Self>> {
         config.authorizer.as_ref()?;
-        let (principal, host) = (origin.principal.clone(), origin.peer.ip().to_canonical().to_string().into());
-        Some(Arc::new(Access { principal, host, config, image, version, readable: Mutex::default() }))
+        let (host, audit) = (origin.peer.ip().to_canonical().to_string().into(), audit.clone());
+        let (origin, readable) = (origin.clone(), Mutex::default());
+        Some(Arc::new(Access { origin, host, config, image, audit, api, version, readable }))
     }
 
     /// By the ACLs of another moment: a request may wait for long.
     pub(crate) fn at(&self, image: Arc<Image>) -> Arc<Self> {
-        let (principal, host, config) = (self.principal.clone(), self.host.clone(), self.config.clone());
-        Arc::new(Access { principal, host, config, image, version: self.version, readable: Mutex::default() })
+        let (origin, host, config) = (self.origin.clone(), self.host.clone(), self.config.clone());
+        Arc::new(Access { origin, host, config, image, audit: self.audit.clone(), readable: Mutex::default(), ..*self })
+    }
+
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.origin.principal
     }
 
     /// Whether there is nothing that it may not do.
     pub(crate) fn is_unlimited(&self) -> bool {
-        self.config.authorizer.as_ref().is_some_and(|rules| rules.super_users.contains(&self.principal))
+        self.config.authorizer.as_ref().is_some_and(|rules| rules.super_users.contains(self.principal()))
     }
 
     fn who(&self) -> Requester<'_> {
-        Requester { principal: &self.principal, host: &self.host }
+        Requester { principal: self.principal(), host: &self.host }
     }
 
-    fn may(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        let rules = self.config.authorizer.as_ref();
-        rules.is_none_or(|rules| self.image.acls().allows(rules, self.who(), operation, resource_type, name))
+    fn actor(&self) -> Actor {
+        Actor { principal: Some(self.origin.principal.clone()), host: self.origin.peer.ip() }
+    }
+
+    /// Whether it has a right, where to lack it is no refusal: a list is shorter for it, or another right does as well.
+    pub(crate) fn has(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        match (resource_type, name, operation) {
+            (ResourceType::Topic, AUDIT_TOPIC, Operation::Write) if !self.is_another_node() => false,
+            // A short retention would delete it, and ACLs for all topics are common.
+            (ResourceType::Topic, AUDIT_TOPIC, Operation::Alter | Operation::AlterConfigs) => self.is_unlimited(),
+            _ => {
+                let rules = self.config.authorizer.as_ref();
+                rules.is_none_or(|rules| self.image.acls().allows(rules, self.who(), operation, resource_type, name))
+            }
+        }
+    }
+
+    /// And no administrator, as far as the two can be told apart.
+    fn is_another_node(&self) -> bool {
+        let by = &self.config.inter_broker.brokers;
+        let has_others = self.image.brokers().nth(1).is_some();
+        has_others && comes_as_nodes_do(by, &self.origin) && is_node(&self.config, by, &self.origin)
+    }
+
+    /// Whether it may do what it asks for.
+    pub(crate) fn may(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        let is_allowed = self.has(operation, resource_type, name);
+        if !is_allowed {
+            self.audit.refused("denied", &self.actor(), || {
+                let resource = format!("{}:{name}", resource_type.name());
+                json!({ "api": self.api, "resource": resource, "operation": operation.name() })
+            });
+        }
+        is_allowed
+    }
+
+    /// See [`Access::has`].
+    pub(crate) fn has_on_cluster(&self, operation: Operation) -> bool {
+        self.has(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Whether lists have this topic.
+    pub(crate) fn sees_topic(&self, name: &str) -> bool {
+        self.has(Operation::Describe, ResourceType::Topic, name)
+    }
+
+    /// Whether lists have a delegation token of somebody else, and with it its HMAC.
+    pub(crate) fn sees_token(&self, token_id: &str, owner: &str) -> bool {
+        self.has(Operation::Describe, ResourceType::DelegationToken, token_id)
+            || self.has(Operation::DescribeTokens, ResourceType::User, owner)
+    }
+
+    pub(crate) fn token_id(&self, hmac: &[u8]) -> Option<&str> {
+        Some(&self.image.delegation_token_by_digest(&TokenHmac(hmac.to_vec()).digest())?.token_id)
     }
 
     pub(crate) fn on_cluster(&self, operation: Operation) -> bool {
@@ -144,7 +213,7 @@ impl Access {
             return NONE_ASKED;
         }
         let is_allowed = |operation: &&Operation| {
-            operations & 1 << operation.number() != 0 && self.may(**operation, resource_type, name)
+            operations & 1 << operation.number() != 0 && self.has(**operation, resource_type, name)
         };
         Operation::ALL_KNOWN.iter().filter(is_allowed).fold(0, |bits, operation| bits | 1 << operation.number())
     }
@@ -152,5 +221,51 @@ impl Access {
     /// As [`Access::limit`], on the cluster.
     pub(crate) fn limit_on_cluster(&self, operations: i32) -> i32 {
         self.limit(operations, ResourceType::Cluster, CLUSTER_NAME)
+    }
+}
+
+/// Changes under way, which the audit log is told of when this is dropped: also where their client does not wait for the answer.
+pub(crate) struct Changes {
+    access: Arc<Access>,
+    asked: Vec<(String, Value)>,
+    outcomes: BTreeMap<String, i16>,
+}
+
+impl Changes {
+    /// In place of a resource: all that have no outcome of their own.
+    pub(crate) const ALL: String = String::new();
+
+    /// `asked`: resources, each with what is to become of it.
+    pub(crate) fn new(access: &Arc<Access>, asked: Vec<(String, Value)>) -> Self {
+        Changes { access: access.clone(), asked, outcomes: BTreeMap::new() }
+    }
+
+    pub(crate) fn asked(&self) -> &[(String, Value)] {
+        &self.asked
+    }
+
+    /// Takes the error codes of resources.
+    pub(crate) fn settle(&mut self, outcomes: impl IntoIterator<Item = (String, i16)>) {
+        for (resource, code) in outcomes {
+            // Nobody hides a change behind a second one that fails.
+            if self.outcomes.get(&resource) != Some(&ErrorCode::None.code()) {
+                self.outcomes.insert(resource, code);
+            }
+        }
+    }
+}
+
+impl Drop for Changes {
+    fn drop(&mut self) {
+        let (Access { audit, api, .. }, actor) = (&*self.access, self.access.actor());
+        for (resource, change) in &self.asked {
+            let details = |outcome| json!({ "api": api, "resource": resource, "change": change, "outcome": outcome });
+            let code = self.outcomes.get(resource).or(self.outcomes.get(&Changes::ALL));
+            match code.copied().and_then(ErrorCode::from_code) {
+                Some(ErrorCode::None) => audit.changed(&actor, details("OK")),
+                None | Some(ErrorCode::RequestTimedOut) => audit.changed(&actor, details("UNKNOWN")),
+                Some(error) => audit.refused("request.failed", &actor, || details(error.name())),
+            }
+        }
     }
 }

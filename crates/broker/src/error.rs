@@ -19,6 +19,8 @@ pub enum StartError {
     Metadata(#[from] chronik_quorum::StartError),
     #[error("metadata: {0}")]
     MetadataLog(OpenError),
+    #[error("metadata: {0}. Where other nodes share the metadata, and only there, this helps. {REJOIN}")]
+    MetadataDamaged(OpenError),
     #[error(
         "{error}; put the newest copy back, or go on without what is missing: start once with --set metadata.log.accept.end.offset={log_end_offset}, and the data of topics that it does not know is set aside"
     )]
@@ -31,6 +33,8 @@ pub enum StartError {
     Address { key: &'static str, address: String, source: std::io::Error },
     #[error("listener {listener}: {source}")]
     Tls { listener: String, source: chronik_tls::TlsError },
+    #[error("listener {listener}: sasl.oauthbearer.jwks.endpoint.url: {reason}")]
+    Jwks { listener: String, reason: String },
     #[error("ssl.principal.mapping.rules has no rule for the certificate of this node, {subject}")]
     UnmappedNode { subject: String },
     #[error(
@@ -63,6 +67,9 @@ impl From<OpenError> for StartError {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::Behind { log_end_offset, .. } => StartError::MetadataBehind { error, log_end_offset },
+            OpenError::Damaged { .. } | OpenError::AcknowledgedCut { .. } | OpenError::Snapshot { .. } => {
+                StartError::MetadataDamaged(error)
+            }
             error => StartError::MetadataLog(error),
         }
     }

@@ -33,6 +33,8 @@ mod quotas;
 
 mod access;
 
+mod audit;
+
 mod topics;
 
 mod settings;

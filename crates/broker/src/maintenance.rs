@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::task::blocking;
-use chronik_metadata::request::ElectLeaders;
+use chronik_metadata::request::{ElectLeaders, Request};
 use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::audit::Audit;
 use crate::directory::DataDir;
 use crate::groups::Groups;
 use crate::metrics::{Metrics, WINDOW};
@@ -29,6 +30,7 @@ pub(crate) struct Maintained {
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: Stop,
 }
@@ -39,6 +41,7 @@ pub(crate) fn start(broker: &Arc<Maintained>) {
     // What a crash has to scan is at most what was appended since.
     let checkpoint = Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
     repeat(broker, Arc::default(), LOOK_EVERY, |broker| {
+        broker.audit.turn_windows();
         broker.dir.check_in_place();
         if broker.controller.log().met_full_disk() {
             broker.dir.room().refused(&io::ErrorKind::StorageFull.into());
@@ -63,6 +66,10 @@ pub(crate) fn start(broker: &Arc<Maintained>) {
     );
     if let Some(interval_ms) = broker.settings.config().leader_balance_interval_ms {
         after_each(broker, move |_| Duration::from_millis(interval_ms), balance_leaders);
+    }
+    if let Some(tokens) = &broker.settings.config().delegation_tokens {
+        let pause = Duration::from_millis(tokens.expiry_check_interval_ms).max(LOOK_EVERY);
+        after_each(broker, move |_| pause, remove_expired_tokens);
     }
     // No pause at all would leave no time for anything else.
     let pause = |broker: &Maintained| Duration::from_millis(broker.settings.config().log_cleaner_backoff_ms);
@@ -99,6 +106,13 @@ async fn balance_leaders(broker: Arc<Maintained>) {
     if controller.log().leader().is_here && controller.image().brokers().nth(1).is_some() {
         // What did not work now may work the next time.
         let _ = controller.elect_leaders(ElectLeaders { unclean: false, partitions: None }).await;
+    }
+}
+
+async fn remove_expired_tokens(broker: Arc<Maintained>) {
+    if broker.controller.log().leader().is_here {
+        // They let nobody in meanwhile.
+        let _ = broker.controller.submit(Request::RemoveExpiredDelegationTokens).await;
     }
 }
 

@@ -13,10 +13,20 @@ pub(crate) struct Origin {
     pub(crate) local: SocketAddr,
     /// Who the client is, as far as the listener asks.
     pub(crate) principal: Arc<Principal>,
+    /// Whether it is that by a delegation token.
+    pub(crate) is_delegated: bool,
     /// The index of the listener in the configuration.
     pub(crate) listener: usize,
     /// Unique among the connections of this broker's life.
     pub(crate) connection_id: u64,
     /// Whether the request begun last has yet to take effect: it let others have their turn.
     pub(crate) is_beginning: Arc<AtomicBool>,
+}
+
+impl Origin {
+    /// Of a connection whose client has said nothing yet.
+    pub(crate) fn new(peer: SocketAddr, local: SocketAddr, listener: usize, connection_id: u64) -> Self {
+        let principal = Arc::new(Principal::anonymous());
+        Origin { peer, local, principal, is_delegated: false, listener, connection_id, is_beginning: Arc::default() }
+    }
 }

@@ -15,9 +15,10 @@ use tokio::sync::watch;
 use tracing::{error, info};
 
 use crate::api::Api;
+use crate::audit::Audit;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::{
-    Advertised, Mender, Peers, Reconciler, Registration, ReplicaFetchers, Session, create_initial_topics,
+    Advertised, AuditTopic, Mender, Peers, Reconciler, Registration, ReplicaFetchers, Session, create_initial_topics,
     create_initial_users,
 };
 use crate::directory::{Checkpoints, DataDir, Identity};
@@ -28,12 +29,15 @@ use crate::handlers::{admin, cluster, data, group};
 use crate::http::{self, Monitored};
 use crate::maintenance::{self, Maintained};
 use crate::metrics::Metrics;
-use crate::network::{self, Connections, Gate, Network, NodeAccounts, TlsListeners};
+use crate::network::{self, Connections, Gate, IdentityProviders, Network, NodeAccounts, TlsListeners};
 use crate::partitions::{Partitions, Side, Throttle, recover};
 use crate::quotas::ClientQuotas;
 use crate::settings::{LiveSettings, Loggers};
 use crate::stop::Stop;
 use metadata::Metadata;
+
+/// How long a stop waits for events of the audit log to reach their topic.
+const AUDIT_PATIENCE: Duration = Duration::from_secs(2);
 
 pub struct Broker {
     pub(crate) network: Arc<Network>,
@@ -76,6 +80,7 @@ impl Broker {
     ) -> Result<Arc<Broker>, StartError> {
         let pool = BlockPool::default();
         let tls = TlsListeners::load(&env, &config)?;
+        let identity_providers = IdentityProviders::start(&env, &config, &Stop::new(&stopping)).await?;
         let peers = Peers::new(&env, &config)?;
         let listeners = network::bind_all(&env, &config).await?;
         let http = network::bind_http(&env, &config).await?;
@@ -90,11 +95,15 @@ impl Broker {
         let responses = Arc::new(ResponseMemory::default());
         // Settings alone are read again as they change.
         let settings = Arc::new(LiveSettings::new(settings, config.clone()));
+        let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
         let network = Arc::new(Network {
             env: env.clone(),
             settings: settings.clone(),
             tls,
+            turnstile: Default::default(),
             node_accounts: NodeAccounts::new(&config, &env.random),
+            identity_providers,
+            audit: audit.clone(),
             api: Gate::default(),
             peers: peers.clone(),
             quotas: quotas.clone(),
@@ -111,7 +120,7 @@ impl Broker {
         let http_address = http.as_ref().map(|(address, _)| *address);
         let shown = http::Shown::default();
         if let Some((_, listener)) = http {
-            http::serve(&env, &shown, listener, Stop::new(&stopping));
+            http::serve(&network, &shown, listener);
         }
 
         let registration = Registration::new(&env, &config, dir.identity().directory_id, &addresses);
@@ -179,8 +188,11 @@ impl Broker {
                 dir: dir.clone(),
                 partitions: partitions.clone(),
                 changing_configs: Arc::default(),
+                deriving_credentials: Arc::default(),
                 surveying: surveying.clone(),
             },
+            audit: audit.clone(),
+            is_relieved: Arc::default(),
             clock: env.clock.clone(),
             controller: controller.clone(),
             quotas,
@@ -210,6 +222,7 @@ impl Broker {
             dir: dir.clone(),
             partitions: partitions.clone(),
             groups: groups.clone(),
+            audit: audit.clone(),
             metrics,
             stop: Stop::new(&stopping),
         });
@@ -232,10 +245,27 @@ impl Broker {
             peers: peers.clone(),
         };
         mender.start(Stop::new(&stopping));
-        let interval = Duration::from_millis(config.broker_heartbeat_interval_ms);
-        let session =
-            Session::new(env.clone(), controller.clone(), reconciler, peers, applicant, broker_epoch, interval);
-        let session = Arc::new(session);
+        let audit_topic = AuditTopic {
+            env: env.clone(),
+            settings: settings.clone(),
+            controller: controller.clone(),
+            partitions: partitions.clone(),
+            peers: peers.clone(),
+            audit,
+        };
+        let session = Arc::new(Session {
+            env: env.clone(),
+            controller: controller.clone(),
+            reconciler,
+            peers,
+            applicant,
+            broker_epoch,
+            interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
+            disk: dir.subscribe(),
+            is_relieved: api.is_relieved.clone(),
+            is_leaving: AtomicBool::new(false),
+            is_wrong: watch::Sender::new(None),
+        });
         session.start(Stop::new(&stopping));
         session.settled().await;
         // They may need others that are only starting.
@@ -246,6 +276,7 @@ impl Broker {
         create_initial_topics(&controller, &initial_topics, &settings, patience).await?;
         let api = Arc::new(api);
         network.api.open(api.clone());
+        audit_topic.start(Stop::new(&stopping));
         maintenance::start(&maintained);
         ready.store(true, Ordering::Release);
         let broker =
@@ -255,6 +286,8 @@ impl Broker {
 
     /// Stops serving, makes everything durable, and leaves the marker of a clean stop.
     pub async fn shutdown(&self) {
+        // What is left then is in the log alone.
+        let _ = tokio::time::timeout(AUDIT_PATIENCE, self.network.audit.all_stored()).await;
         self.session.leave().await;
         self.ready.store(false, Ordering::Release);
         self.stopping.send_replace(true);
@@ -304,6 +337,11 @@ impl Broker {
     /// Waits until this broker must not go on although its disk is well, and says why.
     pub async fn wrong(&self) -> String {
         self.session.wrong().await
+    }
+
+    /// Waits until the data directory has failed, and other brokers can serve in place of this one: it is to stop.
+    pub async fn disk_failed(&self) {
+        self.session.disk_failed().await;
     }
 
     /// Whether a write to the data directory failed.

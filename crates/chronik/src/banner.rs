@@ -25,7 +25,9 @@ pub fn print(broker: &Broker, config: &BrokerConfig, took_ms: u64) -> io::Result
     writeln!(out, "Chronik {} is ready after {took_ms} ms", env!("CARGO_PKG_VERSION"))?;
     writeln!(out, "  bootstrap.servers  {bootstrap}")?;
     if let Some(http) = broker.http_address().map(reachable) {
-        writeln!(out, "  health, metrics    http://{http}/readyz  http://{http}/metrics")?;
+        let has_tls = config.http_security_listener.is_some_and(|index| config.listeners[index].tls.is_some());
+        let scheme = if has_tls { "https" } else { "http" };
+        writeln!(out, "  health, metrics    {scheme}://{http}/readyz  {scheme}://{http}/metrics")?;
     }
     writeln!(out, "  data               {}  ({durability})", config.data_dir.display())?;
     let identity = broker.identity();

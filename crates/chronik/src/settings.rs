@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_config::{
     BrokerConfig, ConfigError, Entry, InitialTopic, Layer, Origin, Place, Settings, Warning, from_env,
-    parse_initial_topics, parse_properties,
+    parse_initial_topics, parse_jaas_file, parse_properties,
 };
 
 use crate::args::Start;
@@ -71,6 +71,11 @@ fn given(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Given, Failure> {
     let environment = from_env(variables);
     let initial_topics = environment.create_topics.as_deref().map(parse_initial_topics).transpose();
     let initial_topics = initial_topics.map_err(|e| Failure::Config(format!("KAFKA_CREATE_TOPICS: {e}")))?;
+    if let Some(name) = environment.jaas_file {
+        let entries = parse_jaas_file(&read(Path::new(&name))?);
+        let entries = entries.map_err(|expected| Failure::Config(format!("{name}: expected {expected}")))?;
+        layers.insert(0, Layer::new(Origin::File(name), entries));
+    }
     layers.push(environment.layer);
     layers.push(flags(args, ephemeral_dir)?);
     Ok(Given { layers, initial_topics, cluster_id: environment.cluster_id })
@@ -80,10 +85,13 @@ fn given(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Given, Failure> {
 /// here for those that do not.
 const STORES: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
 
+fn read(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path).map_err(|e| Failure::Config(format!("cannot read {}: {e}", path.display())))
+}
+
 fn file(path: &Path) -> Result<Layer, Failure> {
     let name = path.display().to_string();
-    let text = std::fs::read_to_string(path).map_err(|e| Failure::Config(format!("cannot read {name}: {e}")))?;
-    let mut entries = parse_properties(&text).map_err(|e| Failure::Config(format!("{name}: {e}")))?;
+    let mut entries = parse_properties(&read(path)?).map_err(|e| Failure::Config(format!("{name}: {e}")))?;
     let stores = entries.iter_mut().filter(|entry| STORES.iter().any(|store| entry.key.ends_with(store)));
     for entry in stores.filter(|entry| !entry.value.is_empty()) {
         let beside = path.with_file_name(entry.value.trim());

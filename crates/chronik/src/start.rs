@@ -58,11 +58,13 @@ pub fn run(args: &Start) -> Result<(), Failure> {
         let _ = banner::print(&broker, &config, began.elapsed().as_millis() as u64);
         // Not within the log's line, which is not looked at where nobody wants it.
         let wrong = tokio::select! {
+            biased;
             signal = signal => {
                 info!("stopping on {:?}", signal.map_err(no_signals)?);
                 None
             }
             reason = broker.wrong() => Some(reason),
+            () = broker.disk_failed() => None,
         };
         broker.shutdown().await;
         if let Some(reason) = wrong {
@@ -112,6 +114,7 @@ pub fn failure(e: StartError) -> Failure {
         | StartError::InitialUser { .. }
         | StartError::Address { .. }
         | StartError::Tls { .. }
+        | StartError::Jwks { .. }
         | StartError::UnmappedNode { .. }
         | StartError::OrdinaryNode { .. }
         | StartError::AnonymousNodes { .. }
@@ -134,6 +137,7 @@ pub fn failure(e: StartError) -> Failure {
         | StartError::GivenUp(_)
         | StartError::Metadata(_)
         | StartError::MetadataLog(_)
+        | StartError::MetadataDamaged(_)
         | StartError::MetadataBehind { .. }
         | StartError::Checkpoint(_)
         | StartError::Recovery(_) => Failure::Storage(e.to_string()),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_client::{Client, ClientOptions, ClientTls, Connector, Login, Mechanism};
 use chronik_config::{
-    HostPort, LoginModule, Password, SecurityProtocol, Store, TlsVersions, WrongStore, parse_properties,
+    HostPort, LoginModule, Password, SecurityProtocol, Store, TlsVersions, Url, WrongStore, parse_properties,
 };
 use chronik_env::real::{RealDisk, RealNet};
 
@@ -102,12 +102,23 @@ fn tls(settings: &Settings, protocol: SecurityProtocol) -> Result<Option<Connect
 fn login(settings: &Settings) -> Result<Login, String> {
     let get = |key: &str| settings.get(key).map_or("", |value| value.trim());
     let mechanism = Mechanism::parse(get("sasl.mechanism"))
-        .ok_or("sasl.mechanism: one of SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN is expected")?;
+        .ok_or("sasl.mechanism: one of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER is expected")?;
+    if mechanism == Mechanism::OAuthBearer {
+        const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+        let Some(Url::File(path)) = Url::parse(get(URL)) else {
+            return Err(format!(
+                "{URL}: file: with the path of a token is expected; these commands ask no identity provider"
+            ));
+        };
+        let password = Password::new(read_text(&path).map_err(|e| format!("{URL}: {e}"))?.trim().to_owned());
+        return Ok(Login { mechanism, user: String::new(), password, is_delegated: false });
+    }
     let module = LoginModule::parse(get("sasl.jaas.config")).map_err(|e| format!("sasl.jaas.config: expected {e}"))?;
     let option = |name: &str| {
         module.options.get(name).cloned().ok_or_else(|| format!("sasl.jaas.config: the option {name} is missing"))
     };
-    Ok(Login { mechanism, user: option("username")?, password: Password::new(option("password")?) })
+    let is_delegated = option("tokenauth").is_ok_and(|value| value.eq_ignore_ascii_case("true"));
+    Ok(Login { mechanism, user: option("username")?, password: Password::new(option("password")?), is_delegated })
 }
 
 pub fn milliseconds(value: &str) -> Result<Duration, String> {

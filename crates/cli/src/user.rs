@@ -73,19 +73,17 @@ pub async fn run(args: Args) -> Result<(), Failure> {
                 Scram::Sha512 => Mechanism::ScramSha512,
             });
             let set = |mechanism| CredentialChange::Set { mechanism, password: password.clone(), iterations };
-            let mut changes: Vec<_> = Vec::new();
+            // Apache Kafka takes one change of a user in a request.
             for mechanism in mechanisms {
-                changes.push(set(mechanism));
+                client.alter_user(&name, &[set(mechanism)]).await?;
                 report.row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("set")]);
             }
-            client.alter_user(&name, &changes).await?;
         }
         Command::Remove(Remove { name }) => {
             let known = client.describe_users(Some(std::slice::from_ref(&name))).await?;
             let known: Vec<_> = known.into_iter().flat_map(|user| user.mechanisms).collect();
-            let changes: Vec<_> = known.iter().map(|(mechanism, _)| CredentialChange::Remove(*mechanism)).collect();
-            client.alter_user(&name, &changes).await?;
             for (mechanism, iterations) in known {
+                client.alter_user(&name, &[CredentialChange::Remove(mechanism)]).await?;
                 report.row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("removed")]);
             }
         }

@@ -19,7 +19,10 @@ const AUTHENTICATE_VERSION: i16 = 1;
 pub struct Login {
     pub mechanism: Mechanism,
     pub user: String,
+    /// Of OAUTHBEARER the token.
     pub password: Password,
+    /// Whether user and password are the id and the HMAC of a delegation token.
+    pub is_delegated: bool,
 }
 
 /// Why a broker does not let a client in, or is not to be trusted.
@@ -44,8 +47,10 @@ impl Login {
         }
         check(answer.error_code, None)?;
         let nonce = Random::from_os().uuid().simple().to_string();
-        let (mut token, mut exchange) =
-            ClientExchange::begin(self.mechanism, &self.user, self.password.reveal(), &nonce);
+        let (mut token, mut exchange) = match self.mechanism.hash().filter(|_| self.is_delegated) {
+            Some(hash) => ClientExchange::begin_delegated(hash, &self.user, self.password.reveal(), &nonce),
+            None => ClientExchange::begin(self.mechanism, &self.user, self.password.reveal(), &nonce),
+        };
         while let Some(next) = exchange.answer(&say(connection, token).await?)? {
             token = next;
         }

@@ -7,14 +7,15 @@ use std::path::PathBuf;
 use chronik_security::AuthorizerRules;
 
 use crate::authorizer;
-use crate::error::{ConfigError, Warning};
+use crate::error::{ConfigError, ListenerError, Warning};
 use crate::groups_config::GroupsConfig;
 use crate::initial_topics::InitialTopic;
 use crate::inter_broker::{self, InterBrokerConfig};
 use crate::layer::Origin;
 use crate::listener::{self, HostPort, Listener};
-use crate::protection;
+use crate::protection::{self, Half};
 use crate::quorum::{self, QuorumConfig};
+use crate::sasl::{self, DelegationTokenConfig};
 use crate::settings::Settings;
 
 /// When an acknowledged batch is durable.
@@ -56,6 +57,12 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// `http.listener`; `None` when it is set to nothing.
     pub http_listener: Option<HostPort>,
+    /// `http.security.listener.name`: which of the listeners it is. That one authenticates.
+    pub http_security_listener: Option<usize>,
+    /// `None` = there are none.
+    pub delegation_tokens: Option<DelegationTokenConfig>,
+    /// `audit.topic.enable`, where there is an authorizer.
+    pub has_audit_topic: bool,
     /// `authorizer.class.name` with `super.users` and `allow.everyone.if.no.acl.found`; `None` = there is none.
     pub authorizer: Option<AuthorizerRules>,
     /// `allow.insecure.listeners`
@@ -86,8 +93,8 @@ pub struct BrokerConfig {
     pub socket_request_max_bytes: u32,
     /// `max.connections`
     pub max_connections: usize,
-    /// `max.connections.per.ip`
-    pub max_connections_per_ip: usize,
+    /// `max.connections.per.ip`; `None` where it is not set.
+    pub max_connections_per_ip: Option<usize>,
     /// `max.connections.per.ip.overrides`
     pub max_connections_by_ip: BTreeMap<IpAddr, usize>,
     /// `max.connection.creation.rate`: new ones a second, from anywhere; `None` where it is not set.
@@ -170,8 +177,15 @@ impl BrokerConfig {
         protection::refuse(settings, &listeners)?;
         let http_listener = http_listener(settings)?;
         let insecure = settings.bool("allow.insecure.listeners");
+        let http_security_listener = http_security_listener(settings, &listeners)?;
+        let authorizer = authorizer::resolve(settings)?;
         if !insecure {
-            refuse_exposed(settings, &listeners, http_listener.as_ref())?;
+            let is_http_secured = http_security_listener.is_some_and(|index| listeners[index].tls.is_some());
+            refuse_exposed(settings, &listeners, http_listener.as_ref().filter(|_| !is_http_secured))?;
+            if let Some(Half { key, at, needs }) = protection::halves(settings, &listeners, authorizer.is_some()).pop()
+            {
+                return Err(ConfigError::HalfSecured { key, at, needs });
+            }
         }
         if settings.bool(DRAIN) && settings.set_at(DRAIN).origin != Origin::BrokerDynamic {
             return Err(settings.invalid(DRAIN, "false: a broker is drained while it runs, by `chronik node drain`"));
@@ -191,7 +205,10 @@ impl BrokerConfig {
             rack: settings.text("broker.rack").filter(|rack| !rack.is_empty()),
             listeners,
             http_listener,
-            authorizer: authorizer::resolve(settings)?,
+            http_security_listener,
+            delegation_tokens: sasl::delegation_tokens(settings),
+            has_audit_topic: authorizer.is_some() && settings.bool("audit.topic.enable"),
+            authorizer,
             insecure,
             data_dir: data_dir(settings)?,
             accepted_metadata_end: limit(settings, "metadata.log.accept.end.offset"),
@@ -210,7 +227,9 @@ impl BrokerConfig {
             socket_listen_backlog: small(settings, "socket.listen.backlog.size"),
             socket_request_max_bytes: small(settings, "socket.request.max.bytes"),
             max_connections: size(settings, "max.connections"),
-            max_connections_per_ip: size(settings, "max.connections.per.ip"),
+            max_connections_per_ip: settings
+                .setting("max.connections.per.ip")
+                .map(|_| size(settings, "max.connections.per.ip")),
             max_connections_by_ip: max_connections_by_ip(settings)?,
             max_connection_creation_rate: settings
                 .setting("max.connection.creation.rate")
@@ -255,11 +274,6 @@ impl BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// How many connections one address may have.
-    pub fn max_connections_of(&self, ip: IpAddr) -> usize {
-        self.max_connections_by_ip.get(&ip).copied().unwrap_or(self.max_connections_per_ip)
-    }
-
     /// Whether clients have other listeners than this one, by which the nodes reach each other.
     pub fn is_for_nodes_alone(&self, listener: usize) -> bool {
         let others = || self.listeners.iter().filter(|listener| !listener.controller).count() > 1;
@@ -269,7 +283,8 @@ impl BrokerConfig {
 
     /// What was set and means nothing with all other settings as they are.
     pub fn unheeded(&self, settings: &Settings) -> Vec<Warning> {
-        protection::unheeded(settings, &self.listeners, self.authorizer.is_some())
+        let halves = protection::halves(settings, &self.listeners, self.authorizer.is_some());
+        halves.into_iter().map(|Half { key, at, .. }| Warning::NotHonoured { key, at }).collect()
     }
 }
 
@@ -328,10 +343,18 @@ fn refuse_exposed(settings: &Settings, listeners: &[Listener], http: Option<&Hos
     for listener in listeners {
         listener.refuse_exposed(settings)?;
     }
-    if let Some(address) = http {
-        listener::refuse_exposed("http.listener", address, || settings.set_at("http.listener"))?;
+    if let Some(address) = http.filter(|address| !address.is_loopback()) {
+        let at = settings.set_at("http.listener").into();
+        return Err(ListenerError::ExposedHttp { address: address.to_string(), at }.into());
     }
     Ok(())
+}
+
+fn http_security_listener(settings: &Settings, listeners: &[Listener]) -> Result<Option<usize>, ConfigError> {
+    const KEY: &str = "http.security.listener.name";
+    let Some(name) = settings.text(KEY).filter(|name| !name.is_empty()) else { return Ok(None) };
+    let found = listeners.iter().position(|own| own.name.eq_ignore_ascii_case(&name) && own.authenticates());
+    found.map(Some).ok_or_else(|| settings.invalid(KEY, "a listener with SASL, or with ssl.client.auth=required"))
 }
 
 fn http_listener(settings: &Settings) -> Result<Option<HostPort>, ConfigError> {

@@ -51,6 +51,8 @@ pub struct Environment {
     pub create_topics: Option<String>,
     /// `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`: the cluster id for a new data directory.
     pub cluster_id: Option<String>,
+    /// The file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`: see [`crate::parse_jaas_file`].
+    pub jaas_file: Option<String>,
 }
 
 /// Reads variables named `KAFKA_*`, `KAFKA_CFG_*` and `CHRONIK_*`; of several that name one key the later prefix wins.
@@ -59,6 +61,7 @@ pub struct Environment {
 pub fn from_env(variables: impl Iterator<Item = (String, String)>) -> Environment {
     let mut found: Vec<(usize, Entry)> = Vec::new();
     let (mut create_topics, mut cluster_id) = (Ranked::default(), Ranked::default());
+    let mut jaas_file = None;
     for (name, value) in variables {
         match name.as_str() {
             "CHRONIK_CREATE_TOPICS" => create_topics.offer(1, value),
@@ -66,13 +69,19 @@ pub fn from_env(variables: impl Iterator<Item = (String, String)>) -> Environmen
             "CLUSTER_ID" => cluster_id.offer(2, value),
             "KAFKA_CLUSTER_ID" => cluster_id.offer(1, value),
             "KAFKA_KRAFT_CLUSTER_ID" => cluster_id.offer(0, value),
+            "KAFKA_OPTS" => jaas_file = jaas_file_in(&value),
             _ => found.extend(entry(name, value)),
         }
     }
     found.sort_by(|(rank, entry), (other_rank, other)| (rank, variable(entry)).cmp(&(other_rank, variable(other))));
     let entries = found.into_iter().map(|(_, entry)| entry).collect();
     let layer = Layer::new(Origin::Environment, entries);
-    Environment { layer, create_topics: create_topics.value(), cluster_id: cluster_id.value() }
+    Environment { layer, create_topics: create_topics.value(), cluster_id: cluster_id.value(), jaas_file }
+}
+
+fn jaas_file_in(options: &str) -> Option<String> {
+    let mut options = options.split_whitespace().rev().map(|option| option.trim_matches('"'));
+    options.find_map(|option| option.strip_prefix("-Djava.security.auth.login.config=")).map(str::to_owned)
 }
 
 /// The best of several values that are offered in any order.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use chronik_security::sasl::Mechanism;
+
 use crate::layer::SetAt;
 
 /// Why the broker's configuration was refused. The server exits with 78.
@@ -29,6 +31,11 @@ pub enum ConfigError {
         listed(.0)
     )]
     Unprotected(Vec<(String, SetAt)>),
+    #[error(
+        "{key} ({at}) protects nothing without {needs}; add that, take it out, \
+         or accept it with --insecure (allow.insecure.listeners=true)"
+    )]
+    HalfSecured { key: String, at: Box<SetAt>, needs: &'static str },
     #[error(transparent)]
     Listener(#[from] ListenerError),
 }
@@ -76,13 +83,13 @@ pub enum ListenerError {
     NobodyTrusted { listener: String, at: Box<SetAt> },
     #[error(
         "other nodes are named, and this one cannot log in at their listener {listener}; add username and password to \
-         listener.name.{}.sasl.jaas.config, the same on all nodes",
+         listener.name.{}.sasl.jaas.config, the same on all nodes, for SCRAM or PLAIN",
         listener.to_ascii_lowercase()
     )]
     NoNodeLogin { listener: String },
     #[error(
         "listener {listener} offers {mechanism} ({at}), which is not known here; \
-         set sasl.enabled.mechanisms to some of SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN"
+         set sasl.enabled.mechanisms to some of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER"
     )]
     Mechanism { listener: String, mechanism: String, at: Box<SetAt> },
     #[error(
@@ -96,10 +103,20 @@ pub enum ListenerError {
     )]
     NoPasswords { listener: String },
     #[error(
-        "listener {listener} offers PLAIN without TLS ({at}): everyone on the way could read passwords; \
+        "listener {listener} offers {mechanism} without TLS ({at}): everyone on the way could read passwords or tokens; \
          use SCRAM-SHA-256, a loopback address, or accept it with --insecure (allow.insecure.listeners=true)"
     )]
-    ReadablePasswords { listener: String, at: Box<SetAt> },
+    ReadablePasswords { listener: String, mechanism: Mechanism, at: Box<SetAt> },
+    #[error(
+        "listener {listener} offers OAUTHBEARER, and has nothing to verify tokens by: unsigned ones are never taken; \
+         set sasl.oauthbearer.jwks.endpoint.url to where the keys of the identity provider are"
+    )]
+    NoVerifier { listener: String },
+    #[error(
+        "http.listener would serve {address} to the network without TLS or without authentication ({at}); use a loopback address, \
+         name a listener that has both in http.security.listener.name, or accept it with --insecure (allow.insecure.listeners=true)"
+    )]
+    ExposedHttp { address: String, at: Box<SetAt> },
     #[error("advertised.listeners names {name} ({at}), which is not among the listeners")]
     AdvertisedUnknown { name: String, at: Box<SetAt> },
     #[error(

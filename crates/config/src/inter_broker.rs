@@ -84,7 +84,9 @@ fn login(settings: &Settings, listener: &Listener) -> Result<Option<NodeLogin>, 
         false => "sasl.mechanism.inter.broker.protocol",
     };
     let wanted = settings.text(key).and_then(|name| Mechanism::parse(&name));
-    let mechanism = wanted.filter(|wanted| sasl.mechanisms.contains(wanted)).unwrap_or(sasl.mechanisms[0]);
+    // Nodes have passwords, not tokens: no identity provider is to keep them apart.
+    let is_usable = |mechanism: &Mechanism| sasl.mechanisms.contains(mechanism) && *mechanism != Mechanism::OAuthBearer;
+    let Some(mechanism) = wanted.iter().chain(&sasl.mechanisms).copied().find(is_usable) else { return Ok(None) };
     let login = sasl::login(&OfListener::new(settings, &listener.name), mechanism)?;
     Ok(login.map(|(user, password)| NodeLogin { mechanism, user, password }))
 }

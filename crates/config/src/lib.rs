@@ -21,6 +21,7 @@ mod layer;
 mod listener;
 mod lists;
 mod nearest;
+mod oauth;
 mod of_listener;
 mod properties;
 mod protection;
@@ -44,17 +45,18 @@ pub use error::{ConfigError, DynamicConfigError, ListenerError, ResourceConfigEr
 pub use groups_config::{CommitAcks, ConsumerGroupsConfig, GroupsConfig, MigrationPolicy};
 pub use initial_topics::{InitialTopic, parse_initial_topics};
 pub use inter_broker::{InterBrokerConfig, NodeListener, NodeLogin};
-pub use jaas::LoginModule;
+pub use jaas::{LoginModule, parse_jaas_file};
 pub use key::{Dynamic, Importance, Key, Kind, Scope, Status, Validator};
 pub use layer::{Entry, Layer, Origin, Place, SetAt};
 pub use listener::{HostPort, Listener, SecurityProtocol};
 pub use lists::{append_to_list, subtract_from_list};
 pub use nearest::nearest;
+pub use oauth::{OAuthConfig, Url};
 pub use properties::{PropertiesError, parse_properties};
 pub use quorum::QuorumConfig;
 pub use reference::reference_markdown;
 pub use resources::{validate_client_metrics, validate_group_overrides};
-pub use sasl::SaslConfig;
+pub use sasl::{DelegationTokenConfig, SaslConfig};
 pub use settings::{Setting, Settings, validate_dynamic};
 pub use tls::{CIPHER_SUITES, ClientAuth, Store, StoreContent, TlsConfig, TlsVersions, WrongStore};
 pub use topic_config::{

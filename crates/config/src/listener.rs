@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
-use chronik_security::sasl::Mechanism;
-
 use crate::error::{ConfigError, ListenerError};
 use crate::layer::{Origin, SetAt};
 use crate::of_listener::OfListener;
@@ -271,30 +269,20 @@ impl Listener {
 
     /// Refuses a listener that would serve anyone on the network, or would have passwords read by anyone.
     pub(crate) fn refuse_exposed(&self, settings: &Settings) -> Result<(), ListenerError> {
-        if self.sasl.is_none() && self.authenticates() {
+        if self.address.is_loopback() {
             return Ok(());
         }
-        let Some(sasl) = &self.sasl else {
-            let key = source(settings);
-            return refuse_exposed(key, &self.address, || settings.set_at(key));
-        };
-        let is_readable = self.security_protocol == SecurityProtocol::SaslPlaintext && !self.address.is_loopback();
-        if is_readable && sasl.mechanisms.contains(&Mechanism::Plain) {
-            let at = OfListener::new(settings, &self.name).set_at("sasl.enabled.mechanisms").into();
-            return Err(ListenerError::ReadablePasswords { listener: self.name.clone(), at });
+        if !self.authenticates() {
+            let (key, address) = (source(settings), self.address.to_string());
+            return Err(ListenerError::Exposed { key, address, at: settings.set_at(key).into() });
         }
-        Ok(())
+        let mut mechanisms = self.sasl.iter().flat_map(|sasl| sasl.mechanisms.iter().copied());
+        match mechanisms.find(|mechanism| self.tls.is_none() && mechanism.hash().is_none()) {
+            None => Ok(()),
+            Some(mechanism) => {
+                let at = OfListener::new(settings, &self.name).set_at("sasl.enabled.mechanisms").into();
+                Err(ListenerError::ReadablePasswords { listener: self.name.clone(), mechanism, at })
+            }
+        }
     }
-}
-
-/// Refuses an address that would serve anyone on the network without authentication.
-pub(crate) fn refuse_exposed(
-    key: &'static str,
-    address: &HostPort,
-    at: impl FnOnce() -> SetAt,
-) -> Result<(), ListenerError> {
-    if address.is_loopback() {
-        return Ok(());
-    }
-    Err(ListenerError::Exposed { key, address: address.to_string(), at: Box::new(at()) })
 }

@@ -1,5 +1,7 @@
 //! The settings of one listener: what is set for it alone (`listener.name.<listener>.<key>`) counts before what is set for all.
 
+use chronik_security::sasl::Mechanism;
+
 use crate::error::ConfigError;
 use crate::layer::SetAt;
 use crate::settings::Settings;
@@ -7,18 +9,29 @@ use crate::value::{Password, Value};
 
 pub(crate) struct OfListener<'a> {
     settings: &'a Settings,
-    prefix: String,
+    /// The narrowest first.
+    prefixes: Vec<String>,
 }
 
 impl<'a> OfListener<'a> {
     pub(crate) fn new(settings: &'a Settings, listener: &str) -> Self {
-        OfListener { settings, prefix: format!("listener.name.{}.", listener.to_ascii_lowercase()) }
+        OfListener { settings, prefixes: vec![format!("listener.name.{}.", listener.to_ascii_lowercase())] }
+    }
+
+    /// Those of one of its mechanisms: `listener.name.<listener>.<mechanism>.<key>` counts first.
+    pub(crate) fn of_mechanism(&self, mechanism: Mechanism) -> Self {
+        let narrowed = format!("{}{}.", self.prefixes[0], mechanism.name().to_ascii_lowercase());
+        OfListener { settings: self.settings, prefixes: [&[narrowed], &self.prefixes[..]].concat() }
     }
 
     /// The name under which a key is set that counts here.
     pub(crate) fn name(&self, key: &str) -> String {
-        let narrowed = format!("{}{key}", self.prefix);
-        if self.settings.setting(&narrowed).is_some() { narrowed } else { key.to_owned() }
+        let mut narrowed = self.prefixes.iter().map(|prefix| format!("{prefix}{key}"));
+        narrowed.find(|name| self.settings.setting(name).is_some()).unwrap_or_else(|| key.to_owned())
+    }
+
+    pub(crate) fn is_insecure(&self) -> bool {
+        self.settings.bool("allow.insecure.listeners")
     }
 
     pub(crate) fn set_at(&self, key: &str) -> SetAt {

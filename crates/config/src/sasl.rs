@@ -6,8 +6,10 @@ use chronik_security::sasl::Mechanism;
 
 use crate::error::{ConfigError, ListenerError};
 use crate::jaas::LoginModule;
+use crate::oauth::{self, OAuthConfig};
 use crate::of_listener::OfListener;
-use crate::value::Password;
+use crate::settings::Settings;
+use crate::value::{Password, Value};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
@@ -22,12 +24,34 @@ pub struct SaslConfig {
     pub passwords: BTreeMap<String, Password>,
     /// Whom the login module of SCRAM names: a user that exists from the first start on.
     pub login: Option<(String, Password)>,
-    /// `connections.max.reauth.ms`: how long a session lasts; `None` = for ever.
-    pub max_reauth_ms: Option<u64>,
+    /// There where OAUTHBEARER is offered.
+    pub oauth: Option<OAuthConfig>,
+    /// `connections.max.reauth.ms`: how long a session lasts, of those mechanisms for which that is not for ever.
+    pub max_reauth_ms: BTreeMap<Mechanism, u64>,
     /// `connection.failed.authentication.delay.ms`
     pub failed_authentication_delay_ms: u64,
     /// `sasl.server.max.receive.size`: the most bytes of a request before somebody is let in.
     pub max_receive_bytes: u32,
+}
+
+/// `delegation.token.*`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DelegationTokenConfig {
+    pub secret_key: Password,
+    pub expiry_time_ms: i64,
+    pub max_lifetime_ms: i64,
+    pub expiry_check_interval_ms: u64,
+}
+
+/// `None` without a secret key.
+pub(crate) fn delegation_tokens(settings: &Settings) -> Option<DelegationTokenConfig> {
+    let Some(Value::Password(secret_key)) = settings.value("delegation.token.secret.key") else { return None };
+    (!secret_key.reveal().trim().is_empty()).then(|| DelegationTokenConfig {
+        secret_key,
+        expiry_time_ms: settings.long("delegation.token.expiry.time.ms"),
+        max_lifetime_ms: settings.long("delegation.token.max.lifetime.ms"),
+        expiry_check_interval_ms: settings.long("delegation.token.expiry.check.interval.ms").unsigned_abs(),
+    })
 }
 
 /// # Errors
@@ -50,13 +74,22 @@ pub(crate) fn resolve(listener: &str, settings: &OfListener<'_>) -> Result<SaslC
         true => passwords(listener, settings)?,
         false => BTreeMap::new(),
     };
-    let scram = mechanisms.iter().find(|mechanism| mechanism.hash().is_some());
-    let login = scram.map(|scram| login(settings, *scram)).transpose()?.flatten();
+    let scram = mechanisms.iter().filter(|mechanism| mechanism.hash().is_some());
+    let logins = scram.map(|scram| login(settings, *scram)).collect::<Result<Vec<_>, _>>()?;
+    let oauth = mechanisms.contains(&Mechanism::OAuthBearer).then(|| {
+        let module = login_module(settings, Mechanism::OAuthBearer)?;
+        oauth::resolve(listener, &settings.of_mechanism(Mechanism::OAuthBearer), module)
+    });
+    let max_reauth_ms = |mechanism: &Mechanism| {
+        let ms = settings.of_mechanism(*mechanism).long("connections.max.reauth.ms");
+        (ms > 0).then_some((*mechanism, ms.unsigned_abs()))
+    };
     Ok(SaslConfig {
+        max_reauth_ms: mechanisms.iter().filter_map(max_reauth_ms).collect(),
         mechanisms,
         passwords,
-        login,
-        max_reauth_ms: u64::try_from(settings.long("connections.max.reauth.ms")).ok().filter(|ms| *ms > 0),
+        login: logins.into_iter().flatten().next(),
+        oauth: oauth.transpose()?,
         failed_authentication_delay_ms: settings.long("connection.failed.authentication.delay.ms").unsigned_abs(),
         max_receive_bytes: u32::try_from(settings.long("sasl.server.max.receive.size")).unwrap_or(u32::MAX),
     })
@@ -74,19 +107,17 @@ pub(crate) fn login(
 
 /// Where Kafka looks for the login module of a mechanism, and where people put it.
 fn login_module(settings: &OfListener<'_>, mechanism: Mechanism) -> Result<Option<LoginModule>, ConfigError> {
-    let narrowed = format!("{}.{JAAS}", mechanism.name().to_ascii_lowercase());
-    let key = if settings.password(&narrowed).is_some() { narrowed.as_str() } else { JAAS };
-    let Some(text) = settings.password(key) else { return Ok(None) };
-    let module = LoginModule::parse(text.reveal()).map_err(|expected| settings.invalid(key, expected))?;
-    let is_plain = module.class.ends_with(".PlainLoginModule");
-    let is_scram = module.class.ends_with(".ScramLoginModule");
-    match mechanism {
-        Mechanism::Plain if is_plain => Ok(Some(module)),
-        Mechanism::ScramSha256 | Mechanism::ScramSha512 if is_scram => Ok(Some(module)),
-        // One for all of a listener may be that of another mechanism.
-        _ if key == JAAS && (is_plain || is_scram) => Ok(None),
-        _ => Err(settings.invalid(key, "Kafka's PlainLoginModule or ScramLoginModule, as the mechanism has it")),
+    let own = settings.of_mechanism(mechanism);
+    let Some(text) = own.password(JAAS) else { return Ok(None) };
+    let modules = LoginModule::parse_all(text.reveal()).map_err(|expected| own.invalid(JAAS, expected))?;
+    // Those for all of a listener may be of other mechanisms.
+    let is_for_all = own.name(JAAS) == settings.name(JAAS);
+    let possible = if is_for_all { &Mechanism::ALL[..] } else { &[mechanism] };
+    if !modules.iter().all(|module| possible.iter().any(|mechanism| module.is_of(*mechanism))) {
+        let expected = "Kafka's PlainLoginModule, ScramLoginModule or OAuthBearerLoginModule, as the mechanism has it";
+        return Err(own.invalid(JAAS, expected));
     }
+    Ok(modules.into_iter().find(|module| module.is_of(mechanism)))
 }
 
 fn passwords(listener: &str, settings: &OfListener<'_>) -> Result<BTreeMap<String, Password>, ConfigError> {

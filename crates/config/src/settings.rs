@@ -110,7 +110,7 @@ impl Settings {
             let (name, at) = (name.clone(), Box::new(last.at.clone()));
             match key.status {
                 Status::Retired => Some(Warning::Retired { key: name, at }),
-                Status::Ignored | Status::Protecting if changes => Some(Warning::NotHonoured { key: name, at }),
+                Status::Ignored if changes => Some(Warning::NotHonoured { key: name, at }),
                 _ => None,
             }
         };

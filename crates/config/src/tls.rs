@@ -61,6 +61,8 @@ impl TlsVersions {
             match name.trim() {
                 "TLSv1.2" => versions.v1_2 = true,
                 "TLSv1.3" => versions.v1_3 = true,
+                // Many files name them still. Java has them switched off as well.
+                "TLSv1" | "TLSv1.1" => {}
                 _ => return None,
             }
         }

@@ -225,7 +225,8 @@ fn a_listener_that_lacks_something_says_what() {
     }
 }
 
-/// What is left over from a broker with SSL and SASL listeners. Where there are none it protects nothing in Kafka either.
+/// What is left over from a broker with SSL and SASL listeners. Where there are none it protects nothing in Kafka either, and the image
+/// starts with it.
 #[test]
 fn what_serves_other_listeners_is_passed_over_and_told() {
     let left_over = [
@@ -248,7 +249,11 @@ fn what_serves_other_listeners_is_passed_over_and_told() {
         ("KAFKA_SSL_TRUSTSTORE_LOCATION", "/etc/kafka/secrets/b.jks"),
         ("KAFKA_SSL_TRUSTSTORE_PASSWORD", "hunter2"),
     ];
-    let all = left_over.iter().chain(&heeded).map(|(name, value)| (name.to_string(), value.to_string()));
+    let all = left_over
+        .iter()
+        .chain(&heeded)
+        .chain(&[("KAFKA_ALLOW_INSECURE_LISTENERS", "true")])
+        .map(|(name, value)| (name.to_string(), value.to_string()));
     let (settings, warnings) = Settings::parse(&[from_env(all).layer]).expect("all are known");
     let config = BrokerConfig::resolve(&settings).expect("no protection is asked for");
     let told: Vec<String> = warnings.iter().chain(&config.unheeded(&settings)).map(ToString::to_string).collect();

@@ -303,7 +303,8 @@ fn a_tls_listener_beyond_loopback_asks_who_clients_are() {
     let with_sasl = format!("listeners=SASL_SSL://0.0.0.0:1\n{keys}{plain}\nssl.client.auth=required");
     // Who says so by SASL needs a certificate only where that is set for the listener itself.
     let tls = |text: &str| broker(text).listeners[0].tls.clone().expect("TLS").client_auth;
-    assert_eq!(tls(&with_sasl), ClientAuth::None);
+    assert!(refusal(&[file(&with_sasl)]).contains("listener.name.NAME.ssl.client.auth"));
+    assert_eq!(tls(&format!("{with_sasl}\nallow.insecure.listeners=true")), ClientAuth::None);
     assert_eq!(tls(&format!("{with_sasl}\nlistener.name.sasl_ssl.ssl.client.auth=required")), ClientAuth::Required);
 }
 

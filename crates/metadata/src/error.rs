@@ -549,6 +549,33 @@ impl AlterScramError {
     }
 }
 
+/// Why a delegation token is not made, or stays as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum DelegationTokenError {
+    #[error("there is no such delegation token")]
+    NotFound,
+    #[error("the delegation token is for others to renew and expire")]
+    OwnerMismatch,
+    #[error("the delegation token has expired")]
+    Expired,
+    #[error("the delegation token names too many principals, or has no credential")]
+    Malformed,
+    #[error("there are as many delegation tokens as there may be")]
+    TooMany,
+}
+
+impl DelegationTokenError {
+    pub fn code(self) -> ErrorCode {
+        match self {
+            DelegationTokenError::NotFound => ErrorCode::DelegationTokenNotFound,
+            DelegationTokenError::OwnerMismatch => ErrorCode::DelegationTokenOwnerMismatch,
+            DelegationTokenError::Expired => ErrorCode::DelegationTokenExpired,
+            DelegationTokenError::Malformed => ErrorCode::InvalidRequest,
+            DelegationTokenError::TooMany => ErrorCode::PolicyViolation,
+        }
+    }
+}
+
 /// Why an ACL was not made, or none were deleted by a filter. The texts are those of Kafka's, where it has any.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AclError {

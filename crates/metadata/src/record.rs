@@ -8,6 +8,8 @@
 //!
 //! Records are serialized (`serde`) for people who look into the log, and parts of them for requests to the controller of another node.
 
+mod credentials;
+
 use std::fmt;
 
 use bytes::Bytes;
@@ -16,6 +18,10 @@ use chronik_protocol::types::TopicId;
 use prost::Message;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+pub use self::credentials::{
+    DelegationTokenRecord, RemoveDelegationToken, RemoveScramCredential, SaltSecret, ScramCredentialRecord,
+};
 
 /// The feature level this program writes and understands (KIP-584 in spirit): it gates new record types.
 pub const FEATURE_LEVEL: u32 = 1;
@@ -574,59 +580,6 @@ pub struct ClientQuota {
     pub value_bits: Option<u64>,
 }
 
-/// What is kept of a user's password for one SCRAM mechanism; replaces what was (KIP-554). People who look into the log see no secrets.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-#[prost(skip_debug)]
-pub struct ScramCredentialRecord {
-    #[prost(string, tag = "1")]
-    pub user: String,
-    /// Kafka's number: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
-    #[prost(int32, tag = "2")]
-    pub mechanism: i32,
-    #[serde(skip)]
-    #[prost(bytes = "vec", tag = "3")]
-    pub salt: Vec<u8>,
-    #[serde(skip)]
-    #[prost(bytes = "vec", tag = "4")]
-    pub stored_key: Vec<u8>,
-    #[serde(skip)]
-    #[prost(bytes = "vec", tag = "5")]
-    pub server_key: Vec<u8>,
-    #[prost(uint32, tag = "6")]
-    pub iterations: u32,
-}
-
-impl fmt::Debug for ScramCredentialRecord {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ScramCredentialRecord { user, mechanism, iterations, .. } = self;
-        write!(f, "ScramCredentialRecord {{ user: {user:?}, mechanism: {mechanism}, iterations: {iterations} }}")
-    }
-}
-
-/// What the salts are made of by which those are asked who are no users, so that nobody learns who is one. Random, and never changed.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-#[prost(skip_debug)]
-pub struct SaltSecret {
-    #[serde(skip)]
-    #[prost(bytes = "vec", tag = "1")]
-    pub secret: Vec<u8>,
-}
-
-impl fmt::Debug for SaltSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SaltSecret")
-    }
-}
-
-/// A user has no password any more for one SCRAM mechanism.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct RemoveScramCredential {
-    #[prost(string, tag = "1")]
-    pub user: String,
-    #[prost(int32, tag = "2")]
-    pub mechanism: i32,
-}
-
 /// An ACL: what somebody may do or may not. It has no id: it is removed by all that it says.
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
 pub struct AclRecord {
@@ -741,6 +694,8 @@ records! {
     ScramCredential(ScramCredentialRecord) = 75 v 1,
     RemoveScramCredential(RemoveScramCredential) = 76 v 1,
     SaltSecret(SaltSecret) = 77 v 1,
+    DelegationToken(DelegationTokenRecord) = 78 v 1,
+    RemoveDelegationToken(RemoveDelegationToken) = 79 v 1,
 }
 
 impl Record {

@@ -7,18 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_security::scram::Credential;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{
     AclError, ActivateError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError,
-    ChangeLogStartError, CreatePartitionsError, CreateTopicError, DeleteTopicError, ElectLeaderError, GroupError,
-    JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, SetConfigsError, UnregisterBrokerError,
-    UpdateFeaturesError,
+    ChangeLogStartError, CreatePartitionsError, CreateTopicError, DelegationTokenError, DeleteTopicError,
+    ElectLeaderError, GroupError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, SetConfigsError,
+    UnregisterBrokerError, UpdateFeaturesError,
 };
 use crate::image::{Fingerprint, QuotaEntity};
 use crate::record::{
-    AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, GroupRecord, QuorumMember,
-    TopicPartitions,
+    AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, DelegationTokenRecord, Endpoint, GroupRecord,
+    QuorumMember, TopicPartitions,
 };
 
 /// Caps on what the metadata may grow to.
@@ -88,6 +89,9 @@ pub enum Request {
     ElectLeaders(ElectLeaders),
     AlterPartitionReassignments(AlterPartitionReassignments),
     AsCoordinator(AsCoordinator),
+    CreateDelegationToken(CreateDelegationToken),
+    ChangeDelegationToken(ChangeDelegationToken),
+    RemoveExpiredDelegationTokens,
 }
 
 /// What the coordinator of a group has decided, about that group. It counts while nobody else may have coordinated the group meanwhile:
@@ -145,6 +149,8 @@ impl Request {
                 | Request::SetConfigs(_)
                 | Request::AlterQuotas(_)
                 | Request::AlterScramCredentials(_)
+                | Request::CreateDelegationToken(_)
+                | Request::ChangeDelegationToken(_)
                 | Request::CreateAcls(_)
                 | Request::DeleteAcls(_)
                 | Request::UpdateFeatures(_)
@@ -197,6 +203,10 @@ pub enum Response {
     ElectLeaders(Vec<ElectedLeader>),
     /// In the order of the request.
     AlterPartitionReassignments(Vec<Result<(), ReassignmentError>>),
+    CreateDelegationToken(Result<DelegationTokenRecord, DelegationTokenError>),
+    /// When it expires, in milliseconds since the Unix epoch.
+    ChangeDelegationToken(Result<i64, DelegationTokenError>),
+    RemoveExpiredDelegationTokens,
 }
 
 /// Features are to go to other levels, all of them or none (KIP-1022).
@@ -266,10 +276,44 @@ pub struct NewCredential {
     pub iterations: i32,
 }
 
+impl From<Credential> for NewCredential {
+    fn from(Credential { salt, stored_key, server_key, iterations }: Credential) -> Self {
+        NewCredential { salt, stored_key, server_key, iterations: i32::try_from(iterations).unwrap_or(i32::MAX) }
+    }
+}
+
 impl fmt::Debug for NewCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "NewCredential({} iterations)", self.iterations)
     }
+}
+
+/// See [`DelegationTokenRecord`]. Its HMAC goes no further than the broker that was asked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateDelegationToken {
+    /// Random.
+    pub token_id: String,
+    pub owner: String,
+    pub requester: String,
+    pub renewers: Vec<String>,
+    /// Until it has to be renewed.
+    pub period_ms: i64,
+    pub max_lifetime_ms: i64,
+    pub hmac_digest: Vec<u8>,
+    /// By Kafka's number of the mechanism.
+    pub credentials: Vec<(i32, NewCredential)>,
+    /// See [`AlterScramCredentials::salt_secret`].
+    pub salt_secret: Vec<u8>,
+}
+
+/// A delegation token is to expire at another time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeDelegationToken {
+    pub hmac_digest: Vec<u8>,
+    /// Who asks.
+    pub principal: String,
+    /// From now on. `None`: it goes.
+    pub period_ms: Option<i64>,
 }
 
 /// Somebody is to be allowed something, or denied it. As clients say it: checked here.
@@ -552,6 +596,21 @@ pub struct BrokerHeartbeat {
     /// Of one of its last images.
     #[serde(default)]
     pub fingerprint: Option<Fingerprint>,
+    #[serde(default)]
+    pub disk: DiskState,
+}
+
+/// What the disk of a broker takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DiskState {
+    #[default]
+    Writable,
+    /// Below `log.dirs.min.free.bytes`: what it follows, and nothing that is produced to it. Others lead in its place.
+    Low,
+    /// Nothing. It is fenced, since leaders would wait for it.
+    Full,
+    /// Nothing, for good.
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -564,6 +623,9 @@ pub struct HeartbeatResponse {
     /// What most of the nodes have in the place of its fingerprint.
     #[serde(default)]
     pub differs_from: Option<Fingerprint>,
+    /// Whether others are to do all in its place, as its disk takes nothing. Its own metadata may never say so: they are on that disk.
+    #[serde(default)]
+    pub is_relieved: bool,
 }
 
 /// The leader of a partition has others in sync with it than the metadata says (KIP-497).

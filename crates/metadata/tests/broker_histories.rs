@@ -175,6 +175,7 @@ impl World {
             want_fence: wishes && self.rng.below(8) == 0,
             want_shut_down: wishes && self.rng.below(8) == 0,
             fingerprint: None,
+            disk: Default::default(),
         };
         let answer = self.controller.heartbeat(self.now_ms, &self.committed, heartbeat);
         if answer.is_ok_and(|answer| answer.should_shut_down) {

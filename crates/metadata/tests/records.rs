@@ -219,6 +219,21 @@ fn pinned() -> Vec<(Record, &'static str)> {
         ),
         (Record::RemoveScramCredential(RemoveScramCredential { user: "u".into(), mechanism: 2 }), "004c010a01751002"),
         (Record::SaltSecret(SaltSecret { secret: vec![9] }), "004d010a0109"),
+        (
+            Record::DelegationToken(DelegationTokenRecord {
+                token_id: "t".into(),
+                owner: "o".into(),
+                requester: "q".into(),
+                renewers: vec!["r".into()],
+                issue_ms: 1,
+                expiry_ms: 2,
+                max_ms: 3,
+                hmac_digest: vec![4],
+                credentials: vec![ScramCredentialRecord { mechanism: 1, ..Default::default() }],
+            }),
+            "004e010a017412016f1a01712201722801300238034201044a021001",
+        ),
+        (Record::RemoveDelegationToken(RemoveDelegationToken { token_id: "t".into() }), "004f010a0174"),
     ]
 }
 

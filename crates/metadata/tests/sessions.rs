@@ -465,3 +465,32 @@ fn fencing_a_broker_in_100_000_isrs_takes_several_entries_and_survives_its_contr
     assert!((8..40).contains(&entries), "{entries} entries");
     assert_eq!(controller.tip().load(2).leaders, 0);
 }
+
+/// Brokers 1 to 3 say how their disks are. Who is told that it is relieved.
+fn disks(controller: &mut Controller, states: [DiskState; 3]) -> Vec<i32> {
+    let mut tell = |(id, disk)| {
+        let answer = beat(controller, 0, |image| BrokerHeartbeat { disk, ..heartbeat(id)(image) });
+        answer.expect("it is registered").is_relieved.then_some(id)
+    };
+    (1..).zip(states).filter_map(&mut tell).for_each(drop);
+    (1..).zip(states).filter_map(tell).collect()
+}
+
+#[test]
+fn others_lead_for_a_broker_that_is_short_of_space_and_go_on_without_one_that_has_none() {
+    use DiskState::{Full, Low, Writable};
+    let mut controller = cluster();
+    for (disk, relieved, isr) in [(Low, &[][..], &[2, 3, 1][..]), (Full, &[2], &[3, 1]), (Writable, &[], &[3, 1])] {
+        assert_eq!(disks(&mut controller, [Writable, disk, Writable]), relieved);
+        let now = partition(controller.tip());
+        assert_eq!((now.leader, now.isr(), is_fenced(&controller, 2)), (3, isr, disk == Full), "{disk:?}");
+    }
+}
+
+#[test]
+fn brokers_whose_disks_fill_up_together_go_on_serving() {
+    let mut controller = cluster();
+    assert!(disks(&mut controller, [DiskState::Full; 3]).is_empty());
+    assert!((1..=3).all(|id| !is_fenced(&controller, id)));
+    assert_eq!(partition(controller.tip()).leader, 2);
+}

@@ -122,6 +122,10 @@ apis! {
     DescribeLogDirs = 35, 1..=5, AnyBroker, InTurn, "DESCRIBE on the cluster", DescribeLogDirsRequest => DescribeLogDirsResponse;
     SaslAuthenticate = 36, 0..=2, AnyBroker, InTurn, "", SaslAuthenticateRequest => SaslAuthenticateResponse;
     CreatePartitions = 37, 0..=3, Controller, InTurn, "ALTER on the topic", CreatePartitionsRequest => CreatePartitionsResponse;
+    CreateDelegationToken = 38, 1..=3, Controller, InTurn, "CREATE_TOKENS on the user who is to own it, unless that is who asks", CreateDelegationTokenRequest => CreateDelegationTokenResponse;
+    RenewDelegationToken = 39, 1..=2, Controller, InTurn, "", RenewDelegationTokenRequest => RenewDelegationTokenResponse;
+    ExpireDelegationToken = 40, 1..=2, Controller, InTurn, "", ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
+    DescribeDelegationToken = 41, 1..=3, AnyBroker, InTurn, "DESCRIBE on the token or DESCRIBE_TOKENS on its owner, unless it names who asks", DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
     DeleteGroups = 42, 0..=2, Coordinator, InTurn, "DELETE on the group", DeleteGroupsRequest => DeleteGroupsResponse;
     ElectLeaders = 43, 0..=2, Controller, InTurn, "ALTER on the cluster", ElectLeadersRequest => ElectLeadersResponse;
     IncrementalAlterConfigs = 44, 0..=1, Controller, InTurn, "ALTER_CONFIGS on the resource", IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
@@ -150,8 +154,19 @@ pub(crate) fn has_bytes(key: i16) -> bool {
     const JOIN_GROUP: i16 = 11;
     const SYNC_GROUP: i16 = 14;
     const SASL_AUTHENTICATE: i16 = 36;
+    const RENEW_DELEGATION_TOKEN: i16 = 39;
+    const EXPIRE_DELEGATION_TOKEN: i16 = 40;
     const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
-    [PRODUCE, JOIN_GROUP, SYNC_GROUP, SASL_AUTHENTICATE, ALTER_USER_SCRAM_CREDENTIALS].contains(&key)
+    [
+        PRODUCE,
+        JOIN_GROUP,
+        SYNC_GROUP,
+        SASL_AUTHENTICATE,
+        RENEW_DELEGATION_TOKEN,
+        EXPIRE_DELEGATION_TOKEN,
+        ALTER_USER_SCRAM_CREDENTIALS,
+    ]
+    .contains(&key)
 }
 
 /// The row of an API key.

@@ -71,6 +71,13 @@ error_codes! {
     LogDirNotFound = 57, "LOG_DIR_NOT_FOUND";
     SaslAuthenticationFailed = 58, "SASL_AUTHENTICATION_FAILED";
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID";
+    DelegationTokenAuthDisabled = 61, "DELEGATION_TOKEN_AUTH_DISABLED";
+    DelegationTokenNotFound = 62, "DELEGATION_TOKEN_NOT_FOUND";
+    DelegationTokenOwnerMismatch = 63, "DELEGATION_TOKEN_OWNER_MISMATCH";
+    DelegationTokenRequestNotAllowed = 64, "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
+    DelegationTokenAuthorizationFailed = 65, "DELEGATION_TOKEN_AUTHORIZATION_FAILED";
+    DelegationTokenExpired = 66, "DELEGATION_TOKEN_EXPIRED";
+    InvalidPrincipalType = 67, "INVALID_PRINCIPAL_TYPE";
     NonEmptyGroup = 68, "NON_EMPTY_GROUP";
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND";
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND";

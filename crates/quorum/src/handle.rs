@@ -8,18 +8,18 @@ use chronik_metadata::Image;
 use chronik_metadata::controller::Rules;
 use chronik_metadata::error::{
     AclError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError, ChangeLogStartError,
-    GroupError, HeartbeatError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError,
-    UnregisterBrokerError, UpdateFeaturesError,
+    DelegationTokenError, GroupError, HeartbeatError, JoinQuorumError, LimitError, ReassignmentError,
+    RegisterBrokerError, UnregisterBrokerError, UpdateFeaturesError,
 };
 use chronik_metadata::image::Fingerprint;
-use chronik_metadata::record::AclRecord;
+use chronik_metadata::record::{AclRecord, DelegationTokenRecord};
 use chronik_metadata::request::{
     AllocateProducerIds, AlterPartition, AlterPartitionReassignments, AlterQuotas, AlterScramCredentials,
-    BrokerHeartbeat, ChangeLogStart, CommitOffsets, CreateAcls, CreatePartitions, CreatePartitionsResult,
-    CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets, DeleteTopicResult, DeleteTopics, ElectLeaders,
-    ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum, ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker,
-    RegisteredBroker, RemoveGroups, Request, Response, SetConfigs, SetConfigsResult, StoreConsumerGroup, StoreGroup,
-    UnregisterBroker, UpdateFeatures,
+    BrokerHeartbeat, ChangeDelegationToken, ChangeLogStart, CommitOffsets, CreateAcls, CreateDelegationToken,
+    CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
+    DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
+    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, Request, Response, SetConfigs,
+    SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -352,6 +352,10 @@ typed! {
     alter_quotas(AlterQuotas) -> Vec<Result<(), AlterQuotasError>>;
     /// Sets users' passwords and takes them away; see [`AlterScramCredentials`].
     alter_scram_credentials(AlterScramCredentials) -> BTreeMap<String, Result<(), AlterScramError>>;
+    /// Makes a delegation token; see [`CreateDelegationToken`].
+    create_delegation_token(CreateDelegationToken) -> Result<DelegationTokenRecord, DelegationTokenError>;
+    /// Renews or expires a delegation token; see [`ChangeDelegationToken`].
+    change_delegation_token(ChangeDelegationToken) -> Result<i64, DelegationTokenError>;
     /// Makes ACLs; see [`CreateAcls`].
     create_acls(CreateAcls) -> Vec<Result<(), AclError>>;
     /// Deletes ACLs; see [`DeleteAcls`].

@@ -277,6 +277,7 @@ async fn a_broker_serves_from_its_first_heartbeat_until_it_is_silent() {
         want_fence: false,
         want_shut_down: false,
         fingerprint: None,
+        disk: Default::default(),
     };
     let answer = within(handle.heartbeat(heartbeat)).await.expect("submitted").expect("it is registered");
     assert!(answer.is_caught_up && answer.is_fenced && !answer.should_shut_down, "{answer:?}");

@@ -2,10 +2,13 @@
 
 pub mod acl;
 mod authorizer;
+pub mod delegation;
 mod mapping;
+pub mod oauth;
 mod principal;
 pub mod sasl;
 pub mod scram;
+pub mod session;
 
 pub use authorizer::{Acls, AuthorizerRules, Requester};
 pub use mapping::{MalformedRules, MappingRules};

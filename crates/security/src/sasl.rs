@@ -5,6 +5,7 @@ use std::fmt;
 use subtle::ConstantTimeEq;
 
 use crate::Principal;
+use crate::oauth::{Bearer, BearerError, ClientMessage};
 use crate::scram::{Challenge, ClientFirst, Credential, Expected, Hash, Login, ScramError};
 
 /// How a client may prove who it is.
@@ -13,10 +14,12 @@ pub enum Mechanism {
     Plain,
     ScramSha256,
     ScramSha512,
+    OAuthBearer,
 }
 
 impl Mechanism {
-    pub const ALL: [Mechanism; 3] = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
+    pub const ALL: [Mechanism; 4] =
+        [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512, Mechanism::OAuthBearer];
 
     /// Its registered name.
     pub fn name(self) -> &'static str {
@@ -24,6 +27,7 @@ impl Mechanism {
             Mechanism::Plain => "PLAIN",
             Mechanism::ScramSha256 => "SCRAM-SHA-256",
             Mechanism::ScramSha512 => "SCRAM-SHA-512",
+            Mechanism::OAuthBearer => "OAUTHBEARER",
         }
     }
 
@@ -34,7 +38,7 @@ impl Mechanism {
     /// The hash of a SCRAM mechanism.
     pub fn hash(self) -> Option<Hash> {
         match self {
-            Mechanism::Plain => None,
+            Mechanism::Plain | Mechanism::OAuthBearer => None,
             Mechanism::ScramSha256 => Some(Hash::Sha256),
             Mechanism::ScramSha512 => Some(Hash::Sha512),
         }
@@ -53,8 +57,32 @@ pub trait Accounts {
     fn password(&self, user: &str) -> Option<&str>;
     /// What is kept of a user's password; something that no password meets where there is no such user.
     fn scram(&self, hash: Hash, user: &str) -> Credential;
+    /// As [`Accounts::scram`], of a delegation token that has not expired; and its owner, where there is such a one.
+    fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>);
+    /// # Errors
+    /// The JSON Web Token is not to be taken.
+    fn bearer(&self, token: &str) -> Result<Bearer, BearerError>;
     /// Random and printable, without a comma.
     fn nonce(&self) -> String;
+    /// Whether what was proven once has neither expired nor been changed or revoked.
+    fn holds(&self, proof: &Proof) -> bool;
+    /// After what time from now it has to be proven again, if ever.
+    fn lifetime_ms(&self, mechanism: Mechanism, proof: &Proof) -> Option<u64>;
+}
+
+/// What a client has shown that it has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Proof {
+    Plain { user: String },
+    Scram { account: (String, Hash), credential: Credential },
+    DelegationToken { token_id: String },
+    Bearer(Bearer),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proven {
+    pub principal: Principal,
+    pub proof: Proof,
 }
 
 /// Why somebody is not let in. The text is for the log.
@@ -62,6 +90,8 @@ pub trait Accounts {
 #[error("{mechanism}: {reason}")]
 pub struct Refused {
     pub mechanism: Mechanism,
+    /// Who it said that it is.
+    pub claimed: Option<Principal>,
     pub reason: String,
 }
 
@@ -70,6 +100,7 @@ impl Refused {
     pub fn for_client(&self) -> String {
         match self.mechanism {
             Mechanism::Plain => "Authentication failed: Invalid username or password".to_owned(),
+            Mechanism::OAuthBearer => r#"{"status":"invalid_token"}"#.to_owned(),
             scram => format!(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {scram}"
             ),
@@ -82,15 +113,14 @@ pub struct Step {
     /// What the client is answered.
     pub token: Vec<u8>,
     /// Who it is, once that is known.
-    pub principal: Option<Principal>,
-    /// What was kept of the password by which that was proven, where it was by SCRAM.
-    pub proven: Option<Credential>,
+    pub proven: Option<Proven>,
 }
 
 #[derive(Debug)]
 enum State {
     Begun,
-    Challenged { user: String, credential: Credential, challenge: Box<Challenge> },
+    /// With what is proven if the answer is right; nothing where it names a delegation token that is none.
+    Challenged(Box<(Challenge, Option<Proven>)>),
     Over,
 }
 
@@ -98,11 +128,14 @@ enum State {
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
+    claimed: Option<Principal>,
 }
+
+const MALFORMED: &str = "a malformed message";
 
 impl Exchange {
     pub fn new(mechanism: Mechanism) -> Self {
-        Exchange { mechanism, state: State::Begun }
+        Exchange { mechanism, state: State::Begun, claimed: None }
     }
 
     pub fn mechanism(&self) -> Mechanism {
@@ -114,31 +147,79 @@ impl Exchange {
     /// # Errors
     /// It is not let in, and nothing that it says on this exchange will change that.
     pub fn step(&mut self, token: &[u8], accounts: &impl Accounts) -> Result<Step, Refused> {
-        let mechanism = self.mechanism;
-        let refused = |reason: &dyn fmt::Display| Refused { mechanism, reason: reason.to_string() };
-        match (std::mem::replace(&mut self.state, State::Over), mechanism.hash()) {
-            (State::Begun, None) => {
-                let user = plain(token, accounts).map_err(|reason| refused(&reason))?;
-                Ok(Step { token: Vec::new(), principal: Some(Principal::user(user)), proven: None })
-            }
-            (State::Begun, Some(hash)) => {
-                let first = ClientFirst::parse(token).map_err(|error| refused(&error))?;
-                if !first.authorization_id.is_empty() && first.authorization_id != first.user {
-                    return Err(refused(&ANOTHER_USER));
-                }
-                if first.is_token {
-                    return Err(refused(&"delegation tokens are not enabled"));
-                }
-                let (user, credential) = (first.user.clone(), accounts.scram(hash, &first.user));
-                let (token, challenge) = first.challenge(hash, credential.clone(), &accounts.nonce());
-                self.state = State::Challenged { user, credential, challenge: Box::new(challenge) };
-                Ok(Step { token, principal: None, proven: None })
-            }
-            (State::Challenged { user, credential, challenge }, _) => {
-                let token = challenge.verify(token).map_err(|error| refused(&format!("{}: {error}", told(&user))))?;
-                Ok(Step { token, principal: Some(Principal::user(user)), proven: Some(credential) })
-            }
-            (State::Over, _) => Err(refused(&"a message after the last one")),
+        let at_once = |proven| Step { token: Vec::new(), proven: Some(proven) };
+        let step = match (std::mem::replace(&mut self.state, State::Over), self.mechanism.hash()) {
+            (State::Begun, Some(hash)) => self.challenge(hash, token, accounts),
+            (State::Begun, None) if self.mechanism == Mechanism::Plain => self.plain(token, accounts).map(at_once),
+            (State::Begun, None) => self.bearer(token, accounts).map(at_once),
+            (State::Challenged(challenged), _) => match (challenged.0.verify(token), challenged.1) {
+                (_, None) => Err("no such delegation token, or one that has expired".to_owned()),
+                (verified, proven) => verified.map(|token| Step { token, proven }).map_err(|error| error.to_string()),
+            },
+            (State::Over, _) => Err("a message after the last one".to_owned()),
+        };
+        step.map_err(|reason| Refused { mechanism: self.mechanism, claimed: self.claimed.take(), reason })
+    }
+
+    /// Nobody acts for another one (CVE-2017-12610).
+    fn claim(&mut self, user: &str, authorization_id: &str) -> Result<Principal, String> {
+        let principal = self.claimed.insert(Principal::user(user));
+        match authorization_id.is_empty() || authorization_id == user {
+            true => Ok(principal.clone()),
+            false => Err("a client wants to act for another user than itself".to_owned()),
+        }
+    }
+
+    /// RFC 4616: whom to act for, user and password, separated by NUL.
+    fn plain(&mut self, token: &[u8], accounts: &impl Accounts) -> Result<Proven, String> {
+        let parts: Vec<&str> = std::str::from_utf8(token).map_err(|_| MALFORMED)?.splitn(4, '\0').collect();
+        let [authorization_id, user, password] = parts[..] else { return Err(MALFORMED.to_owned()) };
+        let principal = self.claim(user, authorization_id)?;
+        // By digests, and also where there is no such user: the time tells neither that nor the length of a password.
+        let (known, digest) = (accounts.password(user), |password: &str| Hash::Sha256.digest(password.as_bytes()));
+        let is_right = bool::from(digest(known.unwrap_or_default()).ct_eq(&digest(password)));
+        match is_right && known.is_some() && !user.is_empty() && !password.is_empty() {
+            true => Ok(Proven { principal, proof: Proof::Plain { user: user.to_owned() } }),
+            false => Err("a wrong password".to_owned()),
+        }
+    }
+
+    fn challenge(&mut self, hash: Hash, token: &[u8], accounts: &impl Accounts) -> Result<Step, String> {
+        let first = ClientFirst::parse(token).map_err(|error| error.to_string())?;
+        let (principal, name) = (self.claim(&first.user, &first.authorization_id)?, first.user.clone());
+        let (credential, proven) = if first.is_token {
+            let (credential, owner) = accounts.delegation_token(hash, &name);
+            (credential, owner.map(|principal| Proven { principal, proof: Proof::DelegationToken { token_id: name } }))
+        } else {
+            let credential = accounts.scram(hash, &name);
+            (credential.clone(), Some(Proven { principal, proof: Proof::Scram { account: (name, hash), credential } }))
+        };
+        let (token, challenge) = first.challenge(hash, credential, &accounts.nonce());
+        self.state = State::Challenged(Box::new((challenge, proven)));
+        Ok(Step { token, proven: None })
+    }
+
+    /// A token is refused at once. RFC 7628 has a challenge say so first, which some clients take for a success.
+    fn bearer(&mut self, token: &[u8], accounts: &impl Accounts) -> Result<Proven, String> {
+        let message = ClientMessage::parse(token).ok_or(MALFORMED)?;
+        let bearer = accounts.bearer(message.token).map_err(|error| error.to_string())?;
+        Ok(Proven { principal: self.claim(&bearer.subject, message.authorization_id)?, proof: Proof::Bearer(bearer) })
+    }
+}
+
+/// Both sides of an exchange, for whoever is given a password in another way than by SASL. With SCRAM it takes milliseconds.
+///
+/// # Errors
+/// As [`Exchange::step`].
+pub fn log_in(mechanism: Mechanism, user: &str, password: &str, accounts: &impl Accounts) -> Result<Proven, Refused> {
+    let mut exchange = Exchange::new(mechanism);
+    let (mut token, mut client) = ClientExchange::begin(mechanism, user, password, &accounts.nonce());
+    loop {
+        let step = exchange.step(&token, accounts)?;
+        match step.proven {
+            Some(proven) => return Ok(proven),
+            // Who has nothing to say is refused.
+            None => token = client.answer(&step.token).ok().flatten().unwrap_or_default(),
         }
     }
 }
@@ -167,9 +248,10 @@ impl fmt::Debug for Password {
 }
 
 impl ClientExchange {
-    /// And what to say first. `nonce` is random and printable.
+    /// And what to say first. `nonce` is random and printable. Of OAUTHBEARER the password is the token, which names the user.
     pub fn begin(mechanism: Mechanism, user: &str, password: &str, nonce: &str) -> (Vec<u8>, Self) {
         let (first, state) = match mechanism.hash() {
+            None if mechanism == Mechanism::OAuthBearer => (ClientMessage::of(password), Said::All),
             None => (format!("\0{user}\0{password}").into_bytes(), Said::All),
             Some(hash) => {
                 let (first, login) = Login::begin(hash, user, nonce);
@@ -177,6 +259,12 @@ impl ClientExchange {
             }
         };
         (first, ClientExchange { password: Password(password.to_owned()), state })
+    }
+
+    /// As [`ClientExchange::begin`], by a delegation token.
+    pub fn begin_delegated(hash: Hash, token_id: &str, password: &str, nonce: &str) -> (Vec<u8>, Self) {
+        let (first, login) = Login::begin_delegated(hash, token_id, nonce);
+        (first, ClientExchange { password: Password(password.to_owned()), state: Said::First(login) })
     }
 
     /// What to say next; nothing once the server has let the client in, and has shown that it knows the password where the mechanism
@@ -194,96 +282,5 @@ impl ClientExchange {
             }
             Said::Proof(expected) => expected.verify(token).map(|()| None),
         }
-    }
-}
-
-/// A name for the log, which whoever is not let in may have chosen.
-fn told(user: &str) -> String {
-    const MOST: usize = 100;
-    let short: String = user.chars().take(MOST).collect();
-    format!("user {short:?}{}", if short.len() < user.len() { "..." } else { "" })
-}
-
-const ANOTHER_USER: &str = "a client wants to act for another user than itself";
-
-/// RFC 4616: whom to act for, user and password, separated by NUL.
-fn plain(token: &[u8], accounts: &impl Accounts) -> Result<String, String> {
-    let text = std::str::from_utf8(token).map_err(|_| "a malformed message")?;
-    let parts: Vec<&str> = text.split('\0').collect();
-    let [authorization_id, user, password] = parts[..] else { return Err("a malformed message".to_owned()) };
-    if !authorization_id.is_empty() && authorization_id != user {
-        return Err(ANOTHER_USER.to_owned());
-    }
-    // Compared also where there is no such user, so that it takes as long.
-    let known = accounts.password(user);
-    let is_right = bool::from(known.unwrap_or(password).as_bytes().ct_eq(password.as_bytes()));
-    match known {
-        Some(_) if is_right && !user.is_empty() && !password.is_empty() => Ok(user.to_owned()),
-        _ => Err(format!("{}: a wrong password", told(user))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Known;
-
-    impl Accounts for Known {
-        fn password(&self, user: &str) -> Option<&str> {
-            (user == "ann").then_some("secret")
-        }
-
-        fn scram(&self, hash: Hash, user: &str) -> Credential {
-            match user {
-                "ann" => Credential::new(hash, "secret", vec![1], 4096),
-                _ => Credential::of_nobody(hash, b"x", user, 4096),
-            }
-        }
-
-        fn nonce(&self) -> String {
-            "nonce".to_owned()
-        }
-    }
-
-    #[test]
-    fn plain_takes_a_user_and_a_password() {
-        let step = |token: &str| Exchange::new(Mechanism::Plain).step(token.as_bytes(), &Known);
-        for token in ["\0ann\0secret", "ann\0ann\0secret"] {
-            assert_eq!(ClientExchange::begin(Mechanism::Plain, "ann", "secret", "").0, b"\0ann\0secret");
-            let expected = Step { token: Vec::new(), principal: Some(Principal::user("ann")), proven: None };
-            assert_eq!(step(token), Ok(expected), "{token:?}");
-        }
-        for token in [
-            "",
-            "\0ann\0wrong",
-            "\0ann\0",
-            "\0eve\0secret",
-            "bob\0ann\0secret",
-            "\0\0",
-            "\0ann\0secret\0",
-            "ann\0secret",
-        ] {
-            let refused = step(token).expect_err(token);
-            assert_eq!(refused.for_client(), "Authentication failed: Invalid username or password");
-        }
-    }
-
-    #[test]
-    fn scram_takes_two_steps_and_no_third() {
-        let attempt = |user: &str, password: &str| {
-            let mut exchange = Exchange::new(Mechanism::ScramSha256);
-            let (first, mut client) = ClientExchange::begin(Mechanism::ScramSha256, user, password, "abc");
-            let challenge = exchange.step(&first, &Known)?;
-            assert_eq!(challenge.principal, None);
-            let proof = client.answer(&challenge.token).expect("the server keeps to it").expect("a proof follows");
-            let last = exchange.step(&proof, &Known)?;
-            assert_eq!(client.answer(&last.token), Ok(None));
-            assert!(exchange.step(&proof, &Known).is_err());
-            Ok::<_, Refused>(last.principal)
-        };
-        assert_eq!(attempt("ann", "secret"), Ok(Some(Principal::user("ann"))));
-        let (wrong, unknown) = (attempt("ann", "x").expect_err("wrong"), attempt("eve", "x").expect_err("unknown"));
-        assert_eq!(wrong.for_client(), unknown.for_client());
     }
 }

@@ -12,6 +12,8 @@ use subtle::ConstantTimeEq;
 
 /// Bytes of a salt that is made here.
 const SALT_BYTES: usize = 16;
+/// Iterations where nobody says how many: those of Kafka's tools.
+pub const USUAL_ITERATIONS: u32 = 4096;
 
 /// The hash that a mechanism is named after.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,14 +23,16 @@ pub enum Hash {
 }
 
 impl Hash {
-    fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
+    pub const ALL: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
+
+    pub(crate) fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
         match self {
             Hash::Sha256 => mac::<Hmac<Sha256>>(key, message),
             Hash::Sha512 => mac::<Hmac<Sha512>>(key, message),
         }
     }
 
-    fn digest(self, message: &[u8]) -> Vec<u8> {
+    pub(crate) fn digest(self, message: &[u8]) -> Vec<u8> {
         match self {
             Hash::Sha256 => Sha256::digest(message).to_vec(),
             Hash::Sha512 => Sha512::digest(message).to_vec(),
@@ -45,7 +49,7 @@ impl Hash {
 
     /// That of the mechanism with this number.
     pub fn of_mechanism(number: i8) -> Option<Self> {
-        [Hash::Sha256, Hash::Sha512].into_iter().find(|hash| hash.mechanism_number() == number)
+        Hash::ALL.into_iter().find(|hash| hash.mechanism_number() == number)
     }
 
     /// How many bytes it gives.
@@ -239,7 +243,16 @@ pub struct Login {
 impl Login {
     /// And the first message. `nonce` is random and printable.
     pub fn begin(hash: Hash, user: &str, nonce: &str) -> (Vec<u8>, Self) {
-        let bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
+        Login::with_extensions(hash, user, nonce, "")
+    }
+
+    /// As [`Login::begin`], by a delegation token.
+    pub fn begin_delegated(hash: Hash, token_id: &str, nonce: &str) -> (Vec<u8>, Self) {
+        Login::with_extensions(hash, token_id, nonce, ",tokenauth=true")
+    }
+
+    fn with_extensions(hash: Hash, user: &str, nonce: &str, extensions: &str) -> (Vec<u8>, Self) {
+        let bare = format!("n={},r={nonce}{extensions}", user.replace('=', "=3D").replace(',', "=2C"));
         (format!("n,,{bare}").into_bytes(), Login { hash, bare, nonce: nonce.to_owned() })
     }
 

@@ -39,7 +39,7 @@ impl Connector {
     /// A file is missing, is not what it should be, or its password is wrong.
     pub fn load(client: &ClientTls, disk: &dyn Disk) -> Result<Self, TlsError> {
         let trusted = match &client.truststore {
-            Some(store) => Trusted::new(store::trusted(store, &store::bytes_of(store, disk)?)?)?,
+            Some(store) => store::trusted(store, &store::bytes_of(store, disk)?)?,
             None => Trusted::of_system(),
         };
         let provider = crate::provider(&[]);

@@ -17,7 +17,7 @@ mod trust;
 
 pub use authority::{Authority, AuthorityError, Issued, names, valid_since};
 pub use client::{ClientTls, Connector};
-pub use server::{Accepted, HandshakeError, Server};
+pub use server::{Accepted, ClientChain, HandshakeError, Server, linger};
 pub use store::TlsError;
 
 use std::sync::Arc;

@@ -6,8 +6,12 @@ use chronik_config::{Password, Store, StoreContent};
 use chronik_env::fs::{Disk, read_file};
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
+use rustls::pki_types::{
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer,
+    PrivateSec1KeyDer,
+};
 
+use crate::trust::Trusted;
 use crate::{ec, jks, pem};
 
 /// The largest file taken.
@@ -51,6 +55,7 @@ pub enum Reason {
 pub(crate) struct Contents {
     pub(crate) identity: Option<Identity>,
     pub(crate) trusted: Vec<CertificateDer<'static>>,
+    pub(crate) revocation_lists: Vec<CertificateRevocationListDer<'static>>,
 }
 
 /// A key and what proves whose it is, its own certificate first.
@@ -84,10 +89,12 @@ pub(crate) fn identity(store: &Store, bytes: &[u8]) -> Result<Identity, TlsError
 
 /// # Errors
 /// Nobody is trusted.
-pub(crate) fn trusted(store: &Store, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn trusted(store: &Store, bytes: &[u8]) -> Result<Trusted, TlsError> {
     match read(store, bytes) {
         Ok(contents) if contents.trusted.is_empty() => Err(wrong(store, Reason::NobodyTrusted)),
-        Ok(contents) => Ok(contents.trusted),
+        Ok(contents) => {
+            Trusted::new(contents.trusted, &contents.revocation_lists).ok_or_else(|| wrong(store, Reason::Malformed))
+        }
         Err(reason) => Err(wrong(store, reason)),
     }
 }
@@ -116,10 +123,11 @@ fn read(store: &Store, bytes: &[u8]) -> Result<Contents, Reason> {
 
 fn read_pem(text: &str, key_password: Option<&str>) -> Result<Contents, Reason> {
     let mut key = None;
-    let mut certificates = Vec::new();
+    let (mut certificates, mut revocation_lists) = (Vec::new(), Vec::new());
     for pem::Section { label, der } in pem::sections(text).ok_or(Reason::Malformed)? {
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" => certificates.push(CertificateDer::from(der)),
+            "X509 CRL" => revocation_lists.push(der.into()),
             "PRIVATE KEY" => key = Some(PrivatePkcs8KeyDer::from(der).into()),
             "RSA PRIVATE KEY" => key = Some(PrivatePkcs1KeyDer::from(der).into()),
             "EC PRIVATE KEY" => key = Some(PrivateSec1KeyDer::from(der).into()),
@@ -133,7 +141,7 @@ fn read_pem(text: &str, key_password: Option<&str>) -> Result<Contents, Reason> 
         }
     }
     let identity = key.map(|key| Identity { key, chain: certificates.clone() });
-    Ok(Contents { identity, trusted: certificates })
+    Ok(Contents { identity, trusted: certificates, revocation_lists })
 }
 
 fn read_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, Reason> {

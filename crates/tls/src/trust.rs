@@ -1,16 +1,18 @@
 //! Whose certificates are taken, as Java decides it: those that somebody trusted has issued, and those that are trusted themselves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
+use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
 
@@ -24,27 +26,56 @@ pub(crate) struct Trusted {
     themselves: Vec<CertificateDer<'static>>,
     /// Of all of them.
     subjects: Vec<DistinguishedName>,
+    /// Issuers and serial numbers. A list is believed as all else in the truststore, whoever signed it and however old it is.
+    revoked: BTreeSet<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Trusted {
-    /// # Errors
-    /// One of them cannot be read.
-    pub(crate) fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
+    /// `None` where one of them cannot be read.
+    pub(crate) fn new(
+        certificates: Vec<CertificateDer<'static>>,
+        revocation_lists: &[CertificateRevocationListDer<'_>],
+    ) -> Option<Self> {
+        let mut trusted = Trusted::of_roots(RootCertStore::empty());
+        for list in revocation_lists {
+            let (_, list) = CertificateRevocationList::from_der(list).ok()?;
+            let serials = list.iter_revoked_certificates().map(|one| one.serial().to_bytes_be());
+            trusted.revoked.extend(serials.map(|serial| (list.issuer().as_raw().to_vec(), serial)));
+        }
         let [mut roots, mut all] = [RootCertStore::empty(), RootCertStore::empty()];
         for certificate in &certificates {
-            all.add(certificate.clone())?;
-            if is_authority(certificate) {
-                roots.add(certificate.clone())?;
+            all.add(certificate.clone()).ok()?;
+            if is_authority(certificate) && !trusted.is_revoked(certificate) {
+                roots.add(certificate.clone()).ok()?;
             }
         }
-        Ok(Trusted { roots: Arc::new(roots), themselves: certificates, subjects: all.subjects() })
+        Some(Trusted { roots: Arc::new(roots), themselves: certificates, subjects: all.subjects(), ..trusted })
     }
 
     /// Those that the system trusts.
     pub(crate) fn of_system() -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        Trusted { subjects: roots.subjects(), roots: Arc::new(roots), themselves: Vec::new() }
+        Trusted::of_roots(roots)
+    }
+
+    fn of_roots(roots: RootCertStore) -> Self {
+        Trusted { subjects: roots.subjects(), roots: Arc::new(roots), themselves: Vec::new(), revoked: BTreeSet::new() }
+    }
+
+    /// One that cannot be read may be.
+    fn is_revoked(&self, certificate: &CertificateDer<'_>) -> bool {
+        let is_listed = |(_, read): (_, X509Certificate<'_>)| {
+            self.revoked.contains(&(read.issuer().as_raw().to_vec(), read.serial.to_bytes_be()))
+        };
+        !self.revoked.is_empty() && X509Certificate::from_der(certificate).ok().is_none_or(is_listed)
+    }
+
+    fn refuse_revoked(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+        match self.is_revoked(own) || intermediates.iter().any(|certificate| self.is_revoked(certificate)) {
+            true => Err(CertificateError::Revoked.into()),
+            false => Ok(()),
+        }
     }
 
     /// Whether this very certificate is trusted, and valid now.
@@ -81,6 +112,7 @@ impl ServerCertVerifier for Servers {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        self.trusted.refuse_revoked(end_entity, intermediates)?;
         let certificate = ParsedCertificate::try_from(end_entity)?;
         if !self.trusted.has(end_entity, now) {
             let (roots, algorithms) = (&self.trusted.roots, self.algorithms.all);
@@ -155,6 +187,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        self.trusted.refuse_revoked(end_entity, intermediates)?;
         if self.trusted.has(end_entity, now) {
             return Ok(ClientCertVerified::assertion());
         }

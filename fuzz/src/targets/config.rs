@@ -16,6 +16,7 @@ pub(super) fn run(input: &[u8]) {
 }
 
 fn settings(text: &str) {
+    drop(chronik_config::parse_jaas_file(text));
     let entries = match parse_properties(text) {
         Ok(entries) => entries,
         Err(error) => return drop(error.to_string()),
@@ -68,5 +69,6 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> = [SERVER, TOPIC, META, DYNAMIC].iter().map(|text| text.as_bytes().to_vec()).collect();
     seeds.extend(SERVER.lines().map(|line| line.as_bytes().to_vec()));
     seeds.push(b"\xef\xbb\xbf!comment\r\na\\=b=c\\\r\n  d\\te\n".to_vec());
+    seeds.push(b"KafkaServer { /* c */ a.PlainLoginModule required user_a=\"b\"; // d\n};".to_vec());
     seeds
 }

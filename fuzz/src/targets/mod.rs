@@ -1,5 +1,6 @@
 //! The targets, one file each.
 
+mod authentication;
 mod config;
 mod frame;
 mod metadata;
@@ -33,6 +34,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "metadata_log", run: metadata_log::run, seeds: metadata_log::seeds, max_len: 4096 },
     Target { name: "peer", run: peer::run, seeds: peer::seeds, max_len: 1024 },
     Target { name: "config", run: config::run, seeds: config::seeds, max_len: 1024 },
+    Target { name: "authentication", run: authentication::run, seeds: authentication::seeds, max_len: 1024 },
 ];
 
 /// Takes the first bytes of an input, which steer the target; zeros where it is too short.

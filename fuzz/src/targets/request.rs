@@ -66,6 +66,7 @@ bodies! {
     Produce Fetch ListOffsets Metadata FindCoordinator ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch
     DescribeConfigs CreatePartitions DescribeCluster DescribeTopicPartitions
     SaslHandshake SaslAuthenticate AlterUserScramCredentials
+    CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken
     OffsetCommit OffsetFetch JoinGroup Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups
     AlterConfigs AlterReplicaLogDirs DescribeLogDirs DeleteGroups ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments
     ListPartitionReassignments OffsetDelete DescribeQuorum DescribeProducers UnregisterBroker
@@ -158,6 +159,10 @@ fn requests() -> Vec<RequestBody> {
                 .with_deletions(vec![Default::default()])
                 .with_upsertions(vec![Default::default()]),
         ),
+        RequestBody::CreateDelegationToken(CreateDelegationTokenRequest::default().with_renewers(vec![Default::default()])),
+        RequestBody::RenewDelegationToken(RenewDelegationTokenRequest::default().with_hmac(Bytes::from_static(b"hmac"))),
+        RequestBody::ExpireDelegationToken(ExpireDelegationTokenRequest::default().with_hmac(Bytes::from_static(b"hmac"))),
+        RequestBody::DescribeDelegationToken(DescribeDelegationTokenRequest::default().with_owners(Some(vec![Default::default()]))),
         RequestBody::SaslHandshake(SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))),
         RequestBody::SaslAuthenticate(
             SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0a\0b")),

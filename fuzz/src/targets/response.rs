@@ -67,6 +67,7 @@ responses! {
     ConsumerGroupHeartbeatRequest ConsumerGroupDescribeRequest ListConfigResourcesRequest
     DescribeAclsRequest CreateAclsRequest DeleteAclsRequest DescribeUserScramCredentialsRequest ListTransactionsRequest
     SaslHandshakeRequest SaslAuthenticateRequest AlterUserScramCredentialsRequest
+    CreateDelegationTokenRequest RenewDelegationTokenRequest ExpireDelegationTokenRequest DescribeDelegationTokenRequest
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {

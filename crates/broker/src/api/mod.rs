@@ -1,11 +1,13 @@
 //! From a decoded request to its handler, and from the handler's answer to a frame. Policy common to all APIs lives here;
 //! handlers are plain functions from the newest request shape to the newest response shape.
 
+mod audited;
 mod guards;
 mod outgoing;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +16,7 @@ use chronik_env::fs::FileSlice;
 use chronik_env::net::BoxFuture;
 use chronik_metadata::Image;
 use chronik_protocol::Encodable;
-use chronik_protocol::api::RequestBody;
+use chronik_protocol::api::{self, RequestBody};
 use chronik_protocol::frame::{self, RequestHeader};
 use chronik_protocol::peer;
 use chronik_quorum::ControllerHandle;
@@ -23,6 +25,7 @@ use tracing::error;
 
 pub(crate) use self::outgoing::Outgoing;
 use crate::access::Access;
+use crate::audit::Audit;
 use crate::handlers::{Meter, RequestContext, Throttled, Timed, admin, cluster, data, group};
 use crate::metrics::Metrics;
 use crate::origin::Origin;
@@ -67,6 +70,9 @@ pub(crate) struct Api {
     pub(crate) group: group::Services,
     pub(crate) cluster: cluster::Services,
     pub(crate) admin: admin::Services,
+    pub(crate) audit: Arc<Audit>,
+    /// Whether others serve in place of this broker, whatever its metadata say. A consumer that stayed would wait for ever.
+    pub(crate) is_relieved: Arc<AtomicBool>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) controller: ControllerHandle,
     pub(crate) quotas: Arc<ClientQuotas>,
@@ -84,6 +90,13 @@ macro_rules! allowed {
             }
             Err(response) => $call.encode(response),
         }
+    };
+}
+
+/// As `allowed`, of a request that changes something: the audit log is told.
+macro_rules! audited {
+    ($call:ident, $request:ident => $handled:expr) => {
+        allowed!($call, $request => audited::audited($call.access.as_ref(), $request, |$request| $handled).await)
     };
 }
 
@@ -130,6 +143,9 @@ impl Api {
         header: RequestHeader,
         body: RequestBody,
     ) -> BoxFuture<'static, Handled> {
+        if self.is_relieved.load(Ordering::Relaxed) {
+            return Box::pin(async { Reply::Close("the disk is full, and other brokers serve".to_owned()).into() });
+        }
         let began = Instant::now();
         let quotas = self.image().quotas().clone();
         let meter = (!quotas.is_empty()).then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
@@ -138,8 +154,9 @@ impl Api {
             let reply = match self.catch_up(&body).await {
                 Ok(()) => {
                     // Not before: what is read from a quorum is so by the ACLs that are.
-                    let (config, version) = (self.cluster.settings.config(), call.header.api_version);
-                    call.access = Access::new(&call.origin, config, self.image(), version);
+                    let (config, image) = (self.cluster.settings.config(), self.image());
+                    let api = (api::of(call.header.api_key).map_or("", |api| api.name), call.header.api_version);
+                    call.access = Access::new(&call.origin, config, image, &self.audit, api);
                     self.dispatch(&call, body).await
                 }
                 Err(reason) => Reply::Close(reason),
@@ -197,7 +214,7 @@ impl Api {
                 allowed!(call, request => data::offset_for_leader_epoch::handle(data, request))
             }
             RequestBody::DeleteRecords(request) => {
-                allowed!(call, request => data::delete_records::handle(data, request).await)
+                audited!(call, request => data::delete_records::handle(data, request))
             }
             RequestBody::InitProducerId(request) => {
                 allowed!(call, request => data::init_producer_id::handle(data, request).await)
@@ -233,7 +250,7 @@ impl Api {
             }
             RequestBody::OffsetFetch(request) => allowed!(call, request => group::offset_fetch::handle(group, request)),
             RequestBody::OffsetDelete(request) => {
-                allowed!(call, request => group::offset_delete::handle(group, request).await)
+                audited!(call, request => group::offset_delete::handle(group, request))
             }
             RequestBody::DescribeGroups(request) => {
                 allowed!(call, request => group::describe_groups::handle(group, request))
@@ -246,7 +263,7 @@ impl Api {
                 allowed!(call, request => group::consumer_group_describe::handle(group, request))
             }
             RequestBody::DeleteGroups(request) => {
-                allowed!(call, request => group::delete_groups::handle(group, request).await)
+                audited!(call, request => group::delete_groups::handle(group, request))
             }
             RequestBody::FindCoordinator(request) => {
                 allowed!(call, request => cluster::find_coordinator::handle(cluster, request))
@@ -262,19 +279,19 @@ impl Api {
                 allowed!(call, request => cluster::describe_topic_partitions::handle(cluster, request))
             }
             RequestBody::CreateTopics(request) => {
-                allowed!(call, request => admin::create_topics::handle(admin, request).await)
+                audited!(call, request => admin::create_topics::handle(admin, request))
             }
             RequestBody::DeleteTopics(request) => {
-                allowed!(call, request => admin::delete_topics::handle(admin, request).await)
+                audited!(call, request => admin::delete_topics::handle(admin, request))
             }
             RequestBody::CreatePartitions(request) => {
-                allowed!(call, request => admin::create_partitions::handle(admin, request).await)
+                audited!(call, request => admin::create_partitions::handle(admin, request))
             }
             RequestBody::AlterConfigs(request) => {
-                allowed!(call, request => admin::alter_configs::handle(admin, request).await)
+                audited!(call, request => admin::alter_configs::handle(admin, request))
             }
             RequestBody::IncrementalAlterConfigs(request) => {
-                allowed!(call, request => admin::incremental_alter_configs::handle(admin, request).await)
+                audited!(call, request => admin::incremental_alter_configs::handle(admin, request))
             }
             RequestBody::AlterReplicaLogDirs(request) => {
                 allowed!(call, request => admin::alter_replica_log_dirs::handle(admin, request))
@@ -286,10 +303,10 @@ impl Api {
                 allowed!(call, request => admin::describe_producers::handle(admin, request))
             }
             RequestBody::ElectLeaders(request) => {
-                allowed!(call, request => admin::elect_leaders::handle(admin, request).await)
+                audited!(call, request => admin::elect_leaders::handle(admin, request))
             }
             RequestBody::AlterPartitionReassignments(request) => {
-                allowed!(call, request => admin::partition_reassignments::alter(admin, request).await)
+                audited!(call, request => admin::partition_reassignments::alter(admin, request))
             }
             RequestBody::ListPartitionReassignments(request) => {
                 allowed!(call, request => admin::partition_reassignments::list(admin, request))
@@ -298,13 +315,13 @@ impl Api {
                 allowed!(call, request => admin::client_quotas::describe(admin, request))
             }
             RequestBody::AlterClientQuotas(request) => {
-                allowed!(call, request => admin::client_quotas::alter(admin, request).await)
+                audited!(call, request => admin::client_quotas::alter(admin, request))
             }
             RequestBody::UnregisterBroker(request) => {
-                allowed!(call, request => admin::unregister_broker::handle(admin, request).await)
+                audited!(call, request => admin::unregister_broker::handle(admin, request))
             }
             RequestBody::UpdateFeatures(request) => {
-                allowed!(call, request => admin::update_features::handle(admin, request).await)
+                audited!(call, request => admin::update_features::handle(admin, request))
             }
             RequestBody::DescribeQuorum(request) => {
                 allowed!(call, request => cluster::describe_quorum::handle(cluster, request).await)
@@ -315,14 +332,26 @@ impl Api {
             RequestBody::DescribeConfigs(request) => {
                 allowed!(call, request => admin::describe_configs::handle(admin, request))
             }
-            RequestBody::DescribeAcls(request) => call.encode(admin::acls::describe(admin, request)),
-            RequestBody::CreateAcls(request) => call.encode(admin::acls::create(admin, request).await),
-            RequestBody::DeleteAcls(request) => call.encode(admin::acls::delete(admin, request).await),
+            RequestBody::DescribeAcls(request) => allowed!(call, request => admin::acls::describe(admin, request)),
+            RequestBody::CreateAcls(request) => audited!(call, request => admin::acls::create(admin, request)),
+            RequestBody::DeleteAcls(request) => audited!(call, request => admin::acls::delete(admin, request)),
+            RequestBody::CreateDelegationToken(request) => {
+                audited!(call, request => admin::delegation_tokens::create(admin, request))
+            }
+            RequestBody::RenewDelegationToken(request) => {
+                audited!(call, request => admin::delegation_tokens::renew(admin, request))
+            }
+            RequestBody::ExpireDelegationToken(request) => {
+                audited!(call, request => admin::delegation_tokens::expire(admin, request))
+            }
+            RequestBody::DescribeDelegationToken(request) => {
+                allowed!(call, request => admin::delegation_tokens::describe(admin, request))
+            }
             RequestBody::DescribeUserScramCredentials(request) => {
                 allowed!(call, request => admin::user_scram_credentials::describe(admin, request))
             }
             RequestBody::AlterUserScramCredentials(request) => {
-                allowed!(call, request => admin::user_scram_credentials::alter(admin, request).await)
+                audited!(call, request => admin::user_scram_credentials::alter(admin, request))
             }
             RequestBody::ListTransactions(request) => {
                 allowed!(call, request => admin::list_transactions::handle(request))
@@ -346,6 +375,8 @@ fn reads_metadata(body: &RequestBody) -> bool {
             | RequestBody::DescribeConfigs(_)
             | RequestBody::DescribeClientQuotas(_)
             | RequestBody::DescribeAcls(_)
+            | RequestBody::DescribeDelegationToken(_)
+            | RequestBody::DescribeUserScramCredentials(_)
             | RequestBody::ListConfigResources(_)
             | RequestBody::ListPartitionReassignments(_)
     )

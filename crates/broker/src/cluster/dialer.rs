@@ -82,19 +82,8 @@ impl Dialer {
     /// # Errors
     /// Of the kind `ConnectionRefused` where the port is closed.
     pub(super) async fn connect(&self, address: &HostPort) -> io::Result<Box<dyn Stream>> {
-        let stream = within(CONNECT, self.reach(address)).await?;
+        let stream = within(CONNECT, reach(&self.env, address)).await?;
         within(INTRODUCE, self.introduce(stream, &address.host)).await
-    }
-
-    async fn reach(&self, address: &HostPort) -> io::Result<Box<dyn Stream>> {
-        let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-        for address in self.env.net.resolve(&address.host, address.port).await? {
-            match self.env.net.connect(address).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
     }
 
     async fn introduce(&self, stream: Box<dyn Stream>, host: &str) -> io::Result<Box<dyn Stream>> {
@@ -130,6 +119,18 @@ impl Dialer {
             }
         }
     }
+}
+
+/// A connection to the first address of a host that takes one.
+pub(crate) async fn reach(env: &Env, address: &HostPort) -> io::Result<Box<dyn Stream>> {
+    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    for address in env.net.resolve(&address.host, address.port).await? {
+        match env.net.connect(address).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
 }
 
 fn connector(env: &Env, listener: &Listener) -> Result<Option<Connector>, TlsError> {

@@ -5,15 +5,12 @@ use std::collections::BTreeMap;
 use chronik_config::SaslConfig;
 use chronik_env::random::Random;
 use chronik_metadata::image::scram_mechanism;
-use chronik_metadata::request::{AlterScramCredentials, NewCredential, ScramChange};
+use chronik_metadata::request::{AlterScramCredentials, ScramChange};
 use chronik_quorum::ControllerHandle;
-use chronik_security::scram::Credential;
+use chronik_security::scram::{Credential, USUAL_ITERATIONS};
 use tracing::info;
 
 use crate::error::StartError;
-
-/// Kafka's tools ask for so many.
-const ITERATIONS: u32 = 4096;
 
 /// Only while nobody has a password: whom somebody has removed does not come back.
 pub(crate) async fn create_initial_users<'a>(
@@ -48,9 +45,7 @@ fn wanted(sasl: &SaslConfig, random: &Random) -> Vec<ScramChange> {
     let hashes = sasl.mechanisms.iter().filter_map(|mechanism| mechanism.hash());
     let change = |hash| {
         let salt = random.uuid().into_bytes().to_vec();
-        let Credential { salt, stored_key, server_key, .. } =
-            Credential::new(hash, password.reveal(), salt, ITERATIONS);
-        let credential = NewCredential { salt, stored_key, server_key, iterations: ITERATIONS as i32 };
+        let credential = Credential::new(hash, password.reveal(), salt, USUAL_ITERATIONS).into();
         ScramChange { user: user.clone(), mechanism: scram_mechanism(hash), credential: Some(credential) }
     };
     hashes.map(change).collect()

@@ -1,6 +1,7 @@
 //! This broker among the others: how it becomes known to them, and what it does when the world changes.
 
 mod advertised;
+mod audit_topic;
 mod connection;
 mod dialer;
 mod initial_topics;
@@ -14,6 +15,8 @@ mod replica_fetcher;
 mod session;
 
 pub(crate) use advertised::{Advertised, NodeEndpoint};
+pub(crate) use audit_topic::AuditTopic;
+pub(crate) use dialer::reach;
 pub(crate) use initial_topics::create_initial_topics;
 pub(crate) use initial_users::create_initial_users;
 pub(crate) use joining::{Applicant, Place, find_place};

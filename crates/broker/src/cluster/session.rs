@@ -9,7 +9,7 @@ use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::QuorumMember;
-use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse};
+use chronik_metadata::request::{BrokerHeartbeat, DiskState, HeartbeatResponse};
 use chronik_quorum::ControllerHandle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -33,31 +33,29 @@ const NO_CONTROLLER: Duration = Duration::from_secs(1);
 const FORSAKEN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Session {
-    env: Env,
-    controller: ControllerHandle,
-    reconciler: Arc<Reconciler>,
-    peers: Arc<Peers>,
-    applicant: Applicant,
-    broker_epoch: i64,
+    pub(crate) env: Env,
+    pub(crate) controller: ControllerHandle,
+    pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) applicant: Applicant,
+    pub(crate) broker_epoch: i64,
     /// `broker.heartbeat.interval.ms`
-    interval: Duration,
-    is_leaving: AtomicBool,
+    pub(crate) interval: Duration,
+    pub(crate) disk: watch::Receiver<DiskState>,
+    /// See [`HeartbeatResponse::is_relieved`].
+    pub(crate) is_relieved: Arc<AtomicBool>,
+    pub(crate) is_leaving: AtomicBool,
     /// Why this broker must stop.
-    is_wrong: watch::Sender<Option<String>>,
+    pub(crate) is_wrong: watch::Sender<Option<String>>,
 }
 
 impl Session {
-    pub(crate) fn new(
-        env: Env,
-        controller: ControllerHandle,
-        reconciler: Arc<Reconciler>,
-        peers: Arc<Peers>,
-        applicant: Applicant,
-        broker_epoch: i64,
-        interval: Duration,
-    ) -> Self {
-        let (is_leaving, is_wrong) = (AtomicBool::new(false), watch::Sender::new(None));
-        Session { env, controller, reconciler, peers, applicant, broker_epoch, interval, is_leaving, is_wrong }
+    /// Waits until its disk has failed while there are other brokers. Alone it goes on, with what can still be read.
+    pub(crate) async fn disk_failed(&self) {
+        let has_failed = self.disk.clone().wait_for(|state| *state == DiskState::Failed).await.is_ok();
+        if !has_failed || self.controller.image().brokers().nth(1).is_none() {
+            std::future::pending().await
+        }
     }
 
     /// Waits until this broker must not go on, and says why.
@@ -80,7 +78,7 @@ impl Session {
         }));
         let session = self.clone();
         self.env.tasks.spawn_control(Box::pin(async move {
-            let mut images = session.controller.subscribe();
+            let (mut images, mut disk) = (session.controller.subscribe(), session.disk.clone());
             // Alone, a broker is up as long as its controller is.
             tokio::select! {
                 biased;
@@ -92,7 +90,8 @@ impl Session {
                 // The heartbeat says how far this broker is, and does not wait for long until that is everything.
                 let _ = timeout(SOON, session.reconciler.caught_up()).await;
                 let pause = session.beat().await;
-                if session.controller.image().is_drained(session.applicant.node_id) {
+                let is_drained = session.controller.image().is_drained(session.applicant.node_id);
+                if is_drained || session.is_relieved.load(Ordering::Relaxed) {
                     session.hand_over().await;
                 }
                 sleep(SOON.min(pause)).await;
@@ -106,6 +105,7 @@ impl Session {
                     biased;
                     () = stop.wait() => return,
                     _ = images.wait_for(is_expected) => {}
+                    Ok(()) = disk.changed() => {}
                     () = sleep(pause.saturating_sub(SOON)) => {}
                 }
             }
@@ -135,6 +135,8 @@ impl Session {
             if timeout(FORSAKEN, leader.wait_for(|leader| leader.controller.is_some())).await.is_ok() {
                 continue;
             }
+            // Nobody is there to say that others serve.
+            self.is_relieved.store(false, Ordering::Relaxed);
             if let Some(reason) = self.applicant.given_up(&self.controller.image(), &self.peers).await {
                 return self.end(reason);
             }
@@ -187,11 +189,16 @@ impl Session {
             want_fence: false,
             want_shut_down: self.is_leaving.load(Ordering::Relaxed),
             fingerprint: self.controller.log().fingerprint(),
+            disk: *self.disk.borrow(),
         };
         let Ok(Ok(answer)) = timeout(self.interval, self.controller.heartbeat(heartbeat)).await else {
             self.controller.log().metrics().unanswered_heartbeats.fetch_add(1, Ordering::Relaxed);
             return None;
         };
+        let is_relieved = answer.as_ref().is_ok_and(|answer| answer.is_relieved);
+        if !self.is_relieved.swap(is_relieved, Ordering::Relaxed) && is_relieved {
+            warn!("the disk takes nothing: other brokers serve in place of this one until it does");
+        }
         if let (Ok(HeartbeatResponse { differs_from: Some(agreed), .. }), Some(own)) = (&answer, heartbeat.fingerprint)
         {
             let reason = format!("the metadata of this node are not those of most others: {own} here, {agreed} there");

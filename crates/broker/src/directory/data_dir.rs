@@ -9,9 +9,11 @@ use arc_swap::ArcSwap;
 use chronik_env::Env;
 use chronik_env::fs::{self, DirLock, Disk};
 use chronik_env::task::Job;
+use chronik_metadata::request::DiskState;
 use chronik_protocol::Uuid;
 use chronik_storage::Start;
 use chronik_storage::partition_metadata::{decode_id, encode_id};
+use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::directory::room::Room;
@@ -88,6 +90,8 @@ pub(crate) struct DataDir {
     unclean: Unclean,
     failed: AtomicBool,
     low_space: AtomicBool,
+    /// As of the last look at the free space, or a failure.
+    state: watch::Sender<DiskState>,
     room: Room,
     lock: Box<dyn DirLock>,
 }
@@ -145,6 +149,7 @@ impl DataDir {
             unclean,
             failed: AtomicBool::new(false),
             low_space: AtomicBool::new(false),
+            state: watch::Sender::default(),
             room: Room::default(),
             lock,
         })
@@ -221,6 +226,7 @@ impl DataDir {
     pub(crate) fn fail(&self, reason: &str) {
         if !self.failed.swap(true, Ordering::AcqRel) {
             error!(dir = %self.path.display(), "data directory failed and takes no more writes; restart after mending the disk: {reason}");
+            self.publish_state();
         }
     }
 
@@ -280,6 +286,24 @@ impl DataDir {
             }
             Err(e) => warn!(dir = %self.path.display(), "cannot tell the free space: {e}"),
         }
+        self.publish_state();
+    }
+
+    /// What it takes, now and from now on.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<DiskState> {
+        self.state.subscribe()
+    }
+
+    fn publish_state(&self) {
+        self.state.send_if_modified(|state| {
+            let now = match self.check_writable() {
+                Err(Unwritable::Failed) => DiskState::Failed,
+                _ if self.room.is_full() => DiskState::Full,
+                Err(_) => DiskState::Low,
+                Ok(()) => DiskState::Writable,
+            };
+            std::mem::replace(state, now) != now
+        });
     }
 
     /// Leaves the marker that lets the next start trust the ends of all logs. Call last.

@@ -142,7 +142,17 @@ impl Groups {
 
     /// Deletes a group without members, and its offsets. It is under way when this returns.
     pub(crate) fn delete(self: &Arc<Self>, group_id: &str) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        self.remove(group_id, false)
+        /// For the last member's leaving to be stored. After that the client is to ask again.
+        const PAUSES_MS: [u64; 5] = [2, 10, 50, 250, 1_000];
+        let (first, groups, group_id) = (self.remove(group_id, false), self.clone(), group_id.to_owned());
+        async move {
+            let (mut removed, mut pauses_ms) = (first.await, PAUSES_MS.into_iter());
+            while let (Err(ErrorCode::CoordinatorLoadInProgress), Some(pause_ms)) = (removed, pauses_ms.next()) {
+                tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
+                removed = groups.remove(&group_id, false).await;
+            }
+            removed
+        }
     }
 
     fn remove(
@@ -156,8 +166,11 @@ impl Groups {
             }
             // As in Kafka, ids that were given out are no members; where nobody asked for its end, they keep it.
             let goes = if only_without_offsets { state.group.is_idle() } else { state.group.may_be_deleted() };
-            if !goes || state.storing {
+            if !goes {
                 return Err(ErrorCode::NonEmptyGroup);
+            }
+            if state.storing {
+                return Err(ErrorCode::CoordinatorLoadInProgress);
             }
             // Kept as a dead group until it is gone from the image, so that nobody takes up what is being deleted.
             state.group.end(ErrorCode::CoordinatorNotAvailable, out);
@@ -269,7 +282,7 @@ impl Groups {
             match outcome {
                 Ok(()) => info!(group = group_id, "removed expired offsets, or an empty group without any"),
                 // Somebody uses the group again.
-                Err(ErrorCode::NonEmptyGroup | ErrorCode::GroupIdNotFound) => {}
+                Err(ErrorCode::NonEmptyGroup | ErrorCode::GroupIdNotFound | ErrorCode::CoordinatorLoadInProgress) => {}
                 Err(error) => warn!(group = group_id, ?error, "cannot remove expired offsets"),
             }
         }

@@ -44,6 +44,7 @@ throttled! {
     AlterReplicaLogDirsResponse UnregisterBrokerResponse UpdateFeaturesResponse DescribeTopicPartitionsResponse DescribeAclsResponse
     CreateAclsResponse DeleteAclsResponse AlterUserScramCredentialsResponse
     DescribeUserScramCredentialsResponse ListTransactionsResponse
+    CreateDelegationTokenResponse RenewDelegationTokenResponse ExpireDelegationTokenResponse DescribeDelegationTokenResponse
 }
 
 impl Throttled for DescribeQuorumResponse {

@@ -17,18 +17,20 @@ use chronik_env::net::Stream;
 use chronik_protocol::api::{Flow, of};
 use chronik_protocol::frame::{self, Frame};
 use chronik_protocol::peer::{PeerError, PeerRequest};
-use parking_lot::Mutex;
+use chronik_tls::{ClientChain, linger};
+use serde_json::json;
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, info, warn};
 
 use super::Network;
-use super::authentication::{self, Session};
+use super::authentication::{self, Authentication};
 use super::connections::Guard;
 use super::input::{Input, InputError, Read};
 use super::output::Output;
 use super::pipeline::{Answer, Pipeline};
 use crate::access::is_node;
 use crate::api::{self, Reply};
+use crate::audit::Actor;
 use crate::origin::Origin;
 use crate::turn::{Turn, wake_after_others};
 
@@ -40,6 +42,8 @@ const STALLED: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// How long a client may take to send or to read what keeps memory from others that wait for it.
 const SLOWEST: Duration = Duration::from_secs(30);
+/// How long a client that asks for nothing, or is known by its certificate, outlasts its credential.
+const RECHECK_EVERY: Duration = Duration::from_secs(3);
 /// Kafka's -1 is "never"; a century is as good and fits every timer.
 const NEVER_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
 /// Why a client is not listened to any longer whose frame does not come while others wait.
@@ -63,7 +67,7 @@ struct Connection {
     requests: Pipeline,
     output: Output,
     /// There where clients have to say who they are.
-    session: Option<Arc<Mutex<Session>>>,
+    authentication: Option<Arc<Authentication>>,
     /// Counts the connection as long as it lasts.
     guard: Guard,
     /// Whether it is another node's. Elections wait for nobody's memory.
@@ -74,6 +78,8 @@ struct Connection {
     last: Option<Ended>,
     /// Why the connection ends once `output` is written.
     closing: Option<Ended>,
+    /// Whether the last answer tells the client why.
+    is_told_why: bool,
     /// Whether the client was read from when last looked at, as far as it had something to say.
     reading: bool,
     /// Since when the client keeps memory that others wait for.
@@ -89,6 +95,7 @@ struct Connection {
 pub(super) async fn serve(
     network: Arc<Network>,
     stream: Box<dyn Stream>,
+    chain: ClientChain,
     origin: Origin,
     pool: BlockPool,
     guard: Guard,
@@ -97,11 +104,12 @@ pub(super) async fn serve(
     let idle_timeout = Duration::from_millis(config.connections_max_idle_ms.unwrap_or(NEVER_MS).min(NEVER_MS));
     let listener = config.listeners.get(origin.listener);
     let sasl = listener.and_then(|listener| listener.sasl.as_ref());
-    let session = sasl.map(|_| Arc::new(Mutex::new(Session::new())));
+    let authentication = sasl.map(|_| Authentication::new(network.clone(), origin.listener));
+    let revoked = revoked(network.clone(), origin.listener, authentication.as_deref(), chain);
     let max_frame = sasl.map_or(config.socket_request_max_bytes, |sasl| sasl.max_receive_bytes) as usize;
     let mut connection = Connection {
         input: Input::new(pool, max_frame),
-        session: session.clone(),
+        authentication: authentication.clone(),
         guard,
         stream,
         requests: Pipeline::default(),
@@ -110,6 +118,7 @@ pub(super) async fn serve(
         held_bytes: 0,
         last: None,
         closing: None,
+        is_told_why: false,
         reading: true,
         pressed: None,
         mute: None,
@@ -122,9 +131,11 @@ pub(super) async fn serve(
     let mut stop = connection.network.stop.clone();
     let ended = tokio::select! {
         biased;
+        // First: a busy connection leaves nothing of its task's budget to timers behind it.
+        reason = revoked => Ended::Refused(reason),
+        () = stays_unknown(authentication.as_deref()) => Ended::Refused("its client has not authenticated in time".to_owned()),
         ended = poll_fn(|cx| connection.poll(cx)) => ended,
         () = stop.wait() => Ended::ShuttingDown,
-        () = stays_unknown(session) => Ended::Refused("its client has not authenticated in time".to_owned()),
     };
     let peer = connection.origin.peer;
     match ended {
@@ -132,17 +143,42 @@ pub(super) async fn serve(
         Ended::Idle => {
             info!(%peer, "connection closed: idle for connections.max.idle.ms={}", connection.idle_timeout.as_millis())
         }
-        Ended::Refused(reason) => warn!(%peer, "connection closed: {reason}"),
+        Ended::Refused(reason) => match authentication.filter(|authentication| !authentication.is_known()) {
+            Some(stranger) => stranger.refuse(&connection.origin, None, &reason),
+            None => warn!(%peer, "connection closed: {reason}"),
+        },
         Ended::Failed(e) => debug!(%peer, "connection lost: {e}"),
+    }
+    if connection.is_told_why {
+        linger(&mut *connection.stream).await;
     }
 }
 
 /// Ends once a client that has to say who it is has taken too long.
-async fn stays_unknown(session: Option<Arc<Mutex<Session>>>) {
-    if let Some(session) = session {
+async fn stays_unknown(authentication: Option<&Authentication>) {
+    if let Some(authentication) = authentication {
         tokio::time::sleep(authentication::PATIENCE).await;
-        if !session.lock().is_known() {
+        if !authentication.is_known() {
             return;
+        }
+    }
+    pending().await
+}
+
+/// Ends, with the reason, once what a client was let in by has expired or is revoked.
+async fn revoked(
+    network: Arc<Network>,
+    listener: usize,
+    authentication: Option<&Authentication>,
+    mut chain: ClientChain,
+) -> String {
+    while authentication.is_some() || !chain.is_empty() {
+        tokio::time::sleep(RECHECK_EVERY).await;
+        if let Some(Err(error)) = authentication.map(Authentication::check_revocation) {
+            return error.to_string();
+        }
+        if let Err(error) = network.tls.recheck(listener, &mut chain, network.env.clock.wall_ms()) {
+            return error.to_string();
         }
     }
     pending().await
@@ -216,7 +252,7 @@ impl Connection {
 
     /// Reads once. Whether anything came, be it the end.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        if self.session.as_ref().is_some_and(|session| session.lock().is_known()) {
+        if self.guard.is_stranger() && self.authentication.as_ref().is_some_and(|own| own.is_known()) {
             self.input.allow(self.network.settings.config().socket_request_max_bytes as usize);
             self.guard.introduced();
         }
@@ -237,9 +273,9 @@ impl Connection {
         Ok(true)
     }
 
-    /// Counts what is held now.
+    /// Counts what is held now. Strangers have limits of their own, and keep nobody else waiting.
     fn account(&mut self) {
-        let held = self.requests.bytes() + self.input.held();
+        let held = if self.guard.is_stranger() { 0 } else { self.requests.bytes() + self.input.held() };
         if held != self.held_bytes {
             self.network.requests.change(self.held_bytes, held);
             self.held_bytes = held;
@@ -248,7 +284,9 @@ impl Connection {
 
     /// Whether there is memory for more bytes.
     fn has_memory(&self, cx: &Context<'_>) -> bool {
-        self.is_node || self.network.requests.has_room(self.origin.connection_id, self.input.held() > 0, cx)
+        self.is_node
+            || self.guard.is_stranger()
+            || self.network.requests.has_room(self.origin.connection_id, self.input.held() > 0, cx)
     }
 
     /// Whether memory is taken for long: until the client sends the rest of a frame, reads its answers, or may speak again.
@@ -288,6 +326,7 @@ impl Connection {
                 }
                 Reply::Silence => {}
                 Reply::Last(answer, reason) => {
+                    self.is_told_why = true;
                     self.output.push(answer);
                     self.closing = Some(Ended::Refused(reason));
                     self.requests = Pipeline::default();
@@ -344,23 +383,12 @@ impl Connection {
 
     /// The answer to a frame that is about who the client is, or that it may not send. `None`: it may, and is the origin's principal.
     fn authenticate(&mut self, frame: &Bytes) -> Option<Answer> {
-        let session = self.session.as_ref()?;
-        let known = session.lock();
-        if known.takes(frame) {
-            let (session, network) = (session.clone(), self.network.clone());
-            let answer = authentication::answer(session, network, self.origin.clone(), frame.clone());
-            return Some(Answer::Running(Box::pin(answer)));
+        let authentication = self.authentication.as_ref()?;
+        if authentication.takes(frame) {
+            return Some(Answer::Running(Box::pin(authentication.clone().answer(self.origin.clone(), frame.clone()))));
         }
-        let refused = |reason: String| Some(Answer::Ready(Reply::Close(reason).into()));
-        // Other nodes come before there are metadata.
-        let image = self.network.api.api().map_or_else(Arc::default, |api| api.image());
-        match known.principal(&image) {
-            Ok(principal) => {
-                self.origin.principal = principal;
-                None
-            }
-            Err(reason) => refused(reason),
-        }
+        let error = authentication.identify(&mut self.origin).err()?;
+        Some(Answer::Ready(Reply::Close(error.to_string()).into()))
     }
 
     fn answer_client(&self, frame: Bytes) -> (Answer, Flow) {
@@ -392,6 +420,8 @@ impl Connection {
         let config = self.network.settings.config();
         if !is_node(&config, &config.inter_broker.controllers, &self.origin) {
             let reason = format!("{} speaks as a node of the cluster, and is none", self.origin.principal);
+            let actor = Actor { principal: Some(self.origin.principal.clone()), host: self.origin.peer.ip() };
+            self.network.audit.refused("denied", &actor, || json!({ "reason": reason }));
             return Answer::Ready(Reply::Close(reason).into());
         }
         let request = match request {

@@ -1,18 +1,27 @@
 //! Who is connected, and who else may be.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_config::BrokerConfig;
 use parking_lot::Mutex;
+use tokio::time::{Duration, Instant};
 
 /// Connections that are kept for other nodes, and for whoever is on this machine: an administrator gets in while a flood lasts.
 const RESERVED: usize = 64;
 /// Connections from one address whose clients may at the same time have yet to say who they are. Where that is asked it takes them some
 /// milliseconds, and costs more than all that follows.
 const MAX_STRANGERS_PER_IP: usize = 256;
+/// The same from all addresses. Each may hold a frame of `sasl.server.max.receive.size`.
+const MAX_STRANGERS: usize = 16_384;
+/// What an address owes for each connection that ends without its client having said who it is, and how much it may owe: a hundred of them a
+/// second, after a thousand at once. So fast passwords are guessed, and handshakes wasted; clients that belong here owe nothing.
+const OWED_BY_A_STRANGER: Duration = Duration::from_millis(10);
+const MAX_OWED: Duration = Duration::from_secs(10);
+/// Addresses that are remembered to owe something. Beyond it all are forgiven.
+const MAX_DEBTORS: usize = 65_536;
 /// Open files that are neither connections nor segments.
 const OTHER_FILES: usize = 256;
 
@@ -28,7 +37,10 @@ pub(crate) struct Connections {
 #[derive(Default)]
 struct Counts {
     total: usize,
-    by_ip: HashMap<IpAddr, OfAddress, foldhash::fast::FixedState>,
+    strangers: usize,
+    by_ip: BTreeMap<IpAddr, OfAddress>,
+    /// When an address will owe nothing any more.
+    debtors: BTreeMap<IpAddr, Instant>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -81,13 +93,26 @@ impl Connections {
             return Err("the process may not open many more files (ulimit -n)".to_owned());
         }
         let of_ip = counts.by_ip.get(&ip).copied().unwrap_or_default();
-        let most_of_ip = config.max_connections_of(ip);
+        let overridden = config.max_connections_by_ip.get(&ip).copied();
+        let by_default = if ip.is_loopback() { self.most } else { self.most / 2 };
+        let most_of_ip = overridden.or(config.max_connections_per_ip).unwrap_or(by_default);
         if of_ip.total >= most_of_ip {
             return Err(format!("max.connections.per.ip={most_of_ip} is reached"));
         }
-        if is_stranger && of_ip.strangers >= MAX_STRANGERS_PER_IP {
-            return Err(format!("{MAX_STRANGERS_PER_IP} connections from its address have yet to say who they are"));
+        if is_stranger && counts.strangers + reserved >= MAX_STRANGERS {
+            return Err("too many connections have yet to say who they are".to_owned());
         }
+        if is_stranger && overridden.is_none() {
+            if of_ip.strangers >= MAX_STRANGERS_PER_IP {
+                return Err(format!(
+                    "{MAX_STRANGERS_PER_IP} connections from its address have yet to say who they are"
+                ));
+            }
+            if counts.debtors.get(&ip).is_some_and(|until| *until >= Instant::now() + MAX_OWED) {
+                return Err("too many connections from its address have not authenticated of late".to_owned());
+            }
+        }
+        counts.strangers += usize::from(is_stranger);
         let strangers = of_ip.strangers + usize::from(is_stranger);
         counts.by_ip.insert(ip, OfAddress { total: of_ip.total + 1, strangers });
         counts.total += 1;
@@ -100,18 +125,36 @@ impl Connections {
 }
 
 impl Guard {
+    pub(super) fn is_stranger(&self) -> bool {
+        self.is_stranger
+    }
+
     /// The client has said who it is.
     pub(super) fn introduced(&mut self) {
-        if std::mem::take(&mut self.is_stranger)
-            && let Some(of_ip) = self.connections.counts.lock().by_ip.get_mut(&self.ip)
-        {
-            of_ip.strangers -= 1;
+        if std::mem::take(&mut self.is_stranger) {
+            let mut counts = self.connections.counts.lock();
+            counts.strangers -= 1;
+            counts.by_ip.entry(self.ip).and_modify(|of_ip| of_ip.strangers -= 1);
         }
+    }
+}
+
+impl Counts {
+    fn charge(&mut self, ip: IpAddr) {
+        if self.debtors.len() >= MAX_DEBTORS {
+            self.debtors.clear();
+        }
+        let now = Instant::now();
+        let until = self.debtors.entry(ip).or_insert(now);
+        *until = (*until).clamp(now, now + 2 * MAX_OWED) + OWED_BY_A_STRANGER;
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
+        if self.is_stranger {
+            self.connections.counts.lock().charge(self.ip);
+        }
         self.introduced();
         let mut counts = self.connections.counts.lock();
         counts.total -= 1;
@@ -142,10 +185,10 @@ mod tests {
         let config = config(&[]);
         let connections = Arc::new(Connections::new(400, &config));
         let mut flood = Vec::new();
-        while let Ok(guard) = connections.admit(from("10.0.0.1"), &config) {
-            flood.push(guard);
+        for (ip, so_far) in [("10.0.0.1", 100), ("10.0.0.3", 200 - RESERVED)] {
+            flood.extend(std::iter::from_fn(|| connections.admit(from(ip), &config).ok()));
+            assert_eq!(flood.len(), so_far);
         }
-        assert_eq!(flood.len(), 200 - RESERVED);
         let here = connections.admit(from("127.0.0.1"), &config);
         let node = connections.admit(Arrival { is_of_nodes: true, ..from("10.0.0.2") }, &config);
         assert!(here.is_ok() && node.is_ok());
@@ -174,6 +217,19 @@ mod tests {
         assert_eq!((admit(from("10.0.0.2")), admit(from("10.0.0.2"))), (Ok(()), Ok(())));
         assert_eq!(admit(from("10.0.0.3")), Err("max.connections=3 is reached".to_owned()));
         assert_eq!(admit(Arrival { is_of_nodes: true, ..from("10.0.0.3") }), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_wastes_a_hundred_handshakes_a_second_and_logs_in_as_often_as_it_likes() {
+        let config = config(&[("max.connections.per.ip.overrides", "10.0.0.3:5")]);
+        let connections = Arc::new(Connections::new(100_000, &config));
+        let admit = |ip| connections.admit(Arrival { is_stranger: true, ..from(ip) }, &config);
+        let wasted = |ip| (0..5_000).filter(|_| admit(ip).is_ok()).count();
+        assert_eq!((wasted("10.0.0.1"), wasted("10.0.0.3")), (1_000, 5_000));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(wasted("10.0.0.1"), 100);
+        (0..5_000).for_each(|_| admit("10.0.0.2").expect("it owes nothing").introduced());
+        assert_eq!(connections.counts.lock().strangers, 0);
     }
 
     #[test]

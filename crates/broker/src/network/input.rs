@@ -25,7 +25,9 @@ const TLS_HELLO: [u8; 2] = [22, 3];
 pub(crate) enum InputError {
     #[error("the frame length {0} is negative")]
     Negative(i32),
-    #[error("a frame of {size} bytes is above socket.request.max.bytes={max}")]
+    #[error(
+        "a frame of {size} bytes is above socket.request.max.bytes={max} (until a client has authenticated: sasl.server.max.receive.size)"
+    )]
     TooLarge { size: usize, max: usize },
     #[error("its client speaks TLS, which this listener does not")]
     Tls,

@@ -8,14 +8,16 @@ use chronik_config::{BrokerConfig, HostPort};
 use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::net::{self, ListenOptions};
-use chronik_security::Principal;
+use serde_json::json;
 use tracing::{debug, warn};
 
 use super::connection;
 use super::connections::{Arrival, Connections};
 use super::gate::Gate;
+use super::jwks::IdentityProviders;
 use super::node_accounts::NodeAccounts;
 use super::tls::{self, TlsListeners};
+use crate::audit::{Actor, Audit};
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::Peers;
 use crate::error::StartError;
@@ -83,7 +85,11 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
+    /// Held by each connection for a moment before its TLS handshake.
+    pub(crate) turnstile: tokio::sync::Mutex<()>,
     pub(crate) node_accounts: NodeAccounts,
+    pub(crate) identity_providers: IdentityProviders,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) api: Gate,
     pub(crate) peers: Arc<Peers>,
     pub(crate) quotas: Arc<ClientQuotas>,
@@ -142,7 +148,8 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
     let mut guard = match network.connections.admit(arrival, &config) {
         Ok(guard) => guard,
         Err(reason) => {
-            warn!(%peer, "connection refused: {reason}");
+            let actor = Actor { principal: None, host: peer.ip() };
+            network.audit.refused("connection.refused", &actor, || json!({ "reason": reason }));
             return;
         }
     };
@@ -156,14 +163,7 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
         }));
         return;
     }
-    let mut origin = Origin {
-        peer,
-        local: incoming.local(),
-        principal: Arc::new(Principal::anonymous()),
-        listener,
-        connection_id: network.connections.next_id(),
-        is_beginning: Arc::default(),
-    };
+    let mut origin = Origin::new(peer, incoming.local(), listener, network.connections.next_id());
     let worker = origin.connection_id as usize;
     let pool = pools[worker % pools.len()].clone();
     let shared = network.clone();
@@ -172,11 +172,11 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
         Box::pin(async move {
             match incoming.into_stream() {
                 Ok(stream) => {
-                    if let Some(stream) = tls::secure(&shared, stream, &mut origin).await {
+                    if let Some((stream, chain)) = tls::secure(&shared, stream, &mut origin).await {
                         if config.listeners[listener].sasl.is_none() {
                             guard.introduced();
                         }
-                        connection::serve(shared, stream, origin, pool, guard).await;
+                        connection::serve(shared, stream, chain, origin, pool, guard).await;
                     }
                 }
                 Err(e) => warn!(%peer, "connection lost: {e}"),

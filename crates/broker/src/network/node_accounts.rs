@@ -3,10 +3,7 @@
 use chronik_config::{BrokerConfig, NodeLogin};
 use chronik_env::random::Random;
 use chronik_metadata::Image;
-use chronik_security::scram::{Credential, Hash};
-
-/// Iterations of SCRAM where nobody says how many: those of Kafka's tools.
-pub(super) const USUAL_ITERATIONS: u32 = 4096;
+use chronik_security::scram::{Credential, Hash, USUAL_ITERATIONS};
 
 /// By listener.
 pub(crate) struct NodeAccounts(Vec<(usize, NodeAccount)>);

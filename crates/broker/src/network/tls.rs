@@ -9,7 +9,7 @@ use chronik_env::Env;
 use chronik_env::net::Stream;
 use chronik_env::task::blocking;
 use chronik_security::Principal;
-use chronik_tls::{Accepted, HandshakeError, Server};
+use chronik_tls::{Accepted, ClientChain, HandshakeError, Server};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -37,6 +37,11 @@ impl TlsListeners {
             Ok(Some(ArcSwap::from_pointee(server)))
         });
         Ok(TlsListeners(servers.collect::<Result<_, StartError>>()?))
+    }
+
+    /// See [`Server::recheck`].
+    pub(super) fn recheck(&self, listener: usize, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
+        self.0.get(listener).and_then(Option::as_ref).map_or(Ok(()), |server| server.load().recheck(chain, now_ms))
     }
 
     /// Takes up what has changed on disk or in the settings, for connections to come. Returns what cannot be taken up.
@@ -94,41 +99,52 @@ pub(crate) fn renew_certificates(network: &Arc<Network>) {
 
 /// The stream to serve a client on; `None` where it does not shake hands as its listener wants it. Whoever shows a certificate is known by
 /// it where nothing else is asked for.
-pub(super) async fn secure(network: &Network, stream: Box<dyn Stream>, origin: &mut Origin) -> Option<Box<dyn Stream>> {
-    let Some(Some(server)) = network.tls.0.get(origin.listener) else { return Some(stream) };
+pub(crate) async fn secure(
+    network: &Network,
+    stream: Box<dyn Stream>,
+    origin: &mut Origin,
+) -> Option<(Box<dyn Stream>, ClientChain)> {
+    let Some(Some(server)) = network.tls.0.get(origin.listener) else { return Some((stream, ClientChain::default())) };
     let (server, peer) = (server.load_full(), origin.peer);
+    let refused = |reason: &str| {
+        network.audit.not_authenticated(peer.ip(), None, reason);
+        None
+    };
+    // One at a time, and requests in between: a thousand that come at once would keep everybody waiting for all of them.
+    let turn = network.turnstile.lock().await;
+    tokio::task::yield_now().await;
+    drop(turn);
     let mut stop = network.stop.clone();
     let accepted = tokio::select! {
         biased;
         () = stop.wait() => return None,
         accepted = timeout(PATIENCE, server.accept(stream)) => accepted,
     };
-    let Accepted { stream, subject } = match accepted {
+    let Accepted { stream, subject, mut chain } = match accepted {
         Ok(Ok(accepted)) => accepted,
         // Whoever only looks whether the port is open.
         Ok(Err(HandshakeError::Ended)) => {
             debug!(%peer, "connection closed");
             return None;
         }
-        Ok(Err(e)) => {
-            warn!(%peer, "connection closed: {e}");
-            return None;
-        }
-        Err(_) => {
-            warn!(%peer, "connection closed: its client has not finished the TLS handshake in time");
-            return None;
-        }
+        Ok(Err(e)) => return refused(&e.to_string()),
+        Err(_) => return refused("its client has not finished the TLS handshake in time"),
     };
+    // Of a session that is resumed the handshake does not look at the certificate.
+    if let Err(e) = network.tls.recheck(origin.listener, &mut chain, network.env.clock.wall_ms()) {
+        return refused(&e.to_string());
+    }
     let config = network.settings.config();
     let listener = config.listeners.get(origin.listener)?;
     if let (None, Some(tls), Some(subject)) = (&listener.sasl, &listener.tls, subject) {
         let Some(user) = tls.principals.user(&subject) else {
-            warn!(%peer, "connection closed: no rule of ssl.principal.mapping.rules fits its client's certificate, {subject}");
-            return None;
+            return refused(&format!(
+                "no rule of ssl.principal.mapping.rules fits its client's certificate, {subject}"
+            ));
         };
         let principal = Principal::user(user);
         info!(%peer, %principal, "authenticated by certificate");
         origin.principal = Arc::new(principal);
     }
-    Some(stream)
+    Some((stream, chain))
 }

@@ -10,6 +10,7 @@ mod mending;
 mod open_partitions;
 mod opening;
 mod partition;
+mod produce_rules;
 mod purgatory;
 mod readable;
 mod recovery;
@@ -45,6 +46,7 @@ use crate::settings::LiveSettings;
 use crate::topics::Found;
 
 pub(crate) use self::partition::{Followed, FromLeader, Offsets, Partition, ProduceError};
+pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]
 pub(crate) use self::purgatory::Watches;
 pub(crate) use self::purgatory::{Waiter, Watch};

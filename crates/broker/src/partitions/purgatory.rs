@@ -128,12 +128,12 @@ mod tests {
         let waiter = Arc::new(Waiter::default());
         let [partition, other]: [Arc<Watches>; 2] = Default::default();
         let watches = [partition.add(&waiter, 3), other.add(&waiter, 5)];
-        assert_eq!(waiter.take_changed(), []);
+        assert!(waiter.take_changed().is_empty());
         (0..3).for_each(|_| partition.tell());
         other.tell();
         assert_eq!(waiter.take_changed(), [3, 5]);
         partition.tell();
-        assert_eq!(waiter.take_changed(), [], "nobody has looked");
+        assert!(waiter.take_changed().is_empty(), "nobody has looked");
         assert!(watches[0].renew(&partition) && !watches[0].renew(&other));
         partition.tell();
         assert_eq!(waiter.take_changed(), [3]);

@@ -30,6 +30,9 @@ pub(super) const KEYS: &[Key] = &[
     broker("http.listener", String, Some("127.0.0.1:9644"), Any, High, ReadOnly,
         "Address of the HTTP server for health, metrics and administration as host:port; empty \
          switches it off.").is(Own),
+    broker("http.security.listener.name", String, None, Any, Medium, ReadOnly,
+        "A listener whose TLS and whose users the HTTP server has too. Metrics are then for who may describe the cluster, known by \
+         a password (Basic), a token (Bearer) or a certificate.").is(Own),
     broker("inter.broker.listener.name", String, None, Any, Medium, ReadOnly,
         "Listener by which nodes reach each other, where controller.listener.names names none.").is(Honoured),
     broker("listener.security.protocol.map", String, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
@@ -44,9 +47,10 @@ pub(super) const KEYS: &[Key] = &[
     broker("max.connections", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
         "Connections open at once, over all listeners. Beyond it new ones are closed, but for those of nodes on a listener of their own.").is(Honoured),
     broker("max.connections.per.ip", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
-        "Connections open at once from one address.").is(Honoured),
+        "Connections open at once from one address. Unless it is set, another machine gets half of those that the process may have.").is(Honoured),
     broker("max.connections.per.ip.overrides", String, Some(""), Any, Medium, ClusterWide,
-        "Other limits for single addresses, as address:number pairs.").is(Honoured),
+        "Other limits for single addresses, as address:number pairs. Whoever is named here, such as a proxy, is free of \
+         the limits on connections of one address that do not authenticate.").is(Honoured),
     broker("max.in.flight.requests.per.connection", Int, Some("64"), AtLeast(1), Medium, ReadOnly,
         "Requests of one connection that are handled at once. Beyond it the connection is not read \
          from.").is(Own),

@@ -54,7 +54,7 @@ impl Draft<'_> {
         fit.clone().find(|id| !self.gives_way(*id)).or_else(|| fit.next()).unwrap_or(-1)
     }
 
-    /// Whether a broker leads only where nobody else can: it is drained, or about to go.
+    /// Whether a broker leads only where nobody else can: it is drained, about to go, or short of disk space.
     fn gives_way(&self, broker: BrokerId) -> bool {
         self.handing_over.contains(&broker) || self.image.is_drained(broker)
     }

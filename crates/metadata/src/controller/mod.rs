@@ -4,6 +4,7 @@ mod acls;
 mod brokers;
 mod cluster;
 mod configs;
+mod delegation_tokens;
 mod elections;
 mod features;
 mod groups;
@@ -21,7 +22,7 @@ mod topics;
 
 use std::collections::BTreeSet;
 
-use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::{HeartbeatError, LimitError};
@@ -34,9 +35,14 @@ use crate::request::{
 use replacements::{Replacements, replacement_timeout_ms};
 use sessions::{Due, Sessions};
 
-/// Names that no client may give to a topic: of the metadata log, and of the logs in which Kafka's coordinators keep their state.
+/// Names that no client may give to a topic: of the metadata log, the audit log, and the logs in which Kafka's coordinators keep their state.
 pub const RESERVED_TOPICS: &[&str] =
-    &["__meta", "__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"];
+    &["__meta", AUDIT_TOPIC, "__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"];
+
+/// The topic in which brokers write down who changed what, and who was refused. It is never deleted.
+pub const AUDIT_TOPIC: &str = "__audit";
+/// By which brokers make it, and no client can.
+pub const AUDIT_TOPIC_ID: TopicId = TopicId::from_u128(0xa0d17);
 
 /// By how much leader epochs are raised where metadata was lost. Clients have seen some that it does not know, and take none below
 /// those: one for each restart after a crash since, and each change of leader.
@@ -266,6 +272,12 @@ impl Controller {
             Request::DeleteOffsets(r) => Response::DeleteOffsets(draft.delete_offsets(r)),
             Request::AlterQuotas(r) => Response::AlterQuotas(draft.alter_quotas(r)),
             Request::AlterScramCredentials(r) => Response::AlterScramCredentials(draft.alter_scram_credentials(r)),
+            Request::CreateDelegationToken(r) => Response::CreateDelegationToken(draft.create_delegation_token(r)),
+            Request::ChangeDelegationToken(r) => Response::ChangeDelegationToken(draft.change_delegation_token(&r)),
+            Request::RemoveExpiredDelegationTokens => {
+                draft.remove_expired_delegation_tokens();
+                Response::RemoveExpiredDelegationTokens
+            }
             Request::CreateAcls(r) => Response::CreateAcls(draft.create_acls(r)),
             Request::DeleteAcls(r) => Response::DeleteAcls(draft.delete_acls(r)),
             Request::UpdateFeatures(r) => Response::UpdateFeatures(draft.update_features(r)),

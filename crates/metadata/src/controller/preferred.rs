@@ -57,6 +57,7 @@ impl Draft<'_> {
     fn preferred_leader(&self, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
         match partition.replicas().first().copied() {
             Some(first) if first == partition.leader => Err(ElectLeaderError::NotNeeded),
+            Some(first) if self.handing_over.contains(&first) => Err(ElectLeaderError::NotAvailable),
             Some(first) if partition.isr().contains(&first) && self.serves(first) => Ok(first),
             _ => Err(ElectLeaderError::NotAvailable),
         }

@@ -7,7 +7,7 @@ use chronik_security::scram::{Credential, Hash};
 use super::Draft;
 use crate::error::AlterScramError;
 use crate::image::{scram_hash, scram_record};
-use crate::record::{Record, RemoveScramCredential, SaltSecret};
+use crate::record::{Record, RemoveScramCredential, SaltSecret, ScramCredentialRecord};
 use crate::request::{AlterScramCredentials, NewCredential, ScramChange};
 
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
@@ -28,10 +28,17 @@ impl Draft<'_> {
         }
         let results: BTreeMap<_, _> =
             by_user.into_iter().map(|(user, changes)| (user, self.alter_user(changes))).collect();
-        if self.image.salt_secret().is_empty() && !self.image.scram_credentials().is_empty() {
-            self.decide(vec![Record::SaltSecret(SaltSecret { secret: request.salt_secret })]);
+        if !self.image.scram_credentials().is_empty() {
+            self.keep_salt_secret(request.salt_secret);
         }
         results
+    }
+
+    /// With the first credential.
+    pub(super) fn keep_salt_secret(&mut self, secret: Vec<u8>) {
+        if self.image.salt_secret().is_empty() {
+            self.decide(vec![Record::SaltSecret(SaltSecret { secret })]);
+        }
     }
 
     fn alter_user(&mut self, changes: Vec<ScramChange>) -> Result<(), AlterScramError> {
@@ -57,8 +64,23 @@ impl Draft<'_> {
                 None => return Err(AlterScramError::NotFound),
             });
         }
+        if let Some(Record::RemoveScramCredential(RemoveScramCredential { user, .. })) = records.first() {
+            let had =
+                Hash::ALL.iter().filter(|hash| self.image.scram_credentials().contains_key(&(user.clone(), **hash)));
+            let only_removes = records.iter().all(|record| matches!(record, Record::RemoveScramCredential(_)));
+            if only_removes && had.count() == records.len() {
+                let removals = self.without_delegation_tokens_of(user);
+                records.extend(removals);
+            }
+        }
         Ok(self.add(records)?)
     }
+}
+
+/// Of no user; `None` where it is not one of this mechanism.
+pub(super) fn credential_record(mechanism: i32, new: NewCredential) -> Option<ScramCredentialRecord> {
+    let hash = scram_hash(mechanism)?;
+    Some(scram_record("", hash, &checked(hash, new).ok()?))
 }
 
 fn checked(hash: Hash, new: NewCredential) -> Result<Credential, AlterScramError> {

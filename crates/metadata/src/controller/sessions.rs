@@ -9,7 +9,7 @@ use chronik_protocol::types::{BrokerId, Offset};
 
 use crate::error::HeartbeatError;
 use crate::image::{Broker, Fingerprint, Image};
-use crate::request::{BrokerHeartbeat, HeartbeatResponse};
+use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse};
 
 /// Whether a broker lives in the process of this controller. While the one is there, so is the other: it needs no
 /// session, and may serve as soon as it is registered.
@@ -75,7 +75,7 @@ pub(super) struct Due {
     pub arriving: Vec<BrokerId>,
     /// Not fenced, and silent for too long or about to go.
     pub leaving: Vec<BrokerId>,
-    /// About to go as well, but not before clients know who leads instead.
+    /// About to go as well, but not before clients know who leads instead; or short of disk space.
     pub handing_over: Vec<BrokerId>,
 }
 
@@ -113,6 +113,7 @@ impl Sessions {
         let differs_from = heartbeat.fingerprint.and_then(|found| self.compare(committed, broker_id, found));
         Ok(HeartbeatResponse {
             differs_from,
+            is_relieved: self.relieved(committed, DiskState::Full).contains(&broker_id),
             is_caught_up: metadata_offset >= broker_epoch,
             is_fenced: broker.fenced,
             should_shut_down: left_at.is_some_and(|offset| self.all_know(committed, offset)),
@@ -130,6 +131,19 @@ impl Sessions {
             self.fingerprints.pop_first();
         }
         differs_from
+    }
+
+    /// The brokers whose disks are in this state or worse, where more others serve whose disks are not. Disks that fill up together
+    /// leave a cluster from which records can be read, and topics deleted.
+    fn relieved(&self, image: &Image, state: DiskState) -> Vec<BrokerId> {
+        let is_worse = |broker: &&Broker| {
+            self.said(broker.id).is_some_and(|said| said.broker_epoch == broker.epoch && said.disk >= state)
+        };
+        // Who cannot write is silent in the quorum, so only the others have to be known to live.
+        let (worse, better): (Vec<_>, Vec<_>) = image.brokers().partition(is_worse);
+        let serving = better.iter().filter(|broker| !broker.fenced && self.lives(image, broker.id));
+        let are_enough = serving.count() > worse.len();
+        worse.iter().filter(|_| are_enough).map(|broker| broker.id).collect()
     }
 
     /// What the last heartbeat of a broker said.
@@ -158,7 +172,8 @@ impl Sessions {
     /// For how long nothing was heard of a broker that did not say that it goes, and whose process is not known to be gone.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         let session = self.by_broker.get(&broker_id)?;
-        let goes = session.said.as_ref().is_some_and(|said| said.want_fence || said.want_shut_down);
+        let goes =
+            session.said.is_some_and(|said| said.want_fence || said.want_shut_down || said.disk >= DiskState::Full);
         (!goes && !session.has_ended).then(|| now_ms.saturating_sub(session.heard_ms))
     }
 
@@ -176,6 +191,7 @@ impl Sessions {
         let (mut due, mut early) = (Due::default(), BTreeSet::new());
         let stays = |id| self.by_broker.get(&id).is_none_or(|session| session.goes_since_ms.is_none());
         let has_heirs = tip.brokers().any(|broker| !broker.fenced && stays(broker.id));
+        let [low, full] = [DiskState::Low, DiskState::Full].map(|state| self.relieved(tip, state));
         for broker in tip.brokers() {
             let session = self.by_broker.entry(broker.id);
             let session = session.or_insert(Session::new(now_ms));
@@ -189,7 +205,7 @@ impl Sessions {
             let is_over = now_ms.saturating_sub(session.heard_ms) >= self.timeout_ms;
             let is_gone = self.silent.contains(&broker.id) || session.has_ended;
             let is_silent = (is_over || is_gone) && !is_own(tip, broker.id);
-            let goes = said.is_some_and(|said| said.want_fence || said.want_shut_down);
+            let goes = said.is_some_and(|said| said.want_fence || said.want_shut_down) || full.contains(&broker.id);
             let has_just_said_so = session.goes_since_ms.is_some_and(|since_ms| now_ms < since_ms + HANDOVER_MS);
             let is_fit = said.is_some_and(|said| said.metadata_offset >= broker.epoch);
             if !is_over && !goes {
@@ -199,6 +215,7 @@ impl Sessions {
                 true if is_fit && !is_silent && !goes => due.arriving.push(broker.id),
                 false if goes && !is_silent && has_just_said_so && has_heirs => due.handing_over.push(broker.id),
                 false if is_silent || goes => due.leaving.push(broker.id),
+                false if low.contains(&broker.id) => due.handing_over.push(broker.id),
                 _ => {}
             }
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::types::{BrokerId, TopicId, TopicName};
 
-use super::{Draft, LOST_EPOCHS, RESERVED_TOPICS};
+use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, Draft, LOST_EPOCHS, RESERVED_TOPICS};
 use crate::error::{AssignmentError, CreateTopicError, DeleteTopicError, LimitError};
 use crate::ids::Ids;
 use crate::image::{Image, RESOURCE_TOPIC};
@@ -45,7 +45,7 @@ impl Draft<'_> {
         topic: NewTopic,
         defaults: TopicDefaults,
     ) -> Result<CreatedTopic, CreateTopicError> {
-        let name = self.check_new_name(&topic.name)?;
+        let name = self.check_new_name(&topic)?;
         let replicas = self.replicas_of_new_topic(&topic, defaults)?;
         self.check_partition_limits(replicas.len(), replicas.len())?;
         self.check_new_configs(&topic.configs)?;
@@ -81,10 +81,14 @@ impl Draft<'_> {
         Ok(created)
     }
 
-    fn check_new_name(&self, name: &str) -> Result<TopicName, CreateTopicError> {
-        let name = TopicName::new(name)?;
+    fn check_new_name(&self, topic: &NewTopic) -> Result<TopicName, CreateTopicError> {
+        let name = TopicName::new(&topic.name)?;
         if self.image.topic(name.as_str()).is_some() {
             return Err(CreateTopicError::Exists(name.as_str().to_owned()));
+        }
+        // No topic of a client stands in its way.
+        if topic.topic_id == Some(AUDIT_TOPIC_ID) && name.as_str() == AUDIT_TOPIC {
+            return Ok(name);
         }
         if RESERVED_TOPICS.contains(&name.as_str()) {
             return Err(CreateTopicError::Internal(name.as_str().to_owned()));
@@ -183,6 +187,7 @@ impl Draft<'_> {
         mentions: &BTreeMap<TopicId, usize>,
     ) -> Result<DeletedTopic, DeleteTopicError> {
         let id = match (self.resolve(topic), topic) {
+            (Some(AUDIT_TOPIC_ID), _) => return Err(DeleteTopicError::Internal(AUDIT_TOPIC.to_owned())),
             (Some(id), _) => id,
             (None, TopicRef::Name(name)) if RESERVED_TOPICS.contains(&name.as_str()) => {
                 return Err(DeleteTopicError::Internal(name.clone()));

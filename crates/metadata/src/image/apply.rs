@@ -57,6 +57,8 @@ impl Image {
             Record::ScramCredential(r) => scram::set(&mut self.scram_credentials, r),
             Record::SaltSecret(r) => self.salt_secret = r.secret.as_slice().into(),
             Record::RemoveScramCredential(r) => scram::remove(&mut self.scram_credentials, r),
+            Record::DelegationToken(r) => drop(self.delegation_tokens.insert(r.token_id.clone(), Arc::new(r.clone()))),
+            Record::RemoveDelegationToken(r) => drop(self.delegation_tokens.remove(&r.token_id)),
             Record::Acl(r) => self.change_acl(r, |acls, acl| acls.insert(acl)),
             Record::RemoveAcl(r) => self.change_acl(r, |acls, acl| acls.remove(&acl)),
             Record::ProducerIds(r) => self.next_producer_id = self.next_producer_id.max(r.next_producer_id),
@@ -255,6 +257,7 @@ impl Image {
         self.groups.for_each_record(&mut visit);
         self.quotas.for_each_record(&mut visit);
         scram::for_each_record(&self.scram_credentials, &mut visit);
+        self.delegation_tokens.values().for_each(|token| visit(&Record::DelegationToken((**token).clone())));
         if !self.salt_secret.is_empty() {
             visit(&Record::SaltSecret(SaltSecret { secret: self.salt_secret.to_vec() }));
         }

@@ -24,6 +24,7 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicI
 use chronik_security::Acls;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use prost::Message;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -37,12 +38,12 @@ pub use partition::Partition;
 pub(crate) use quotas::record as quota_record;
 pub use quotas::{QuotaEntity, Quotas};
 pub(crate) use scram::record as scram_record;
-pub use scram::{ScramCredentials, scram_hash, scram_mechanism};
+pub use scram::{ScramCredentials, scram_credential, scram_hash, scram_mechanism};
 pub use topics::Topic;
 
 use crate::features::feature;
 use crate::hash::Fnv128;
-use crate::record::{Endpoint, QuorumMember};
+use crate::record::{DelegationTokenRecord, Endpoint, QuorumMember};
 use crate::request::ConfigResource;
 use groups::Groups;
 use load::Loads;
@@ -123,6 +124,7 @@ pub struct Image {
     groups: Groups,
     quotas: ClientQuotas,
     scram_credentials: ScramCredentials,
+    delegation_tokens: OrdMap<String, Arc<DelegationTokenRecord>>,
     salt_secret: Arc<[u8]>,
     acls: Acls,
     partitions: u64,
@@ -155,6 +157,7 @@ impl Default for Image {
             groups: Groups::default(),
             quotas: ClientQuotas::default(),
             scram_credentials: ScramCredentials::new(),
+            delegation_tokens: OrdMap::new(),
             salt_secret: Arc::default(),
             acls: Acls::default(),
             partitions: 0,
@@ -378,6 +381,16 @@ impl Image {
         &self.scram_credentials
     }
 
+    /// By id, with those that have expired and are not removed yet.
+    pub fn delegation_tokens(&self) -> &OrdMap<String, Arc<DelegationTokenRecord>> {
+        &self.delegation_tokens
+    }
+
+    /// By [`DelegationTokenRecord::hmac_digest`]. Looks at all.
+    pub fn delegation_token_by_digest(&self, hmac_digest: &[u8]) -> Option<&DelegationTokenRecord> {
+        self.delegation_tokens.values().map(Arc::as_ref).find(|token| token.hmac_digest == hmac_digest)
+    }
+
     pub fn acls(&self) -> &Acls {
         &self.acls
     }
@@ -413,6 +426,7 @@ impl Image {
             + self.groups.memory_bytes()
             + self.quotas.memory_bytes()
             + scram::memory_bytes(&self.scram_credentials)
+            + self.delegation_tokens.values().map(|token| 480 + token.encoded_len()).sum::<usize>()
             + self.acls.memory_bytes()
             + self.features.keys().map(|name| 16 + 32 + name.len()).sum::<usize>()
             + self.interner.memory_bytes()

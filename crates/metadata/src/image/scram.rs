@@ -21,7 +21,7 @@ pub fn scram_hash(mechanism: i32) -> Option<Hash> {
 /// A mechanism that is not known comes with a newer version of the record.
 pub(super) fn set(credentials: &mut ScramCredentials, r: &ScramCredentialRecord) {
     if let Some(hash) = scram_hash(r.mechanism) {
-        credentials.insert((r.user.clone(), hash), credential(r));
+        credentials.insert((r.user.clone(), hash), scram_credential(r));
     }
 }
 
@@ -42,7 +42,8 @@ pub(super) fn memory_bytes(credentials: &ScramCredentials) -> usize {
     credentials.iter().map(|((user, _), known)| 160 + user.len() + secrets(known)).sum()
 }
 
-fn credential(r: &ScramCredentialRecord) -> Credential {
+/// What a record keeps of a password.
+pub fn scram_credential(r: &ScramCredentialRecord) -> Credential {
     Credential {
         salt: r.salt.clone(),
         stored_key: r.stored_key.clone(),

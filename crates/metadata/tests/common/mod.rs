@@ -50,6 +50,7 @@ pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
         want_fence: false,
         want_shut_down: false,
         fingerprint: None,
+        disk: Default::default(),
     }
 }
 

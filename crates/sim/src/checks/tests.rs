@@ -250,7 +250,7 @@ fn planted() -> Vec<(&'static str, Vec<String>)> {
         ("M9", goes_on_with(vec![vec![change(|c| c.isr = brokers(&[1]))]])),
         ("M9", goes_on_with(vec![vec![change(|c| c.replicas = brokers(&[2]))]])),
         ("M10", decided_late(&Response::RegisterBroker(Ok(RegisteredBroker { broker_epoch: 5 }))).err().into_iter().collect()),
-        ("M10", vec![lives_on(&HeartbeatResponse { is_caught_up: true, is_fenced: false, should_shut_down: false, differs_from: None })]),
+        ("M10", vec![lives_on(&HeartbeatResponse { is_caught_up: true, is_fenced: false, should_shut_down: false, differs_from: None, is_relieved: false })]),
         ("M11", vote(&[(1, &[1]), (1, &[2]), (1, &[3]), (1, &[4, 5])])),
         ("M11", vote(&[(1, &[1]), (1, &[2]), (2, &[3])])),
         ("M12", goes_on_with(vec![vec![remove(), topic(2)]])),

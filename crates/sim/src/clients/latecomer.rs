@@ -50,6 +50,7 @@ async fn ask_late(run: &Run, controller: &ControllerHandle, process: &Process, i
         want_fence: false,
         want_shut_down: true,
         fingerprint: None,
+        disk: Default::default(),
     };
     if let Ok(Ok(Ok(answer))) = timeout(CALL_TIMEOUT, controller.heartbeat(heartbeat)).await {
         run.expect(Err(processes::lives_on(&answer)));

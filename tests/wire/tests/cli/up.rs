@@ -4,6 +4,7 @@ use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use chronik_wire_tests::broker::find_binary;
 
@@ -65,10 +66,14 @@ impl Drop for Up {
 }
 
 /// The first of some ports in a row that nobody has. The system gives those to nobody who asks for any.
-fn free_ports() -> u16 {
+///
+/// For one test at a time: two clusters that start together would find the same ports free, also those of HTTP.
+fn free_ports() -> (u16, MutexGuard<'static, ()>) {
+    static TURN: Mutex<()> = Mutex::new(());
+    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let mut rows = (21_000..31_000).step_by(10).skip(std::process::id() as usize % 900);
-    rows.find(|first| (*first..first + 5).all(is_free)).expect("free ports")
+    (rows.find(|first| (*first..first + 5).all(is_free)).expect("free ports"), turn)
 }
 
 fn signal(signal: &str, pid: &str) {
@@ -131,7 +136,7 @@ fn a_cluster_on_one_machine_is_stopped_and_grown() {
 /// Whoever does what is printed is let in, and nobody else. The cluster stays secured without a word of it.
 #[test]
 fn a_secured_cluster_says_how_to_log_in() {
-    let (cli, port) = (Cli::to_nobody(), free_ports());
+    let (cli, (port, _turn)) = (Cli::to_nobody(), free_ports());
     for args in [&["--secure"][..], &[]] {
         let up = Up::start(&cli, port, args);
         let told = up.told();

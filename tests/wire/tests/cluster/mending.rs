@@ -56,9 +56,11 @@ impl Filled<'_> {
     }
 
     fn leader(&self, nodes: &Nodes) -> i32 {
-        let metadata = agreed_metadata(nodes);
-        let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(self.name)).expect("it is made");
-        topic.partitions[0].2
+        eventually("somebody leads", || {
+            let metadata = agreed_metadata(nodes);
+            let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(self.name));
+            Some(topic.expect("it is made").partitions[0].2).filter(|leader| *leader >= 0).ok_or("nobody".to_owned())
+        })
     }
 
     /// How many replicas are in sync.
@@ -273,9 +275,14 @@ fn what_is_gone_everywhere_is_told_and_costs_nothing_else() {
         error => panic!("error {error}"),
     });
     for next in [0, first - 1, RECORDS - 1] {
-        let fetched = topic.fetch(&nodes, None, next);
-        let values = parse_batches(&fetched.records).expect("batches").into_iter().flat_map(|batch| batch.values);
-        assert!(fetched.error == NONE && values.take(1).eq([topic.value(next)]), "record {next}: {}", fetched.error);
+        // The high watermark moves once followers have fetched.
+        let value = eventually("the rest is read", || {
+            let fetched = topic.fetch(&nodes, None, next);
+            assert!(matches!(fetched.error, NONE | NOT_LEADER_OR_FOLLOWER), "record {next}: {}", fetched.error);
+            let batches = parse_batches(&fetched.records).expect("batches");
+            batches.into_iter().flat_map(|batch| batch.values).next().ok_or(format!("no record {next}"))
+        });
+        assert!(value == topic.value(next), "record {next}");
     }
     nodes.ids().for_each(|id| topic.nothing_changes(&nodes, 3, id, &left));
 }

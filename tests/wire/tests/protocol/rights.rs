@@ -1,7 +1,7 @@
 //! What each API tells and does for whom, and that nothing changes by what is refused.
 //!
-//! With `CHRONIK_WIRE_SECURED` set against Apache Kafka: a new one with a listener of SASL_PLAINTEXT, [`USERS`] by PLAIN, its authorizer, and
-//! `admin` among the super users.
+//! With `CHRONIK_WIRE_SECURED` set against Apache Kafka: a new one with a listener of SASL_PLAINTEXT, [`USERS`] by PLAIN, its authorizer, a
+//! `delegation.token.secret.key`, and `admin` among the super users.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -29,6 +29,9 @@ fn broker() -> Broker {
         "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
         "sasl.enabled.mechanisms=PLAIN",
         "super.users=User:admin",
+        "delegation.token.secret.key=secret",
+        // It would grow by each refusal.
+        "audit.topic.enable=false",
         AUTHORIZER,
         &login,
     ];
@@ -360,6 +363,15 @@ fn call(user: &mut User, api: i16, version: i16, id: Uuid) -> Outcome {
             let of = of.with_partitions(vec![partition]);
             ask!(OffsetDeleteRequest::default().with_group_id(group(NAME)).with_topics(vec![of]))
         }
+        38 if version < 3 => {
+            let renewer =
+                create_delegation_token_request::CreatableRenewers::default().with_principal_type(text("Group"));
+            ask!(CreateDelegationTokenRequest::default().with_renewers(vec![renewer]))
+        }
+        38 => ask!(token("another")),
+        39 => ask!(RenewDelegationTokenRequest::default().with_hmac("none".into())),
+        40 => ask!(ExpireDelegationTokenRequest::default().with_hmac("none".into())),
+        41 => ask!(DescribeDelegationTokenRequest::default().with_owners(None)),
         48 => ask!(DescribeClientQuotasRequest::default()),
         49 => ask!(quota("another", 1e9 + f64::from(version))),
         50 => {
@@ -407,6 +419,11 @@ fn quota(user: &str, rate: f64) -> AlterClientQuotasRequest {
     AlterClientQuotasRequest::default().with_entries(vec![entry])
 }
 
+fn token(owner: &str) -> CreateDelegationTokenRequest {
+    let request = CreateDelegationTokenRequest::default().with_owner_principal_type(Some(text("User")));
+    request.with_owner_principal_name(Some(text(owner)))
+}
+
 fn password(user: &str) -> AlterUserScramCredentialsRequest {
     let new = alter_user_scram_credentials_request::ScramCredentialUpsertion::default().with_name(text(user));
     let new = new.with_mechanism(1).with_iterations(4096).with_salt("salt".into());
@@ -422,6 +439,7 @@ fn expected(api: i16, version: i16) -> [&'static [i16]; 4] {
     const T: &[i16] = &[TOPIC_AUTHORIZATION_FAILED];
     const G: &[i16] = &[GROUP_AUTHORIZATION_FAILED];
     const C: &[i16] = &[CLUSTER_AUTHORIZATION_FAILED];
+    const D: &[i16] = &[DELEGATION_TOKEN_AUTHORIZATION_FAILED];
     const TC: &[i16] = &[TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED];
     match api {
         0 => [T, T, FREE, FREE],
@@ -440,6 +458,10 @@ fn expected(api: i16, version: i16) -> [&'static [i16]; 4] {
         34 => [C, C, C, &[LOG_DIR_NOT_FOUND]],
         35 if version < 3 => [FREE, FREE, FREE, SAW],
         35 => [C, C, C, SAW],
+        38 if version < 3 => [&[INVALID_PRINCIPAL_TYPE]; 4],
+        38 => [D, D, D, FREE],
+        39 | 40 => [&[DELEGATION_TOKEN_NOT_FOUND]; 4],
+        41 => [FREE, FREE, FREE, SAW],
         42 | 47 => [G, G, G, FREE],
         43 => [C, C, C, &[ELECTION_NOT_NEEDED]],
         45 => [C, C, C, &[NO_REASSIGNMENT_IN_PROGRESS]],
@@ -479,6 +501,7 @@ fn everything(admin: &mut User) -> Vec<String> {
     }
     see!(1, DescribeClientQuotasRequest::default());
     see!(0, DescribeUserScramCredentialsRequest::default().with_users(None));
+    see!(3, DescribeDelegationTokenRequest::default().with_owners(None));
     see!(3, all_acls());
     see!(5, ListGroupsRequest::default());
     see!(5, DescribeGroupsRequest::default().with_groups(vec![group(NAME)]));
@@ -524,7 +547,16 @@ fn furnish(admin: &mut User) -> Uuid {
     assert_eq!(quoted.entries[0].error_code, NONE, "{quoted:?}");
     let known_by_password = admin.ask(0, password(NAME)).expect("an answer");
     assert_eq!(known_by_password.results[0].error_code, NONE, "{known_by_password:?}");
+    assert_eq!(admin.ask(3, token(NAME)).expect("an answer").error_code, NONE);
     known.topics[0].topic_id
+}
+
+#[test]
+fn a_stranger_is_answered_a_few_times_and_no_more() {
+    let broker = broker();
+    let mut stranger = User { conn: broker.connect().expect("a connection") };
+    let answered = (0..100).take_while(|_| stranger.ask(0, ApiVersionsRequest::default()).is_ok()).count();
+    assert!((1..=8).contains(&answered), "{answered}");
 }
 
 /// An API that forgets to ask what its client may do is open to everybody (CVE-2023-50976).

@@ -22,20 +22,21 @@ use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeConfigsRequest,
-    DescribeConfigsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest,
-    DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ListTransactionsRequest,
-    ListTransactionsResponse, TopicName, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest,
+    DescribeQuorumResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, ListTransactionsRequest, ListTransactionsResponse, TopicName,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use chronik_security::acl::Operation;
+use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded, split};
 use crate::access::Access;
 use crate::handlers::admin::elect_leaders;
+use crate::handlers::admin::resource_type::{GROUP, TOPIC};
 use crate::handlers::text;
 
 const CLUSTER_REFUSED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
@@ -67,6 +68,7 @@ macro_rules! of_cluster {
 }
 
 of_cluster! {
+    DescribeAclsRequest => DescribeAclsResponse, Describe, with_error_message;
     DescribeLogDirsRequest => DescribeLogDirsResponse, Describe;
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, Alter, with_error_message;
     ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse, Describe, with_error_message;
@@ -107,14 +109,14 @@ impl Guarded for CreateTopicsRequest {
 
     /// Whoever may not see settings is not told those of a topic that it makes (KIP-525).
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let may_create_all = access.on_cluster(Operation::Create);
+        let may_create_all = access.has_on_cluster(Operation::Create);
         let refused =
             split(&mut self.topics, |topic| may_create_all || access.on_topic(Operation::Create, &topic.name));
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
             let is_made = |topic: &&mut CreatableTopicResult| topic.error_code == ErrorCode::None.code();
             for topic in response.topics.iter_mut().filter(is_made) {
-                if !access.on_topic(Operation::DescribeConfigs, &topic.name) {
+                if !access.has(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
                     topic.topic_config_error_code = TOPIC_REFUSED;
                     (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
                 }
@@ -186,10 +188,6 @@ impl Guarded for DescribeProducersRequest {
         }))
     }
 }
-
-/// Kafka's numbers of topics and groups among the resources that have settings. All others are the cluster's.
-const TOPIC: i8 = 2;
-const GROUP: i8 = 32;
 
 /// Why a resource's settings may not be seen or changed.
 fn config_error(

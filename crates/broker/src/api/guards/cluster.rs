@@ -26,7 +26,7 @@ pub(in crate::api) fn guard_metadata(access: &Access, request: &mut MetadataRequ
     let creates = access.version < FIRST_WITHOUT_CREATION || request.allow_auto_topic_creation;
     let may_create = |name: &str| {
         !(creates && access.would_make(name))
-            || access.on_cluster(Operation::Create)
+            || access.has_on_cluster(Operation::Create)
             || access.on_topic(Operation::Create, name)
     };
     let Some(topics) = &mut request.topics else { return Vec::new() };
@@ -45,7 +45,7 @@ pub(in crate::api) fn guard_metadata(access: &Access, request: &mut MetadataRequ
 /// Leaves of an answer what may be seen.
 pub(in crate::api) fn describe_metadata(access: &Access, response: &mut MetadataResponse) {
     let name = |topic: &MetadataResponseTopic| topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-    response.topics.retain(|topic| topic.name.is_none() || access.on_topic(Operation::Describe, &name(topic)));
+    response.topics.retain(|topic| topic.name.is_none() || access.sees_topic(&name(topic)));
     for topic in &mut response.topics {
         topic.topic_authorized_operations =
             access.limit(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
@@ -73,7 +73,7 @@ impl Guarded for DescribeTopicPartitionsRequest {
             let name = |topic: &DescribeTopicPartitionsResponseTopic| {
                 topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default()
             };
-            response.topics.retain(|topic| access.on_topic(Operation::Describe, &name(topic)));
+            response.topics.retain(|topic| access.sees_topic(&name(topic)));
             for topic in &mut response.topics {
                 topic.topic_authorized_operations =
                     access.limit(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));

@@ -57,7 +57,7 @@ impl Guarded for OffsetForLeaderEpochRequest {
     type Response = OffsetForLeaderEpochResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let is_broker = access.on_cluster(Operation::ClusterAction);
+        let is_broker = access.has_on_cluster(Operation::ClusterAction);
         let refused = split(&mut self.topics, |topic| is_broker || access.on_topic(Operation::Describe, &topic.topic));
         Ok(Allowed::with(self, |response| {
             response.topics.extend(refused.into_iter().map(|topic| {
@@ -100,7 +100,7 @@ impl Guarded for InitProducerIdRequest {
             Some(id) if access.on_transactional_id(Operation::Write, id) => None,
             Some(_) => Some(ErrorCode::TransactionalIdAuthorizationFailed),
             // Whoever may write may do so without doubles (KIP-679).
-            None if access.on_cluster(Operation::IdempotentWrite) || access.on_any_topic(Operation::Write) => None,
+            None if access.on_any_topic(Operation::Write) || access.on_cluster(Operation::IdempotentWrite) => None,
             None => Some(ErrorCode::ClusterAuthorizationFailed),
         };
         let refused = |error: ErrorCode| {

@@ -140,7 +140,7 @@ impl Guarded for OffsetFetchRequest {
         let access = access.clone();
         Ok(Allowed::with(self, move |response| match refused {
             Some(refused) => response.topics.extend(refused_offsets(refused, TOPIC_REFUSED)),
-            None => response.topics.retain(|topic| access.on_topic(Operation::Describe, &topic.name)),
+            None => response.topics.retain(|topic| access.sees_topic(&topic.name)),
         }))
     }
 }
@@ -239,12 +239,12 @@ impl Guarded for ListGroupsRequest {
     type Response = ListGroupsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if access.on_cluster(Operation::Describe) {
+        if access.has_on_cluster(Operation::Describe) {
             return Ok(Allowed::whole(self));
         }
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
-            response.groups.retain(|group| access.on_group(Operation::Describe, &group.group_id));
+            response.groups.retain(|group| access.has(Operation::Describe, ResourceType::Group, &group.group_id));
         }))
     }
 }

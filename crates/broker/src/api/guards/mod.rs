@@ -5,6 +5,7 @@ mod admin;
 mod cluster;
 mod data;
 mod group;
+mod security;
 
 use std::sync::Arc;
 
@@ -52,12 +53,9 @@ pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Res
 
 /// Takes out what is refused, each with its error.
 fn split_refused<T>(all: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
-    let refused = split(all, |one| check(one).is_ok());
-    let with_error = |one| {
-        let error = check(&one).err().unwrap_or(ErrorCode::TopicAuthorizationFailed);
-        (one, error.code())
-    };
-    refused.into_iter().map(with_error).collect()
+    let mut errors = Vec::new();
+    let refused = split(all, |one| check(one).map_err(|error| errors.push(error.code())).is_ok());
+    refused.into_iter().zip(errors).collect()
 }
 
 /// Takes out what is not allowed.

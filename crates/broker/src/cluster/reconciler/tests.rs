@@ -93,6 +93,7 @@ fn groups_are_given_up_and_taken_up_as_brokers_come_and_go() {
                 want_fence,
                 want_shut_down: false,
                 fingerprint: None,
+                disk: Default::default(),
             };
             controller.heartbeat(heartbeat).await.expect("submitted").expect("it is registered");
             let is_told =

@@ -14,24 +14,19 @@ use chronik_protocol::messages::{
     DescribeAclsResponse,
 };
 use chronik_quorum::SubmitError;
-use chronik_security::acl::{AclBinding, AclBindingFilter, Operation};
+use chronik_security::acl::{AclBinding, AclBindingFilter};
 
 use super::Context;
 use crate::handlers::text;
 
-type Refusal = (ErrorCode, String);
+pub(crate) type Refusal = (ErrorCode, String);
 
-/// Whether there is an authorizer, and the client may do this to the cluster.
-fn authorize(cx: &Context<'_>, operation: Operation) -> Result<(), Refusal> {
-    match cx.access {
-        None => Err((ErrorCode::SecurityDisabled, "No Authorizer is configured.".into())),
-        Some(access) if access.on_cluster(operation) => Ok(()),
-        Some(_) => Err((ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".into())),
-    }
+fn has_authorizer(cx: &Context<'_>) -> Result<(), Refusal> {
+    cx.access.map(drop).ok_or_else(|| (ErrorCode::SecurityDisabled, "No Authorizer is configured.".into()))
 }
 
 pub(crate) fn describe(cx: &Context<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
-    if let Err((error, message)) = authorize(cx, Operation::Describe) {
+    if let Err((error, message)) = has_authorizer(cx) {
         return DescribeAclsResponse::default().with_error_code(error.code()).with_error_message(Some(text(message)));
     }
     let filter = AclFilter {
@@ -71,13 +66,17 @@ fn resource(acls: &[AclBinding]) -> DescribeAclsResource {
 
 pub(crate) async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
     let count = request.creations.len();
-    let results = match authorize(cx, Operation::Alter) {
+    let results = match has_authorizer(cx) {
         Ok(()) => {
             let acls = request.creations.into_iter().map(record).collect();
             decided(count, cx.broker.controller.create_acls(CreateAcls { acls }).await)
         }
         Err(refusal) => vec![Err(refusal); count],
     };
+    created(results)
+}
+
+pub(crate) fn created(results: Vec<Result<(), Refusal>>) -> CreateAclsResponse {
     let result = |result: Result<(), Refusal>| match result {
         Ok(()) => AclCreationResult::default(),
         Err((error, message)) => {
@@ -101,13 +100,17 @@ fn record(acl: AclCreation) -> AclRecord {
 
 pub(crate) async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let count = request.filters.len();
-    let results = match authorize(cx, Operation::Alter) {
+    let results = match has_authorizer(cx) {
         Ok(()) => {
             let filters = request.filters.into_iter().map(filter).collect();
             decided(count, cx.broker.controller.delete_acls(DeleteAcls { filters }).await)
         }
         Err(refusal) => vec![Err(refusal); count],
     };
+    deleted(results)
+}
+
+pub(crate) fn deleted(results: Vec<Result<Vec<AclRecord>, Refusal>>) -> DeleteAclsResponse {
     let result = |result: Result<Vec<AclRecord>, Refusal>| match result {
         Ok(deleted) => DeleteAclsFilterResult::default()
             .with_error_message(None)

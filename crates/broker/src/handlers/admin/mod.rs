@@ -8,6 +8,7 @@ pub(crate) mod client_quotas;
 mod config_changes;
 pub(crate) mod create_partitions;
 pub(crate) mod create_topics;
+pub(crate) mod delegation_tokens;
 pub(crate) mod delete_topics;
 pub(crate) mod describe_configs;
 pub(crate) mod describe_log_dirs;
@@ -17,7 +18,7 @@ pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_transactions;
 pub(crate) mod partition_reassignments;
-mod resource_type;
+pub(crate) mod resource_type;
 pub(crate) mod unregister_broker;
 pub(crate) mod update_features;
 pub(crate) mod user_scram_credentials;
@@ -47,6 +48,8 @@ pub(crate) struct Services {
     pub(crate) partitions: Arc<Partitions>,
     /// Held while configs are read, changed and written back.
     pub(crate) changing_configs: Arc<Mutex<()>>,
+    /// Held while those of a delegation token are derived.
+    pub(crate) deriving_credentials: Arc<Mutex<()>>,
     /// Held while one of the threads that may block looks at all logs for somebody.
     pub(crate) surveying: Arc<Mutex<()>>,
 }

@@ -5,6 +5,7 @@ use chronik_protocol::error::ErrorCode;
 use tracing::warn;
 
 use super::Context;
+use crate::access::Changes;
 use crate::handlers::may_create;
 use crate::topics::is_internal;
 
@@ -18,10 +19,16 @@ pub(super) async fn auto_create(cx: &Context<'_>, name: &str) -> Result<(), Erro
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
+    let mut changes =
+        cx.access.map(|access| Changes::new(access, vec![(format!("TOPIC:{name}"), "auto-created".into())]));
     let results = cx.broker.controller.create_topics(request).await.map_err(|e| {
         warn!(topic = name, "cannot create the topic: {e}");
         ErrorCode::LeaderNotAvailable
     })?;
+    if let Some(changes) = &mut changes {
+        let errors = results.iter().map(|one| one.result.as_ref().map_or_else(|e| e.code(), |_| ErrorCode::None));
+        changes.settle(errors.map(|error| (Changes::ALL, error.code())));
+    }
     match results.into_iter().next() {
         Some(CreateTopicResult { result: Ok(_), .. }) => Ok(()),
         Some(CreateTopicResult { result: Err(e), .. }) if e.code() == ErrorCode::TopicAlreadyExists => Ok(()),

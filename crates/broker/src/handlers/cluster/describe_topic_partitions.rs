@@ -7,7 +7,6 @@ use chronik_protocol::messages::describe_topic_partitions_response::{
 };
 use chronik_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use chronik_protocol::types::TopicName;
-use chronik_security::acl::Operation;
 
 use super::Context;
 use super::metadata::{down, offline_replicas};
@@ -26,7 +25,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) 
     let all = names.is_empty();
     if all {
         // Before they are counted: the cursor names the next one.
-        let may_be_seen = |name: &str| cx.access.is_none_or(|access| access.on_topic(Operation::Describe, name));
+        let may_be_seen = |name: &str| cx.access.is_none_or(|access| access.sees_topic(name));
         let all = image.topics().map(|topic| topic.name()).chain([META]);
         let seen = all.filter(|name| **name >= *from_topic && may_be_seen(name));
         names = seen.take(limit + 1).map(str::to_owned).collect();

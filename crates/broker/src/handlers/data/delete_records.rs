@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::Image;
+use chronik_metadata::controller::AUDIT_TOPIC_ID;
 use chronik_metadata::request::ChangeLogStart;
 use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
@@ -75,9 +76,9 @@ async fn delete(cx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Resul
 
 fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {
     match topics::find_by_name(image, topic)? {
-        Found::Topic(found) => {
+        Found::Topic(found) if found.id != AUDIT_TOPIC_ID => {
             Ok((cx.broker.partitions.leader(found, index).map_err(|e| topics::gone(e, false))?, found.id))
         }
-        Found::Meta => Err(ErrorCode::InvalidTopicException),
+        Found::Topic(_) | Found::Meta => Err(ErrorCode::InvalidTopicException),
     }
 }

@@ -8,7 +8,6 @@ pub(crate) mod init_producer_id;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
-mod produce_rules;
 mod producer_ids;
 
 use std::sync::Arc;

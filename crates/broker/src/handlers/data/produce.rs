@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use chronik_metadata::controller::AUDIT_TOPIC_ID;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::produce_response::{
@@ -15,10 +16,9 @@ use chronik_replication::Acks;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant, timeout_at};
 
-use super::produce_rules::produce_rules;
 use super::{Context, current_leader};
 use crate::handlers::text;
-use crate::partitions::ProduceError;
+use crate::partitions::{ProduceError, produce_rules};
 use crate::quotas::Use;
 use crate::topics::{self, Found};
 use crate::turn::Turn;
@@ -151,6 +151,10 @@ fn append_partition(
 ) -> Result<Outcome, Refused> {
     let acks = acks.map_err(|error| refused(error, None))?;
     let topic = match found {
+        // With an authorizer only other nodes get here.
+        Ok(Found::Topic(topic)) if topic.id == AUDIT_TOPIC_ID && cx.access.is_none() => {
+            return Err(refused(ErrorCode::InvalidTopicException, Some("__audit is read-only".into())));
+        }
         Ok(Found::Topic(topic)) => topic,
         Ok(Found::Meta) => return Err(refused(ErrorCode::InvalidTopicException, Some("__meta is read-only".into()))),
         Err(error) => return Err(refused(*error, None)),

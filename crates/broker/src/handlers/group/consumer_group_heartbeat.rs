@@ -4,7 +4,6 @@ use chronik_coordinator::{Assignment, Heartbeat, Heartbeaten, Refusal};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_group_heartbeat_response::{Assignment as WireAssignment, TopicPartitions};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use chronik_security::acl::Operation;
 
 use super::Context;
 use super::{has_consumer_protocol, owned};
@@ -43,8 +42,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequ
     };
     let needs_member_id = cx.version() >= FIRST_WITH_MEMBER_ID;
     let access = cx.access.cloned();
-    let may_describe =
-        Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.on_topic(Operation::Describe, name)));
+    let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.sees_topic(name)));
     answer(cx.broker.groups.consumer_heartbeat(&request.group_id, beat, needs_member_id, may_describe).await)
 }
 

@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use chronik_env::sim_disk::Call;
 use chronik_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest, ProducerId};
 use chronik_protocol::request::{self, Request};
-use chronik_security::Principal;
 use tokio::io::AsyncWriteExt;
 use tokio::runtime::Builder;
 
@@ -19,14 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn origin() -> Origin {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
-    Origin {
-        peer: address,
-        local: address,
-        principal: Arc::new(Principal::anonymous()),
-        listener: 0,
-        connection_id: 1,
-        is_beginning: Arc::default(),
-    }
+    Origin::new(address, address, 0, 1)
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {
@@ -53,7 +45,14 @@ fn a_request_goes_on_though_its_client_does_not_read() {
         let (ours, mut deaf) = tokio::io::duplex(HELD_BY_THE_NETWORK);
         let arrival = Arrival { ip: origin().peer.ip(), is_of_nodes: false, is_stranger: false };
         let guard = network.connections.admit(arrival, &network.settings.config()).expect("room");
-        let serving = tokio::spawn(serve(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard));
+        let serving = tokio::spawn(serve(
+            network.clone(),
+            Box::new(ours),
+            ClientChain::default(),
+            origin(),
+            BlockPool::default(),
+            guard,
+        ));
         send(&mut deaf, &ApiVersionsRequest::default(), 0).await;
         until("an answer waits for the client", || network.responses.bytes() > 0).await;
         let commit = disk.hold_up(Call::SyncData, "/data/__meta-0/");

@@ -5,7 +5,7 @@ use chronik_protocol::batch::Compression;
 use chronik_protocol::validate::{ProduceRules, TimestampType, TopicCompression};
 
 /// What a produced batch must obey.
-pub(super) fn produce_rules(broker: &BrokerConfig, config: &TopicConfig, request_version: i16) -> ProduceRules {
+pub(crate) fn produce_rules(broker: &BrokerConfig, config: &TopicConfig, request_version: i16) -> ProduceRules {
     let max_message_bytes = config.max_message_bytes as usize;
     ProduceRules {
         request_version,
