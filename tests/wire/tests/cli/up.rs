@@ -96,7 +96,7 @@ fn brokers(address: &str) -> Vec<i64> {
 fn a_cluster_on_one_machine_is_stopped_and_grown() {
     let cli = Cli::to_nobody();
     // The first port is taken, so that node 1 has to look for another.
-    let port = free_ports();
+    let (port, _turn) = free_ports();
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("a free port");
 
     let up = Up::start(&cli, port, &[]);
