@@ -228,6 +228,7 @@ fn joined(addresses: &[HostPort]) -> String {
 fn settings(address: &HostPort, among_nodes_of_all: &[HostPort], login: Option<&str>) -> String {
     let among_nodes = among_nodes(address);
     let interface = match (address.host.contains(':'), address.is_loopback()) {
+        (false, true) if address.host.parse::<IpAddr>().is_ok() => address.host.as_str(),
         (false, true) => "127.0.0.1",
         (false, false) => "0.0.0.0",
         (true, true) => "[::1]",
@@ -272,6 +273,12 @@ fn is_here(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_listens_on_the_loopback_address_that_it_advertises() {
+        let address = HostPort { host: "127.0.0.2".to_owned(), port: 9092 };
+        assert!(settings(&address, &[], None).contains("\nlisteners=SASL_SSL://127.0.0.2:9092,SSL://127.0.0.2:9093\n"));
+    }
 
     #[test]
     fn hosts_are_names_that_others_know() {
