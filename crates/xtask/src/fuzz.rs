@@ -1,4 +1,4 @@
-//! Fuzzing: libFuzzer on the targets of `fuzz/`, and the short run without it that the tests make.
+//! Fuzzing: libFuzzer on the targets of `fuzz/`.
 //!
 //! Works on a stable toolchain: coverage comes from LLVM's own pass, switched on by compiler flags, and no sanitizer is used. Needs a
 //! C++ compiler for libFuzzer. Corpora grow below the build directory.
@@ -15,8 +15,6 @@ const DEFAULT_SECONDS: u64 = 60;
 const TIMEOUT_SECONDS: u32 = 20;
 /// Resident memory at which libFuzzer stops: what C code allocates is bounded by it alone.
 const RSS_LIMIT_MB: u32 = 1024;
-/// Executions of each target in the tests.
-const SMOKE_EXECUTIONS: &str = "20000";
 
 /// The table of `fuzz/src/targets/mod.rs` is where names and lengths come from.
 const TABLE: &str = "fuzz/src/targets/mod.rs";
@@ -64,16 +62,6 @@ pub fn run(args: &[String]) -> Result<(), Failed> {
     if failures.is_empty() { Ok(()) } else { Err(Failed(failures.join("\n"))) }
 }
 
-/// Runs every target for a fixed number of seeded inputs, without instrumentation.
-///
-/// # Errors
-/// A target that fails on one of them.
-pub fn smoke() -> Result<(), Failed> {
-    let mut command =
-        cargo(&["test", "--quiet", "--locked", "--profile", "checked", "--manifest-path", "fuzz/Cargo.toml"]);
-    run_command(command.env("CHRONIK_FUZZ_EXECUTIONS", SMOKE_EXECUTIONS).env("CARGO_TARGET_DIR", target_dir()))
-}
-
 /// Names and longest inputs, from the lines of the table.
 fn targets(text: &str) -> Vec<(String, u32)> {
     let between = |line: &str, before: &str, after: char| {
@@ -92,15 +80,16 @@ fn build() -> Result<PathBuf, Failed> {
         "build",
         "--quiet",
         "--locked",
-        "--release",
-        "--manifest-path",
-        "fuzz/Cargo.toml",
+        "--profile",
+        "fuzzed",
+        "--package",
+        "chronik-fuzz",
         "--features",
         "libfuzzer",
     ]);
     command.args(["--bin", "fuzz", "--target", &host]);
     run_command(command.env("RUSTFLAGS", FLAGS.join(" ")).env("CARGO_TARGET_DIR", &dir))?;
-    Ok(dir.join(host).join("release").join("fuzz"))
+    Ok(dir.join(host).join("fuzzed").join("fuzz"))
 }
 
 fn host() -> Result<String, Failed> {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::clients::{self, ClientsOptions};
 use crate::run::{Failed, cargo, run, target_dir};
-use crate::{apps, chaos, fuzz, kill, security, tidy};
+use crate::{apps, chaos, kill, security, tidy};
 
 /// The profile of everything that is tested: optimised, with every assertion on.
 const PROFILE: &str = "checked";
@@ -29,13 +29,14 @@ const STEPS: &[Step] = &[
             "warnings",
         ]))
     }),
-    ("build", || run(&mut cargo(&["build", "--quiet", "--profile", PROFILE, "-p", "chronik"]))),
+    // The broker together with the tests: on its own it would have other features of its libraries, and all would be compiled twice.
+    ("build", || run(&mut cargo(&["build", "--quiet", "--profile", PROFILE, "--workspace", "--bins", "--tests"]))),
+    ("features", || run(&mut cargo(&["check", "--quiet", "--profile", PROFILE, "-p", "chronik"]))),
     ("unit", unit_tests),
     ("clients", || clients(&[])),
     ("cluster", || clients(&["--nodes", "3"].map(str::to_owned))),
     ("security", || security(&[])),
     ("chaos", || chaos::each_fault(&broker())),
-    ("fuzz", fuzz::smoke),
     ("kill", || kill::run(&broker())),
 ];
 
@@ -127,19 +128,8 @@ fn simulate_with(args: &[String], brokers: u64, target: &str, test: &str) -> Res
         ("CHRONIK_SIM_FIRST", number(args, 1, 0)?),
         ("CHRONIK_SIM_BROKERS", number(args, 2, brokers)?),
     ];
-    let mut command = cargo(&[
-        "test",
-        "--quiet",
-        "--profile",
-        PROFILE,
-        "-p",
-        "chronik-sim",
-        "--test",
-        target,
-        "--",
-        "--nocapture",
-        test,
-    ]);
+    let mut command =
+        cargo(&["test", "--quiet", "--profile", PROFILE, "--workspace", "--test", target, "--", "--nocapture", test]);
     run(command.envs(chosen.map(|(key, value)| (key, value.to_string()))))
 }
 

@@ -159,10 +159,18 @@ fn requests() -> Vec<RequestBody> {
                 .with_deletions(vec![Default::default()])
                 .with_upsertions(vec![Default::default()]),
         ),
-        RequestBody::CreateDelegationToken(CreateDelegationTokenRequest::default().with_renewers(vec![Default::default()])),
-        RequestBody::RenewDelegationToken(RenewDelegationTokenRequest::default().with_hmac(Bytes::from_static(b"hmac"))),
-        RequestBody::ExpireDelegationToken(ExpireDelegationTokenRequest::default().with_hmac(Bytes::from_static(b"hmac"))),
-        RequestBody::DescribeDelegationToken(DescribeDelegationTokenRequest::default().with_owners(Some(vec![Default::default()]))),
+        RequestBody::CreateDelegationToken(
+            CreateDelegationTokenRequest::default().with_renewers(vec![Default::default()]),
+        ),
+        RequestBody::RenewDelegationToken(
+            RenewDelegationTokenRequest::default().with_hmac(Bytes::from_static(b"hmac")),
+        ),
+        RequestBody::ExpireDelegationToken(
+            ExpireDelegationTokenRequest::default().with_hmac(Bytes::from_static(b"hmac")),
+        ),
+        RequestBody::DescribeDelegationToken(
+            DescribeDelegationTokenRequest::default().with_owners(Some(vec![Default::default()])),
+        ),
         RequestBody::SaslHandshake(SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))),
         RequestBody::SaslAuthenticate(
             SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0a\0b")),
