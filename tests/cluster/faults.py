@@ -9,6 +9,7 @@ import time
 from dataclasses import dataclass
 
 import disks
+import stranded
 from agreement import META, Disagreement, cluster, eventually, whole
 from load import PLACES, TOPICS
 from scene import Scene, brokers, is_committed, names
@@ -317,4 +318,5 @@ FAULTS = [
     Fault("a node misses what the log was cut by", miss_a_snapshot, takes_long=True),
     Fault("a follower stands still", halt_follower),
     Fault("a follower is cut off", cut_off_follower, cuts_links=True),
+    Fault("a node stays cut off with its clients", stranded.go_on, cuts_links=True, takes_long=True),
 ]

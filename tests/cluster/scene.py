@@ -101,10 +101,10 @@ class Scene:
     def follower(self):
         return self.rng.choice(self.nodes.others(self.controller()))
 
-    def ask_for(self, question: Question, topic: str) -> Question:
+    def ask_for(self, question: Question, topic: str, replicas: int = 1) -> Question:
         """Sends a node the request for a topic."""
         self.ledger.expect(self.ledger.topics, topic, RETENTION)
-        return question.send(creation(topic))
+        return question.send(creation(topic, replicas))
 
     def is_acknowledged(self, topic: str, question: Question) -> bool:
         with question:
@@ -114,10 +114,10 @@ class Scene:
         self.ledger.topics[topic] = frozenset([RETENTION])
         return True
 
-    def create(self, node, topic: str, patience_s: float = PATIENCE_S) -> bool:
+    def create(self, node, topic: str, patience_s: float = PATIENCE_S, replicas: int = 1) -> bool:
         """Whether the node itself acknowledges a topic."""
         try:
-            return self.is_acknowledged(topic, self.ask_for(Question(node.bootstrap, patience_s=patience_s), topic))
+            return self.is_acknowledged(topic, self.ask_for(Question(node.bootstrap, patience_s=patience_s), topic, replicas))
         except Unanswered:
             return False
 
@@ -204,8 +204,8 @@ class Scene:
         return f"after {eventually(LIMIT_S, look)[1]:.1f} s"
 
 
-def creation(topic: str):
-    new = CreateTopicsRequest.CreatableTopic(name=topic, num_partitions=1, replication_factor=1, assignments=[])
+def creation(topic: str, replicas: int):
+    new = CreateTopicsRequest.CreatableTopic(name=topic, num_partitions=1, replication_factor=replicas, assignments=[])
     new.configs = [CreateTopicsRequest.CreatableTopic.CreatableTopicConfig(name="retention.ms", value=RETENTION)]
     return CreateTopicsRequest[7](topics=[new], timeout_ms=5_000, validate_only=False)
 

@@ -53,8 +53,9 @@ func main() {
 	flag.Parse()
 	go func() {
 		keep("idle", *idle, loggedIn, untilClosed)
-		keep("unread", *unread/2, reading, repeat(fetch(*topic)))
-		keep("unread", *unread/2, encrypted, repeat(frame(versionsKey, 0)))
+		keep("unread", *unread, reading, repeat(fetch(*topic)))
+		// The broker ends these at once, so they do not count among those that last.
+		keep("strangers", *unread, encrypted, repeat(frame(versionsKey, 0)))
 		keep("slow", *slow/2, bare, drip(hello))
 		keep("slow", *slow/2, encrypted, drip(frame(handshakeKey, 1, string(make([]byte, 1000)))))
 		count("begun", 1)

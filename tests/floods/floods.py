@@ -20,7 +20,7 @@ from wire import Question
 SIZES = {
     "idle": (10_000, "connections that log in, and say no more"),
     "slow": (1_000, "connections that say a byte a second"),
-    "unread": (200, "connections that ask, and read no answer"),
+    "unread": (100, "connections that log in, ask, and read no answer; as many try it without a login"),
     "rate": (1_000, "new connections a second"),
     "addresses": (65_536, "from so many they come"),
 }

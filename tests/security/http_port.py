@@ -1,6 +1,8 @@
 """The HTTP port has the TLS and the users of a listener."""
 
+import contextlib
 import http.client
+import socket
 import ssl
 
 from credentials import HOST
@@ -14,6 +16,7 @@ WAYS = {"USERS": MECHANISMS, "CERTIFIED": ("certificate",)}
 def run(scene: Scene) -> None:
     for node in scene.cluster:
         scene.check(f"HTTP of node {node.number}: TLS only, probes, no metrics for strangers", lambda: strangers(node))
+        scene.check(f"HTTP of node {node.number}: silent connections keep no probe out", lambda: silent(node))
         for way in WAYS[node.http_listener]:
             scene.check(f"HTTP of node {node.number}, {way}", lambda: users(scene.cluster, node, way))
 
@@ -42,6 +45,15 @@ def strangers(node: Node) -> None:
     except (ConnectionError, http.client.BadStatusLine):
         return
     raise AssertionError(f"answered with {status} without TLS")
+
+
+def silent(node: Node) -> None:
+    """The broker would wait ten seconds for the handshake of each."""
+    with contextlib.ExitStack() as held:
+        connect = lambda n: socket.create_connection((HOST, node.ports["HTTP"]), 8, (f"127.2.0.{n}", 0))
+        first, *_ = [held.enter_context(connect(n)) for n in range(1, 200)]
+        expect("the oldest has made room", first.recv(1), b"")
+        expect("the probe", node.get("/livez", node.prober)[0], 200)
 
 
 def users(cluster: Cluster, node: Node, way: str) -> None:

@@ -18,9 +18,9 @@ use crate::audit::{Actor, Audit};
 use crate::origin::Origin;
 use crate::topics;
 
-/// Whether whoever speaks as a node of the cluster by `listener` may do so. ACLs do not say it: nodes have none before they have spoken to
+/// Whether whoever speaks as a node of the cluster by `listener` may do so. No ACL makes anybody one: nodes have none before they have spoken to
 /// each other, and could not get them back.
-pub(crate) fn is_node(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
+pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListener, origin: &Origin) -> bool {
     if origin.is_delegated {
         return false;
     }
@@ -31,9 +31,25 @@ pub(crate) fn is_node(config: &BrokerConfig, listener: &NodeListener, origin: &O
     if rules.is_some_and(|rules| !rules.allow_everyone_if_no_acl_found) {
         return false;
     }
+    // Of those whose certificates one authority vouches for only ACLs tell who is none, as with Kafka. But for those that would keep this
+    // very node out: whoever wrote them has not thought of nodes.
+    if let Some((rules, own)) = rules.zip(origin.own_principal.as_ref()) {
+        let acts = |principal| {
+            let who = Requester { principal, host: &host(origin) };
+            image.acls().allows(rules, who, Operation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
+        };
+        if acts(own) && !acts(&origin.principal) {
+            return false;
+        }
+    }
     // Where the nodes know each other nobody else is one of them; nor is a client that had to say who it is.
     let is_open = || config.listeners.get(origin.listener).is_some_and(|own| !own.authenticates());
     comes_as_nodes_do(listener, origin) || !listener.authenticates && is_open()
+}
+
+/// As ACLs name it.
+fn host(origin: &Origin) -> String {
+    origin.peer.ip().to_canonical().to_string()
 }
 
 fn comes_as_nodes_do(listener: &NodeListener, origin: &Origin) -> bool {
@@ -65,7 +81,7 @@ impl Access {
         (api, version): (&'static str, i16),
     ) -> Option<Arc<Self>> {
         config.authorizer.as_ref()?;
-        let (host, audit) = (origin.peer.ip().to_canonical().to_string().into(), audit.clone());
+        let (host, audit) = (host(origin).into(), audit.clone());
         let (origin, readable) = (origin.clone(), Mutex::default());
         Some(Arc::new(Access { origin, host, config, image, audit, api, version, readable }))
     }
@@ -110,7 +126,7 @@ impl Access {
     fn is_another_node(&self) -> bool {
         let by = &self.config.inter_broker.brokers;
         let has_others = self.image.brokers().nth(1).is_some();
-        has_others && comes_as_nodes_do(by, &self.origin) && is_node(&self.config, by, &self.origin)
+        has_others && comes_as_nodes_do(by, &self.origin) && is_node(&self.config, &self.image, by, &self.origin)
     }
 
     /// Whether it may do what it asks for.
@@ -267,5 +283,51 @@ impl Drop for Changes {
                 Some(error) => audit.refused("request.failed", &actor, || details(error.name())),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::Record;
+    use chronik_metadata::record::AclRecord;
+
+    use super::*;
+
+    #[test]
+    fn acls_of_the_cluster_keep_clients_from_posing_as_nodes_and_no_node_from_the_others() {
+        const DESCRIBE: i32 = 8;
+        const CLUSTER_ACTION: i32 = 9;
+        let settings = [
+            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("allow.everyone.if.no.acl.found", "true"),
+        ];
+        let (_, config) = crate::testing::configured(&settings);
+        let passes = |image: &Image, name: &str| {
+            let (address, user) =
+                (([10, 0, 0, 1], 9092).into(), |name: &str| Arc::new(Principal::user(name.to_owned())));
+            let origin = Origin {
+                principal: user(name),
+                own_principal: Some(user("one")),
+                ..Origin::new(address, address, 0, 1)
+            };
+            is_node(&config, image, &config.inter_broker.controllers, &origin)
+        };
+        let allow = |name, operation| {
+            let (resource_name, principal, host) = (CLUSTER_NAME.into(), format!("User:{name}"), "*".into());
+            Record::Acl(AclRecord {
+                resource_type: 4,
+                pattern_type: 3,
+                resource_name,
+                principal,
+                host,
+                operation,
+                permission: 3,
+            })
+        };
+        let mut image = Image::default();
+        image.apply(0, 0, &[allow("alice", DESCRIBE)]);
+        assert!(passes(&image, "two"));
+        image.apply(1, 0, &[allow("one", CLUSTER_ACTION), allow("two", CLUSTER_ACTION)]);
+        assert!(passes(&image, "two") && !passes(&image, "alice"));
     }
 }

@@ -67,9 +67,7 @@ impl From<OpenError> for StartError {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::Behind { log_end_offset, .. } => StartError::MetadataBehind { error, log_end_offset },
-            OpenError::Damaged { .. } | OpenError::AcknowledgedCut { .. } | OpenError::Snapshot { .. } => {
-                StartError::MetadataDamaged(error)
-            }
+            error if error.is_damage() => StartError::MetadataDamaged(error),
             error => StartError::MetadataLog(error),
         }
     }

@@ -15,6 +15,8 @@ pub(crate) struct Origin {
     pub(crate) principal: Arc<Principal>,
     /// Whether it is that by a delegation token.
     pub(crate) is_delegated: bool,
+    /// Who this node is itself, where the client is known by its certificate as nodes are.
+    pub(crate) own_principal: Option<Arc<Principal>>,
     /// The index of the listener in the configuration.
     pub(crate) listener: usize,
     /// Unique among the connections of this broker's life.
@@ -27,6 +29,15 @@ impl Origin {
     /// Of a connection whose client has said nothing yet.
     pub(crate) fn new(peer: SocketAddr, local: SocketAddr, listener: usize, connection_id: u64) -> Self {
         let principal = Arc::new(Principal::anonymous());
-        Origin { peer, local, principal, is_delegated: false, listener, connection_id, is_beginning: Arc::default() }
+        Origin {
+            peer,
+            local,
+            principal,
+            is_delegated: false,
+            own_principal: None,
+            listener,
+            connection_id,
+            is_beginning: Arc::default(),
+        }
     }
 }

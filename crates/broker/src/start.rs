@@ -96,11 +96,12 @@ impl Broker {
         // Settings alone are read again as they change.
         let settings = Arc::new(LiveSettings::new(settings, config.clone()));
         let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
+        let cut_off = watch::Sender::new(false);
         let network = Arc::new(Network {
             env: env.clone(),
             settings: settings.clone(),
             tls,
-            turnstile: Default::default(),
+            cut_off: cut_off.subscribe(),
             node_accounts: NodeAccounts::new(&config, &env.random),
             identity_providers,
             audit: audit.clone(),
@@ -213,6 +214,7 @@ impl Broker {
             metrics: metrics.clone(),
             surveying,
             ready: ready.clone(),
+            cut_off: cut_off.subscribe(),
             appended_at: Default::default(),
         });
         let maintained = Arc::new(Maintained {
@@ -263,6 +265,7 @@ impl Broker {
             interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
             disk: dir.subscribe(),
             is_relieved: api.is_relieved.clone(),
+            cut_off,
             is_leaving: AtomicBool::new(false),
             is_wrong: watch::Sender::new(None),
         });

@@ -82,6 +82,7 @@ const LOGGERS: &[&str] = &[
     "chronik_quorum.raft.elections",
     "chronik_quorum.term",
     "chronik_storage",
+    "chronik_storage.restamp",
     "chronik_storage.shared",
 ];
 

@@ -20,6 +20,11 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
         None
     }
 
+    /// From now on the runtime that calls this watches the connection, in place of the one that did.
+    fn adopt(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Has the end of the connection take back what is still on its way, as far as the peer has not got it. Otherwise the kernel goes on
     /// sending it for many seconds, also where this process has given it up.
     fn forget_unsent_at_end(&self) -> io::Result<()> {

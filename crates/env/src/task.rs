@@ -16,6 +16,10 @@ pub trait Tasks: Send + Sync + 'static {
     fn spawn_on(&self, worker: usize, future: BoxFuture<'static, ()>);
     /// Runs a future on the control plane's runtime.
     fn spawn_control(&self, future: BoxFuture<'static, ()>);
+    /// Runs a future in the lobby: on one thread that gives way to all others, for what anybody can cause as much of as they like.
+    fn spawn_in_lobby(&self, future: BoxFuture<'static, ()>) {
+        self.spawn_on(0, future);
+    }
     /// Runs a job on a blocking thread, in the order given as far as threads are free. Never runs inside this call.
     fn run_blocking(&self, job: Job);
     /// As [`Tasks::run_blocking`], on threads kept for syncs, so that no long job delays an acknowledgement.

@@ -168,6 +168,7 @@ impl World {
     }
 
     fn beat(&mut self, broker_id: i32, wishes: bool) {
+        const BAD_DISKS: [DiskState; 3] = [DiskState::Low, DiskState::Full, DiskState::Failed];
         let heartbeat = BrokerHeartbeat {
             broker_id,
             broker_epoch: self.committed.broker(broker_id).map_or(0, |broker| broker.epoch),
@@ -175,7 +176,7 @@ impl World {
             want_fence: wishes && self.rng.below(8) == 0,
             want_shut_down: wishes && self.rng.below(8) == 0,
             fingerprint: None,
-            disk: Default::default(),
+            disk: if wishes && self.rng.below(8) == 0 { *self.rng.pick(&BAD_DISKS) } else { DiskState::default() },
         };
         let answer = self.controller.heartbeat(self.now_ms, &self.committed, heartbeat);
         if answer.is_ok_and(|answer| answer.should_shut_down) {

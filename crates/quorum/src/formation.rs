@@ -106,6 +106,25 @@ pub fn given_up(member: MemberId, image: &Image, answers: &[(String, Option<Gree
     Some(format!("the cluster of {address} has given this node up while it was away"))
 }
 
+/// Whether somebody of a quorum of this cluster knows of a controller.
+pub fn has_controller(cluster_id: &str, answers: &[(String, Option<Greeting>)]) -> bool {
+    of_cluster(Some(cluster_id), answers).any(|answer| answer.controller.is_some() && answer.quorum.is_some())
+}
+
+/// Whether others may lead in the place of a member that has heard of no controller for long: somebody knows of one, or it does not reach
+/// most nodes. `answers` are of all members.
+pub fn is_cut_off(image: &Image, answers: &[(String, Option<Greeting>)]) -> bool {
+    let reached = || of_cluster(image.cluster_id(), answers);
+    2 * reached().count() <= answers.len() || reached().any(|answer| answer.controller.is_some())
+}
+
+fn of_cluster<'a>(
+    id: Option<&'a str>,
+    answers: &'a [(String, Option<Greeting>)],
+) -> impl Iterator<Item = &'a Greeting> {
+    answers.iter().filter_map(|(_, answer)| answer.as_ref()).filter(move |answer| answer.cluster_id.as_deref() == id)
+}
+
 /// What a member was told to join that is of another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {

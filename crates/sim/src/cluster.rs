@@ -359,8 +359,13 @@ async fn live(node: Node, env: Env, settings: Vec<(String, String)>, trace: Trac
         Ok(broker) => {
             node.process.lock().started(&broker);
             trace.note(format_args!("{name} ready"));
-            // An error means that the world has ended.
-            let _ = node.stop.subscribe().wait_for(|stops| *stops).await;
+            let mut stop = node.stop.subscribe();
+            tokio::select! {
+                biased;
+                // An error means that the world has ended.
+                _ = stop.wait_for(|stops| *stops) => {}
+                () = broker.disk_failed() => {}
+            }
             broker.shutdown().await;
             node.process.lock().has_stopped = true;
         }

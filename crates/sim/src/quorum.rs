@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{Call, Cut, Failure, Rule, SimDisk};
 use chronik_metadata::Image;
 use chronik_protocol::batch::BatchHeader;
 
@@ -36,6 +36,14 @@ enum Fault {
     },
     /// Its process ends, and a bit of the last records that it wrote is another one when it is back.
     Rot,
+    /// Its disk holds so many bytes: less is free than is to be, or nothing.
+    Shrink {
+        capacity: u64,
+    },
+    /// Its disk fails at each such call, until the machine is started again.
+    Fail {
+        call: Call,
+    },
     Stop,
     Pause,
     /// Nobody hears it, and it hears nobody.
@@ -90,6 +98,22 @@ fn plan_rot(brokers: usize, random: &Random) -> Vec<Planned> {
     times.map(|at| Planned { at, node: pick(brokers as u64) as usize, fault: Fault::Rot, for_ms: pick(400) }).collect()
 }
 
+/// The usual faults, and for each second one a disk that is short of room, full or failing, long enough for others to take over.
+fn plan_bad_disks(brokers: usize, random: &Random) -> Vec<Planned> {
+    let bad = [
+        Fault::Shrink { capacity: 100 << 20 },
+        Fault::Shrink { capacity: 0 },
+        Fault::Fail { call: Call::SyncData },
+        Fault::Fail { call: Call::Write },
+    ];
+    let mut faults = plan(brokers, random);
+    for planned in faults.iter_mut().step_by(2) {
+        planned.fault = bad[random.next_u64() as usize % bad.len()];
+        planned.for_ms += 1_500;
+    }
+    faults
+}
+
 /// When all must have come to agree.
 fn audit_at() -> tokio::time::Instant {
     let left_ms = (FAULTS_MS + SETTLED_MS).saturating_sub(elapsed_ms());
@@ -104,6 +128,11 @@ pub fn run(seed: u64, brokers: usize) -> Outcome {
 /// Simulates one seed in which disks lose what they had.
 pub fn run_rot(seed: u64, brokers: usize) -> Outcome {
     run_with(seed, brokers, plan_rot)
+}
+
+/// Simulates one seed in which disks fill up and fail as well.
+pub fn run_bad_disks(seed: u64, brokers: usize) -> Outcome {
+    run_with(seed, brokers, plan_bad_disks)
 }
 
 fn run_with(seed: u64, brokers: usize, plan: fn(usize, &Random) -> Vec<Planned>) -> Outcome {
@@ -228,7 +257,7 @@ fn suffer(cluster: &mut Cluster, brokers: usize, faults: Vec<Planned>) -> Result
         if cluster.step()? {
             return Ok(());
         }
-        // Nothing is wrong with a disk here, and all else passes.
+        // Nothing is wrong with the disk of one that starts, and all else passes.
         let refused = |node| Some((cluster::name(node), cluster.started(node)?.err()?));
         if let Some((name, why)) = (0..brokers).find_map(refused) {
             return Err(format!("{name} did not start: {why}"));
@@ -246,6 +275,13 @@ fn strike(cluster: &mut Cluster, node: usize, fault: Fault) {
             if is_shared {
                 rot(&cluster.disk(node));
             }
+        }
+        // A bad disk may refuse a start.
+        Fault::Shrink { .. } | Fault::Fail { .. } if cluster.started(node).is_none() => {}
+        Fault::Shrink { capacity } => cluster.disk(node).set_capacity(capacity),
+        Fault::Fail { call } => {
+            let rule = Rule { call, path_contains: String::new(), after: 0, times: u64::MAX, failure: Failure::Eio };
+            cluster.disk(node).fail(rule);
         }
         Fault::Stop => cluster.stop(node),
         Fault::Pause => cluster.pause(node),
@@ -289,7 +325,8 @@ fn end(cluster: &mut Cluster, node: usize, fault: Fault) {
     let name = cluster::name(node);
     match fault {
         Fault::Crash { .. } | Fault::Rot => cluster.start(node),
-        Fault::Stop => {
+        Fault::Shrink { .. } => cluster.disk(node).set_capacity(u64::MAX / 2),
+        Fault::Stop | Fault::Fail { .. } => {
             // It may still be waiting for the others.
             cluster.crash(node, Cut::Process);
             cluster.start(node);

@@ -17,6 +17,8 @@ const DEFAULT: [(usize, u64); 2] = [(3, 40), (5, 8)];
 const FOUND: [(usize, u64); 2] = [(3, 236), (3, 25)];
 /// Seeds in which disks lose what they had.
 const ROTTEN: u64 = 12;
+/// Seeds in which disks fill up and fail.
+const BAD_DISKS: u64 = 12;
 /// In so many seeds a planted fault has to be found.
 const MOST_PLANTED: u64 = 40;
 /// Seeds of three brokers that are replayed.
@@ -48,6 +50,13 @@ fn no_record_goes_with_the_end_of_one_log() {
     let first = number("CHRONIK_SIM_FIRST").unwrap_or(0);
     let all: Vec<_> = (first..first + seeds).map(|number| (3, MOVING * number)).collect();
     none_breaks_a_promise(&all, chronik_sim::quorum::run_rot);
+}
+
+#[test]
+fn no_record_goes_with_a_disk_that_fills_up_or_fails() {
+    let (first, seeds) = (number("CHRONIK_SIM_FIRST").unwrap_or(0), number("CHRONIK_SIM_SEEDS").unwrap_or(BAD_DISKS));
+    let all: Vec<_> = (first..first + seeds).map(|seed| (3, seed)).collect();
+    none_breaks_a_promise(&all, chronik_sim::quorum::run_bad_disks);
 }
 
 /// Simulates brokers and seeds.

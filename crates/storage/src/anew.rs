@@ -47,6 +47,7 @@ impl Log {
         self.shared.set_bounds(offset);
         self.synced = offset;
         self.epochs = EpochCache::default();
+        self.publish_epochs();
         self.producers = ProducerStates::new(self.options.producer_id_expiration_ms);
         self.snapshots.clear();
         Ok(())

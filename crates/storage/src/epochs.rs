@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use chronik_env::fs::Disk;
+use chronik_protocol::batch::BatchHeader;
 
 use crate::checkpoint::{self, CheckpointError, number};
 
@@ -64,10 +65,28 @@ impl EpochCache {
         true
     }
 
+    /// Notes that an epoch began sooner than its batches tell, or has none left, where that fits between the others.
+    pub(crate) fn insert(&mut self, new: EpochEntry) {
+        let at = self.entries.partition_point(|entry| entry.start_offset <= new.start_offset);
+        let fits = |before: &EpochEntry| before.epoch < new.epoch && before.start_offset < new.start_offset;
+        match self.entries.get(at) {
+            _ if !self.entries[..at].last().is_none_or(fits) => {}
+            Some(next) if next.epoch < new.epoch => {}
+            Some(next) if next.epoch == new.epoch => self.entries[at] = new,
+            _ => self.entries.insert(at, new),
+        }
+    }
+
     /// The epoch of the record at `offset`; `None` where none is known.
     pub fn at(&self, offset: i64) -> Option<i32> {
         let in_force = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1)?;
         Some(self.entries[in_force].epoch)
+    }
+
+    /// Whether a batch is of the epoch that is known for its offsets, as far as both name one.
+    pub(crate) fn agrees(&self, header: &BatchHeader) -> bool {
+        let own = header.partition_leader_epoch;
+        own == -1 || self.at(header.base_offset).is_none_or(|known| known == own)
     }
 
     /// Forgets epochs that began at or after `offset`; true when there were any.

@@ -27,6 +27,7 @@ mod reader;
 mod recovery;
 mod repair;
 mod replace;
+mod restamp;
 mod retention;
 mod scan;
 mod segment;

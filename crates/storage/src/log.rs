@@ -56,6 +56,8 @@ pub struct Log {
     pub(crate) synced: i64,
     leader_epoch: i32,
     pub(crate) epochs: EpochCache,
+    /// Whether an epoch has begun in the last segment that the checkpoint is yet to be told of.
+    has_new_epoch: bool,
     pub(crate) producers: ProducerStates,
     /// Offsets of the producer snapshots on disk or about to be, ascending.
     pub(crate) snapshots: Vec<i64>,
@@ -117,10 +119,12 @@ impl Log {
             synced: opened.end,
             leader_epoch: -1,
             epochs: opened.epochs,
+            has_new_epoch: false,
             producers: opened.producers,
             snapshots: opened.snapshots,
             unsynced: Unsynced::default(),
         };
+        log.publish_epochs();
         Ok((log, recovery))
     }
 
@@ -271,11 +275,29 @@ impl Log {
         self.quiet = false;
         self.producers.update(header, now_ms);
         if self.epochs.assign(header.partition_leader_epoch, header.base_offset) {
-            self.write_epochs();
+            self.publish_epochs();
+            self.has_new_epoch = true;
+            // Without any checkpoint recovery would read all segments.
+            if self.epochs.entries().len() == 1 {
+                self.write_epochs();
+            }
         }
     }
 
+    /// Has the next ticket write the leader epochs that have begun since the last time: before the recovery point is moved, so that what
+    /// is damaged below it can be mended. The first record of an epoch does not wait for that, which takes three times as long as its own
+    /// sync, for thousands of partitions at once where a broker is lost. Recovery finds the epochs of the last segment in its batches.
+    /// Whether there are any.
+    pub fn checkpoint_epochs(&mut self) -> bool {
+        self.has_new_epoch.then(|| self.write_epochs()).is_some()
+    }
+
+    pub(crate) fn publish_epochs(&self) {
+        self.shared.epochs.store(Arc::new(self.epochs.clone()));
+    }
+
     pub(crate) fn write_epochs(&mut self) {
+        self.has_new_epoch = false;
         self.unsynced.then_write(self.shared.dir.join(epochs::FILE_NAME), self.epochs.encode());
     }
 
@@ -514,6 +536,7 @@ impl Log {
         self.shared.set_log_start(offset);
         if self.epochs.truncate_start(offset) {
             self.changed = true;
+            self.publish_epochs();
             self.write_epochs();
         }
     }
@@ -543,6 +566,8 @@ impl Log {
         if !self.has_files() {
             return;
         }
+        // First: recovery does not look before a snapshot.
+        self.checkpoint_epochs();
         let offset = self.shared.end();
         let path = self.shared.dir.join(names::snapshot(offset));
         self.unsynced.then_write(path, producer_snapshot::encode(&self.producers));
@@ -574,6 +599,7 @@ impl Log {
     }
 
     fn close_files(&mut self) -> io::Result<()> {
+        self.checkpoint_epochs();
         if self.changed && self.has_files() && !self.is_short() {
             if self.appendable {
                 self.write_indexes()?;

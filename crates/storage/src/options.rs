@@ -22,6 +22,9 @@ pub struct LogOptions {
     pub delete: bool,
     /// `producer.id.expiration.ms`: how long the sequences of an idle producer are remembered.
     pub producer_id_expiration_ms: i64,
+    /// The newest leader epoch that the partition has had when its log is opened. It tells a last batch whose epoch is damaged from one
+    /// that began an epoch.
+    pub max_leader_epoch: i32,
 }
 
 impl Default for LogOptions {
@@ -37,6 +40,7 @@ impl Default for LogOptions {
             retention_bytes: -1,
             delete: true,
             producer_id_expiration_ms: 24 * 3600 * 1000,
+            max_leader_epoch: i32::MAX,
         }
     }
 }

@@ -90,6 +90,7 @@ impl LogReader {
                 return Ok(Bytes::new());
             }
             match self.attempt(from, max_bytes, at_least_one, before) {
+                Ok(bytes) if attempts_left > 0 && self.restamps(&bytes) => {}
                 Ok(bytes) => return Ok(bytes),
                 Err(Miss::Bad(segment, _)) if attempts_left > 0 => self.shared.inspect(&segment, from, false)?,
                 Err(Miss::Unreadable(segment, _)) if attempts_left > 0 => self.shared.inspect(&segment, from, true)?,
@@ -103,6 +104,19 @@ impl LogReader {
                 Err(Miss::Error(error)) => return Err(error),
             }
         }
+    }
+
+    /// Whether the leader epoch of one of these batches was damaged, and is right in its file now.
+    fn restamps(&self, mut batches: &[u8]) -> bool {
+        let epochs = self.shared.epochs.load();
+        while let Some(header) = BatchHeader::parse(batches) {
+            if !epochs.agrees(&header) {
+                // Its records are whole, and are served whatever comes of it.
+                return self.shared.restamp(header.base_offset).unwrap_or(false);
+            }
+            batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
+        }
+        false
     }
 
     fn attempt(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, Miss> {
@@ -226,7 +240,7 @@ impl LogReader {
             }
             looks += 1;
             read_exact_at(&*file, &mut header, offset + batches.len as u64).ok()?;
-            let header = BatchHeader::parse(&header)?;
+            let header = BatchHeader::parse(&header).filter(|header| self.shared.epochs.load().agrees(header))?;
             let size = batches.follows(&header, from)?;
             if header.base_offset >= before || size > left - batches.len {
                 break;

@@ -172,15 +172,12 @@ impl Recoverer<'_> {
         self.miss_segments()?;
         let epochs = self.read_epochs()?;
         let snapshot = self.read_snapshot()?;
-        let quick = match (&self.start, &epochs) {
-            (Start::Clean, Some(epochs)) if trusted => self.walk_tail(snapshot.as_ref(), epochs)?,
-            _ => None,
-        };
-        let went_wrong = quick.is_none();
-        let mut walk = match quick {
-            Some(walk) => walk,
-            None => self.walk_all(trusted, snapshot.as_ref(), epochs.as_ref())?,
-        };
+        let (mut walk, mut went_wrong) = self.walk_enough(trusted, snapshot.as_ref(), epochs.as_ref())?;
+        if let Some(epochs) = &epochs
+            && self.restamp(epochs, &walk.epochs)?
+        {
+            (walk, went_wrong) = self.walk_enough(trusted, snapshot.as_ref(), Some(epochs))?;
+        }
         walk.producers.expire(self.now_ms);
         for &(at, len) in &walk.trimmed {
             self.listing.segments[at].len = len;

@@ -129,6 +129,10 @@ impl Scan {
         self.leader_epoch.unwrap_or(-1)
     }
 
+    pub fn file(&self) -> Arc<dyn File> {
+        self.window.file.clone()
+    }
+
     /// The lowest offset the next batch may hold.
     pub fn expected(&self) -> i64 {
         self.expected

@@ -10,6 +10,7 @@ use chronik_env::fs::read_file;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::damage::DamagedRange;
+use crate::epochs::EpochCache;
 use crate::files::Files;
 use crate::index::Indexes;
 use crate::names;
@@ -25,6 +26,10 @@ pub(crate) struct Shared {
     pub segments: ArcSwap<Vec<Arc<Segment>>>,
     /// Ascending, disjoint.
     pub damage: ArcSwap<Vec<DamagedRange>>,
+    /// A copy of the writer's, which may be a batch behind.
+    pub epochs: ArcSwap<EpochCache>,
+    /// Held while a segment's file is cut: other batches take the places of those that were there.
+    pub shortening: Mutex<()>,
     log_start: AtomicI64,
     end: AtomicI64,
     index_interval: AtomicU32,
@@ -49,6 +54,8 @@ impl Shared {
             dir,
             segments: ArcSwap::default(),
             damage: ArcSwap::default(),
+            epochs: ArcSwap::default(),
+            shortening: Mutex::new(()),
             log_start: AtomicI64::new(0),
             end: AtomicI64::new(0),
             index_interval: AtomicU32::new(index_interval),

@@ -99,6 +99,7 @@ impl Log {
         replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode())?;
         self.cut(&place, last, &*file, &*dir).map_err(io::Error::other)?;
         (self.producers, self.epochs) = (producers, epochs);
+        self.publish_epochs();
         (self.appendable, self.first_timestamp, self.changed) = (true, None, true);
         self.synced = place.end;
         Ok(())
@@ -172,7 +173,9 @@ impl Log {
             disk.remove_file(&segment.path(&self.shared))?;
             opened.sync()?;
         }
+        let shortening = self.shared.shortening.lock();
         file.set_len(place.position)?;
+        drop(shortening);
         file.sync_data()?;
         self.keep_damage(place, last.base_offset)?;
         self.keep_snapshot(place.end);
@@ -216,7 +219,9 @@ impl Log {
             loop {
                 match scan.next()? {
                     Step::Batch { header, .. } => {
-                        epochs.assign(header.partition_leader_epoch, header.base_offset);
+                        if self.epochs.agrees(&header) {
+                            epochs.assign(header.partition_leader_epoch, header.base_offset);
+                        }
                         let seen_ms = self.producers.get(header.producer_id).map_or(0, |state| state.seen_ms);
                         if header.base_offset >= replay_from {
                             producers.update(&header, seen_ms);

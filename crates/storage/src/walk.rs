@@ -45,9 +45,24 @@ pub(crate) struct Torn {
 }
 
 impl Recoverer<'_> {
+    /// The shortest walk that will do, and whether that is more than the tail. `trusted`: it is known what was damaged before.
+    pub fn walk_enough(
+        &mut self,
+        trusted: bool,
+        snapshot: Option<&(i64, ProducerStates)>,
+        epochs: Option<&EpochCache>,
+    ) -> Result<(Walk, bool), OpenError> {
+        if let (Start::Clean, Some(epochs), true) = (self.start, epochs, trusted)
+            && let Some(walk) = self.walk_tail(snapshot, epochs)?
+        {
+            return Ok((walk, false));
+        }
+        Ok((self.walk_all(trusted, snapshot, epochs)?, true))
+    }
+
     /// After a clean stop: only the headers after the last index entry of the last segment. `None` when anything is not
     /// as a clean stop leaves it.
-    pub fn walk_tail(
+    fn walk_tail(
         &mut self,
         snapshot: Option<&(i64, ProducerStates)>,
         epochs: &EpochCache,
@@ -114,7 +129,7 @@ impl Recoverer<'_> {
     }
 
     /// Walks every segment that anything unknown depends on, checking what may be torn.
-    pub fn walk_all(
+    fn walk_all(
         &mut self,
         trusted: bool,
         snapshot: Option<&(i64, ProducerStates)>,
@@ -124,13 +139,21 @@ impl Recoverer<'_> {
         let from_snapshot = snapshot.map_or(0, |(offset, _)| self.listing.floor(*offset));
         let (dirty, check_from) = match self.start {
             _ if !trusted => (0, 0),
-            Start::Unclean => (self.listing.floor(self.known.recovery_point), self.known.recovery_point),
+            // A segment that ends there may have been closed since, and its last epochs not be written down.
+            Start::Unclean => (self.listing.floor(self.known.recovery_point - 1), self.known.recovery_point),
             Start::Clean => (last, self.listing.segments[last].base_offset),
         };
         let first = dirty.min(from_snapshot).min(if epochs.is_some() { last } else { 0 });
         let mut walk = self.walk(first, check_from, snapshot, epochs.cloned().unwrap_or_default())?;
         if walk.conflict {
             walk = self.walk(0, check_from, snapshot, EpochCache::default())?;
+        }
+        // Those that began with records which are damaged or gone are in no batch. Without them nothing could come back that is of their time.
+        let holds = |range: &DamagedRange, offset| (range.from_offset..range.to_offset.min(walk.end)).contains(&offset);
+        for entry in epochs.iter().flat_map(|written_down| written_down.entries()) {
+            if self.damage.iter().chain(&walk.found).any(|range| holds(range, entry.start_offset)) {
+                walk.epochs.insert(*entry);
+            }
         }
         Ok(walk)
     }
@@ -158,7 +181,6 @@ impl Recoverer<'_> {
         snapshot: Option<&(i64, ProducerStates)>,
         mut epochs: EpochCache,
     ) -> Result<Walk, OpenError> {
-        let written_down = epochs.clone();
         epochs.truncate_end(self.listing.segments[first].base_offset);
         let mut walk = self.walk_state(first, snapshot, epochs);
         let replay_from = snapshot.map_or(0, |(offset, _)| *offset);
@@ -179,14 +201,6 @@ impl Recoverer<'_> {
             leader_epoch = scan.leader_epoch();
             if walk.torn.is_some() {
                 break;
-            }
-            // Those that began with records which are gone are in no batch. Without them nothing could come back that is of their time.
-            let gone: Vec<_> =
-                self.missing_at_end(found, &walk).map(|range| range.from_offset..range.to_offset).collect();
-            for epoch in written_down.entries() {
-                if gone.iter().any(|offsets| offsets.contains(&epoch.start_offset)) {
-                    walk.epochs.assign(epoch.epoch, epoch.start_offset);
-                }
             }
         }
         Ok(walk)

@@ -4,12 +4,14 @@ mod common;
 
 use chronik_env::fs::{Disk, replace_file};
 use chronik_env::sim_disk::SimDisk;
-use chronik_storage::{DamagedRange, Log, ReadError, Start};
+use chronik_protocol::batch::Compression;
+use chronik_storage::{DamagedRange, Log, LogOptions, ReadError, Start};
 use common::*;
 
-/// Where a header has its base offset, its leader epoch and its last offset delta.
+/// Where a header has its base offset, its leader epoch, its format and its last offset delta.
 const BASE_OFFSET: usize = 0;
 const LEADER_EPOCH: usize = 12;
+const MAGIC: usize = 16;
 const LAST_OFFSET_DELTA: usize = 23;
 
 /// A closed log of `count` batches of one record in segments of 4,000 bytes; the batches.
@@ -247,5 +249,86 @@ fn a_base_offset_that_went_back_does_not_hide_the_batch_before_it() {
                 );
             }
         }
+    }
+}
+
+/// Sixty batches in several segments, twenty each of the leader epochs 2, 5 and 8.
+fn written_in_epochs(disk: &SimDisk) -> Vec<Vec<u8>> {
+    let mut log = open_clean(disk);
+    for offset in 0..60 {
+        let mut batch = batch(offset, Compression::None, &[1_000], 130).to_vec();
+        batch[LEADER_EPOCH..][..4].copy_from_slice(&(2 + offset as i32 / 20 * 3).to_be_bytes());
+        append_bytes(&mut log, &batch);
+    }
+    let batches = read_all(&log);
+    log.close().expect("closes");
+    batches
+}
+
+fn flip(disk: &SimDisk, offset: i64, byte: usize, bit: u8) {
+    let (name, position) = place_of(disk, offset);
+    disk.damage(&dir().join(name), |bytes| bytes[position + byte] ^= 1 << bit).expect("there");
+}
+
+fn on_disk(disk: &SimDisk) -> Vec<Vec<u8>> {
+    log_names(disk).iter().flat_map(|name| split(&contents(disk, name))).collect()
+}
+
+#[test]
+fn a_leader_epoch_that_cannot_be_true_is_put_right() {
+    let anywhere = (0..60).flat_map(|bad| [(bad, 0, 7), (bad, 1, 0), (bad, 3, 4)]);
+    // In closed segments: one that goes back in what nothing proves ends the log there.
+    let within_an_epoch = [7, 18, 30].into_iter().flat_map(|bad| (0..4).map(move |bit| (bad, 3, bit)));
+    for (bad, byte, bit) in anywhere.chain(within_an_epoch) {
+        for (start, recovery_point) in [(Start::Clean, 60), (Start::Unclean, 60), (Start::Unclean, 0)] {
+            let disk = disk();
+            let batches = written_in_epochs(&disk);
+            flip(&disk, bad, LEADER_EPOCH + byte, bit);
+            let (log, _) = open(&disk, &LogOptions { max_leader_epoch: 9, ..options() }, proven(recovery_point), start);
+            let epochs: Vec<_> = log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start_offset)).collect();
+            let case = format!("bit {bit} of byte {byte} at {bad}, {start:?} from {recovery_point}");
+            assert_eq!(epochs, [(2, 0), (5, 20), (8, 40)], "{case}");
+            assert!(read_all(&log) == batches && on_disk(&disk) == batches, "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_rotten_or_old_checkpoint_of_epochs_changes_no_batch() {
+    let rotten = ["3\n2 0\n7 20\n8 40", "3\n2 0\n5 10\n8 40", "3\n2 0\n5 21\n8 40", "3\n2 0\n5 20\n9 40", "1\n2 0"];
+    for (entries, start) in rotten.into_iter().flat_map(|entries| [(entries, Start::Clean), (entries, Start::Unclean)])
+    {
+        let disk = disk();
+        let batches = written_in_epochs(&disk);
+        replace_file(&disk, &dir().join("leader-epoch-checkpoint"), format!("0\n{entries}\n").as_bytes())
+            .expect("writes");
+        let (log, _) = open(&disk, &LogOptions { max_leader_epoch: 2, ..options() }, proven(60), start);
+        (0..60).rev().for_each(|offset| assert!(!is_damaged(&log, offset)));
+        assert!(on_disk(&disk) == batches, "{entries:?}, {start:?}");
+    }
+}
+
+#[test]
+fn the_first_batch_of_an_epoch_is_mended_after_a_crash() {
+    for bad in [0, 20, 40] {
+        let disk = disk();
+        let batches = written_in_epochs(&disk);
+        forget_snapshots(&disk);
+        flip(&disk, bad, MAGIC, 0);
+        let (mut log, recovery) = open(&disk, &options(), proven(60), Start::Unclean);
+        assert!(log.mend(&recovery.damaged[0], &batches[bad as usize], 0).expect("a healthy disk"), "{bad}");
+        assert!(read_all(&log) == batches);
+    }
+}
+
+#[test]
+fn a_leader_epoch_is_put_right_that_the_checkpoint_has_not_heard_of() {
+    for bad in [45, 59] {
+        let disk = disk();
+        let batches = written_in_epochs(&disk);
+        replace_file(&disk, &dir().join("leader-epoch-checkpoint"), b"0\n2\n2 0\n5 20\n").expect("writes");
+        flip(&disk, bad, LEADER_EPOCH + 1, 0);
+        let (log, _) = open(&disk, &LogOptions { max_leader_epoch: 9, ..options() }, proven(30), Start::Unclean);
+        assert!(log.latest_epoch() == 8 && on_disk(&disk) == batches, "{bad}");
     }
 }

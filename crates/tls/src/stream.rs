@@ -11,6 +11,10 @@ use tokio_rustls::TlsStream;
 pub(crate) struct Secured(pub(crate) TlsStream<Box<dyn Stream>>);
 
 impl Stream for Secured {
+    fn adopt(&mut self) -> io::Result<()> {
+        self.0.get_mut().0.adopt()
+    }
+
     fn forget_unsent_at_end(&self) -> io::Result<()> {
         self.0.get_ref().0.forget_unsent_at_end()
     }

@@ -8,6 +8,8 @@ use chronik_protocol::StrBytes;
 use chronik_protocol::messages::*;
 use chronik_protocol::request::Request;
 use chronik_security::acl::{Operation, PatternType, PermissionType, ResourceType};
+use chronik_security::sasl::Mechanism;
+use chronik_security::scram::Hash;
 use serde_json::{Value, json};
 
 use crate::access::{Access, Changes};
@@ -157,7 +159,11 @@ changes! {
         |r, _| {
             let deleted = r.deletions.iter().map(|user| (&user.name, user.mechanism, "DELETE"));
             let all = deleted.chain(r.upsertions.iter().map(|user| (&user.name, user.mechanism, "SET")));
-            all.map(|(user, mechanism, how)| (named("USER", user), json!({ "operation": how, "mechanism": mechanism })))
+            let name = |number| match Hash::of_mechanism(number)? {
+                Hash::Sha256 => Some(Mechanism::ScramSha256.name()),
+                Hash::Sha512 => Some(Mechanism::ScramSha512.name()),
+            };
+            all.map(move |(user, number, how)| (named("USER", user), json!({ "operation": how, "mechanism": name(number) })))
         },
         |r, _| r.results.iter().map(|result| (named("USER", &result.user), result.error_code));
     CreateDelegationTokenRequest:

@@ -46,19 +46,27 @@ impl Dialer {
         Ok(Arc::new(dialer))
     }
 
+    /// Whom other nodes take this one for.
+    ///
+    /// # Errors
+    /// No rule makes a name of its certificate.
+    pub(super) fn principal(&self, listener: &Listener) -> Result<Principal, StartError> {
+        let tls = listener.tls.as_ref().filter(|tls| tls.client_auth != ClientAuth::None).zip(self.tls.load_full());
+        match (&self.listener.login, tls) {
+            (Some(login), _) => Ok(Principal::user(login.user.clone())),
+            (None, Some((tls, connector))) => {
+                let subject = connector.subject().to_owned();
+                tls.principals.user(&subject).map(Principal::user).ok_or(StartError::UnmappedNode { subject })
+            }
+            (None, None) => Ok(Principal::anonymous()),
+        }
+    }
+
     /// Refuses settings with which other nodes would have this one for a client.
     fn check_rights(&self, config: &BrokerConfig, listener: &Listener) -> Result<(), StartError> {
         let rules = config.authorizer.as_ref().filter(|_| !config.quorum.peers.is_empty());
         let Some(rules) = rules.filter(|rules| !rules.allow_everyone_if_no_acl_found) else { return Ok(()) };
-        let tls = listener.tls.as_ref().filter(|tls| tls.client_auth != ClientAuth::None).zip(self.tls.load_full());
-        let principal = match (&self.listener.login, tls) {
-            (Some(login), _) => Principal::user(login.user.clone()),
-            (None, Some((tls, connector))) => {
-                let subject = connector.subject().to_owned();
-                tls.principals.user(&subject).map(Principal::user).ok_or(StartError::UnmappedNode { subject })?
-            }
-            (None, None) => Principal::anonymous(),
-        };
+        let principal = self.principal(listener)?;
         let name = listener.name.clone();
         match rules.super_users.contains(&principal) {
             true => Ok(()),

@@ -75,10 +75,14 @@ impl Applicant {
         }
     }
 
+    /// Asks all members: see [`formation::is_cut_off`].
+    ///
+    /// # Errors
     /// Why this node must not go on as a member, if those who keep the metadata with it have gone on without it.
-    pub(crate) async fn given_up(&self, image: &Image, peers: &Peers) -> Option<String> {
+    pub(crate) async fn is_cut_off(&self, image: &Image, peers: &Peers) -> Result<bool, String> {
+        let Some(own) = self.member(image) else { return Ok(false) };
         let answers = peers.greet(&addresses(image)).await;
-        formation::given_up(self.member(image)?.member_id, image, &answers)
+        formation::given_up(own.member_id, image, &answers).map_or(Ok(formation::is_cut_off(image, &answers)), Err)
     }
 
     /// Why this node must not go on as a member, if its own metadata say that it is none any more.

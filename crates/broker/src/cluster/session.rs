@@ -30,7 +30,7 @@ const LEAVE: Duration = Duration::from_secs(5);
 const NO_CONTROLLER: Duration = Duration::from_secs(1);
 /// How long there is no controller before the others are asked whether they have gone on, and between two such questions. No election takes so
 /// long.
-const FORSAKEN: Duration = Duration::from_secs(5);
+const FORSAKEN: Duration = Duration::from_secs(3);
 
 pub(crate) struct Session {
     pub(crate) env: Env,
@@ -44,6 +44,8 @@ pub(crate) struct Session {
     pub(crate) disk: watch::Receiver<DiskState>,
     /// See [`HeartbeatResponse::is_relieved`].
     pub(crate) is_relieved: Arc<AtomicBool>,
+    /// Whether this node is cut off from the others: said every few seconds while it is.
+    pub(crate) cut_off: watch::Sender<bool>,
     pub(crate) is_leaving: AtomicBool,
     /// Why this broker must stop.
     pub(crate) is_wrong: watch::Sender<Option<String>>,
@@ -132,13 +134,29 @@ impl Session {
             if leader.wait_for(|leader| leader.controller.is_none()).await.is_err() {
                 return;
             }
-            if timeout(FORSAKEN, leader.wait_for(|leader| leader.controller.is_some())).await.is_ok() {
-                continue;
+            tokio::select! {
+                biased;
+                _ = leader.wait_for(|leader| leader.controller.is_some()) => {}
+                reason = self.ask_others() => return self.end(reason),
             }
+            self.cut_off.send_if_modified(std::mem::take);
+        }
+    }
+
+    /// For as long as no controller is known. Ends with the reason once the others have given this node up.
+    async fn ask_others(&self) -> String {
+        loop {
+            sleep(FORSAKEN).await;
             // Nobody is there to say that others serve.
             self.is_relieved.store(false, Ordering::Relaxed);
-            if let Some(reason) = self.applicant.given_up(&self.controller.image(), &self.peers).await {
-                return self.end(reason);
+            let is_cut_off = match self.applicant.is_cut_off(&self.controller.image(), &self.peers).await {
+                Ok(is_cut_off) => is_cut_off,
+                Err(reason) => return reason,
+            };
+            if !self.cut_off.send_replace(is_cut_off) && is_cut_off {
+                warn!(
+                    "this node is cut off from the others, which may lead in its place: clients are sent to ask them"
+                );
             }
         }
     }

@@ -19,7 +19,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use chronik_env::{Env, net, task};
 use chronik_quorum::ControllerHandle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use self::caller::Caller;
 use self::exposition::Format;
@@ -55,6 +55,8 @@ pub(crate) struct Monitored {
     pub(crate) surveying: Arc<Mutex<()>>,
     /// Set once the broker serves, and until it stops.
     pub(crate) ready: Arc<AtomicBool>,
+    /// Whether this node is cut off from the others.
+    pub(crate) cut_off: watch::Receiver<bool>,
     /// What the last scrape found, for the next.
     pub(crate) appended_at: parking_lot::Mutex<AppendedAt>,
 }
@@ -93,6 +95,9 @@ async fn readyz(State(broker): State<Shown>) -> (StatusCode, String) {
     match broker.dir.refusal() {
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("writes are refused: {reason}\n")),
         None if !broker.ready.load(Ordering::Acquire) => (StatusCode::SERVICE_UNAVAILABLE, "recovering\n".to_owned()),
+        None if *broker.cut_off.borrow() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "cut off from the other nodes\n".to_owned())
+        }
         None => (StatusCode::OK, "ready\n".to_owned()),
     }
 }

@@ -1,6 +1,6 @@
 //! Connections to the HTTP listener: few, none of them for long, and with TLS where that is set.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -14,16 +14,17 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, Sleep, sleep};
 use tracing::{debug, warn};
 
 use super::caller::Caller;
-use crate::network::{self, Network};
+use crate::network::{self, Debtors, Network};
 use crate::origin::Origin;
 
-/// Connections served at once; more wait to be accepted.
-const MAX_CONNECTIONS: usize = 64;
+/// Connections served at once. One more takes the place of the oldest from the address that has most: those that say nothing keep
+/// no health check out.
+const MAX_CONNECTIONS: usize = 128;
 /// Of them from one address, where the network is not trusted; more are closed.
 const MAX_CONNECTIONS_PER_IP: usize = 8;
 /// Of a request, which has no body.
@@ -34,12 +35,11 @@ const STEP: Duration = Duration::from_secs(20);
 
 /// Accepts connections for ever.
 pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listener>, routes: Router) {
-    let (room, checking) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), Arc::<Mutex<()>>::default());
-    // Each connection holds a copy of the entry of its address.
-    let mut by_ip = BTreeMap::<IpAddr, Arc<()>>::new();
+    let (mut debtors, checking) = (Debtors::default(), Arc::<Mutex<()>>::default());
+    // The oldest first. A connection ends when its sender is dropped.
+    let mut open = VecDeque::<(IpAddr, oneshot::Sender<()>)>::new();
     let security = network.settings.config().http_security_listener;
-    // The semaphore is never closed.
-    while let Ok(place) = room.clone().acquire_owned().await {
+    loop {
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
             Err(e) => {
@@ -49,23 +49,34 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
             }
         };
         let peer = incoming.peer();
-        by_ip.retain(|_, of_ip| Arc::strong_count(of_ip) > 1);
-        let of_ip = by_ip.entry(peer.ip()).or_default();
-        if security.is_some() && Arc::strong_count(of_ip) > MAX_CONNECTIONS_PER_IP {
-            continue;
+        open.retain(|(_, place)| !place.is_closed());
+        if security.is_some() {
+            let of_ip = open.iter().filter(|(ip, _)| *ip == peer.ip()).count();
+            if of_ip >= MAX_CONNECTIONS_PER_IP || debtors.owes_too_much(peer.ip()) {
+                continue;
+            }
+            // Each may be a guess at a password, and nobody who belongs here comes so often.
+            debtors.charge(peer.ip());
         }
+        if open.len() == MAX_CONNECTIONS {
+            let of_its_address = |at: &usize| open.iter().filter(|(ip, _)| *ip == open[*at].0).count();
+            open.remove((0..open.len()).rev().max_by_key(of_its_address).unwrap_or(0));
+        }
+        let (place, evicted) = oneshot::channel();
+        open.push_back((peer.ip(), place));
         let origin = security.map(|listener| Origin::new(peer, incoming.local(), listener, 0));
         let caller = origin.map(|origin| Caller { network: network.clone(), origin, checking: checking.clone() });
-        let (held, routes, mut stop) = ((place, of_ip.clone()), routes.clone(), network.stop.clone());
-        // Strangers shake hands beside clients, not beside elections.
-        network.env.tasks.spawn_on(0, Box::pin(async move {
+        let (routes, mut stop) = (routes.clone(), network.stop.clone());
+        let served = Box::pin(async move {
             tokio::select! {
                 biased;
                 () = stop.wait() => {}
+                _ = evicted => {}
                 served = serve(incoming, caller, routes) => served.unwrap_or_else(|e| debug!(%peer, "connection lost: {e}")),
             }
-            drop(held);
-        }));
+        });
+        // Neither beside elections, nor in the lobby: no health check is to wait behind a flood on another port.
+        network.env.tasks.spawn_on(0, served);
     }
 }
 

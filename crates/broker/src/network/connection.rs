@@ -1,7 +1,7 @@
 //! One client connection: frames in, responses out in the order of their requests. And when a client is not listened to, or is not
 //! waited for any longer: while it keeps memory that others need, reads no answers, is above a quota, or says nothing.
 //!
-//! A connection is one task.
+//! A connection is one task: in the lobby while its client is a stranger, and on a worker from then on.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -44,6 +44,8 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const SLOWEST: Duration = Duration::from_secs(30);
 /// How long a client that asks for nothing, or is known by its certificate, outlasts its credential.
 const RECHECK_EVERY: Duration = Duration::from_secs(3);
+/// How long a connection to a node that is cut off lasts at least.
+const JUST_COME: Duration = Duration::from_secs(2);
 /// Kafka's -1 is "never"; a century is as good and fits every timer.
 const NEVER_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
 /// Why a client is not listened to any longer whose frame does not come while others wait.
@@ -51,6 +53,10 @@ const WAITED_FOR: &str = "a frame comes too slowly, answers are not read, or a q
 
 /// Why a connection ended.
 enum Ended {
+    /// Only its time in the lobby has: the client has said who it is.
+    Introduced,
+    /// This node is cut off from the others.
+    CutOff,
     ByPeer,
     Idle,
     ShuttingDown,
@@ -59,7 +65,7 @@ enum Ended {
     Failed(io::Error),
 }
 
-struct Connection {
+pub(super) struct Connection {
     network: Arc<Network>,
     origin: Origin,
     stream: Box<dyn Stream>,
@@ -72,6 +78,7 @@ struct Connection {
     guard: Guard,
     /// Whether it is another node's. Elections wait for nobody's memory.
     is_node: bool,
+    is_in_lobby: bool,
     /// Bytes of requests that are counted as held.
     held_bytes: usize,
     /// Why nothing more comes; the requests before it are still answered.
@@ -91,66 +98,113 @@ struct Connection {
     idle_timeout: Duration,
 }
 
-/// Serves one connection until it ends.
-pub(super) async fn serve(
-    network: Arc<Network>,
-    stream: Box<dyn Stream>,
-    chain: ClientChain,
-    origin: Origin,
-    pool: BlockPool,
-    guard: Guard,
-) {
-    let config = network.settings.config();
-    let idle_timeout = Duration::from_millis(config.connections_max_idle_ms.unwrap_or(NEVER_MS).min(NEVER_MS));
-    let listener = config.listeners.get(origin.listener);
-    let sasl = listener.and_then(|listener| listener.sasl.as_ref());
-    let authentication = sasl.map(|_| Authentication::new(network.clone(), origin.listener));
-    let revoked = revoked(network.clone(), origin.listener, authentication.as_deref(), chain);
-    let max_frame = sasl.map_or(config.socket_request_max_bytes, |sasl| sasl.max_receive_bytes) as usize;
-    let mut connection = Connection {
-        input: Input::new(pool, max_frame),
-        authentication: authentication.clone(),
-        guard,
-        stream,
-        requests: Pipeline::default(),
-        output: Output::new(network.responses.clone()),
-        is_node: false,
-        held_bytes: 0,
-        last: None,
-        closing: None,
-        is_told_why: false,
-        reading: true,
-        pressed: None,
-        mute: None,
-        idle: Box::pin(tokio::time::sleep(idle_timeout)),
-        last_activity: Instant::now(),
-        idle_timeout,
-        origin,
-        network,
-    };
-    let mut stop = connection.network.stop.clone();
-    let ended = tokio::select! {
-        biased;
-        // First: a busy connection leaves nothing of its task's budget to timers behind it.
-        reason = revoked => Ended::Refused(reason),
-        () = stays_unknown(authentication.as_deref()) => Ended::Refused("its client has not authenticated in time".to_owned()),
-        ended = poll_fn(|cx| connection.poll(cx)) => ended,
-        () = stop.wait() => Ended::ShuttingDown,
-    };
-    let peer = connection.origin.peer;
-    match ended {
-        Ended::ByPeer | Ended::ShuttingDown => debug!(%peer, "connection closed"),
-        Ended::Idle => {
-            info!(%peer, "connection closed: idle for connections.max.idle.ms={}", connection.idle_timeout.as_millis())
-        }
-        Ended::Refused(reason) => match authentication.filter(|authentication| !authentication.is_known()) {
-            Some(stranger) => stranger.refuse(&connection.origin, None, &reason),
-            None => warn!(%peer, "connection closed: {reason}"),
-        },
-        Ended::Failed(e) => debug!(%peer, "connection lost: {e}"),
+impl Connection {
+    pub(super) fn new(
+        network: Arc<Network>,
+        stream: Box<dyn Stream>,
+        origin: Origin,
+        pool: BlockPool,
+        guard: Guard,
+    ) -> Box<Self> {
+        let config = network.settings.config();
+        let idle_timeout = Duration::from_millis(config.connections_max_idle_ms.unwrap_or(NEVER_MS).min(NEVER_MS));
+        let sasl = config.listeners.get(origin.listener).and_then(|listener| listener.sasl.as_ref());
+        let max_frame = sasl.map_or(config.socket_request_max_bytes, |sasl| sasl.max_receive_bytes) as usize;
+        Box::new(Connection {
+            input: Input::new(pool, max_frame),
+            authentication: sasl.map(|_| Authentication::new(network.clone(), origin.listener)),
+            guard,
+            stream,
+            requests: Pipeline::default(),
+            output: Output::new(network.responses.clone()),
+            is_node: false,
+            is_in_lobby: false,
+            held_bytes: 0,
+            last: None,
+            closing: None,
+            is_told_why: false,
+            reading: true,
+            pressed: None,
+            mute: None,
+            idle: Box::pin(tokio::time::sleep(idle_timeout)),
+            last_activity: Instant::now(),
+            idle_timeout,
+            origin,
+            network,
+        })
     }
-    if connection.is_told_why {
-        linger(&mut *connection.stream).await;
+
+    /// Serves it in the lobby until its client has said who it is, and has a worker go on.
+    pub(super) async fn hand_to(mut self: Box<Self>, worker: usize, mut chain: ClientChain) {
+        self.is_in_lobby = true;
+        match self.run(&mut chain).await {
+            Ended::Introduced => self.is_in_lobby = false,
+            ended => return self.end(ended).await,
+        }
+        let tasks = self.network.env.tasks.clone();
+        let served = async move {
+            // Sockets and timers belong to the runtime on which they were made.
+            self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
+            if let Err(e) = self.stream.adopt() {
+                debug!(peer = %self.origin.peer, "the lobby goes on watching a connection: {e}");
+            }
+            self.serve(chain).await;
+        };
+        tasks.spawn_on(worker, Box::pin(served));
+    }
+
+    /// Serves it until it ends.
+    pub(super) async fn serve(mut self: Box<Self>, mut chain: ClientChain) {
+        let ended = match self.run(&mut chain).await {
+            Ended::CutOff if self.is_node => self.run(&mut chain).await,
+            ended => ended,
+        };
+        self.end(ended).await;
+    }
+
+    async fn run(&mut self, chain: &mut ClientChain) -> Ended {
+        let (network, authentication) = (self.network.clone(), self.authentication.clone());
+        let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
+        tokio::select! {
+            biased;
+            // First: a busy connection leaves nothing of its task's budget to timers behind it.
+            reason = revoked(&network, listener, authentication.as_deref(), chain) => Ended::Refused(reason),
+            () = stays_unknown(authentication.as_deref()) => Ended::Refused("its client has not authenticated in time".to_owned()),
+            ended = poll_fn(|cx| self.poll(cx)) => ended,
+            () = stop.wait() => Ended::ShuttingDown,
+            () = sent_away(&network), if !self.is_node => Ended::CutOff,
+        }
+    }
+
+    async fn end(mut self: Box<Self>, ended: Ended) {
+        let peer = self.origin.peer;
+        match ended {
+            Ended::Introduced | Ended::CutOff | Ended::ByPeer | Ended::ShuttingDown => {
+                debug!(%peer, "connection closed")
+            }
+            Ended::Idle => {
+                info!(%peer, "connection closed: idle for connections.max.idle.ms={}", self.idle_timeout.as_millis())
+            }
+            Ended::Refused(reason) => match self.authentication.as_ref().filter(|own| !own.is_known()) {
+                // Until this broker has started it is the client that waits.
+                Some(_) if self.network.api.api().is_none() => debug!(%peer, "connection closed: {reason}"),
+                Some(stranger) => stranger.refuse(&self.origin, None, &reason),
+                None => warn!(%peer, "connection closed: {reason}"),
+            },
+            Ended::Failed(e) => debug!(%peer, "connection lost: {e}"),
+        }
+        if self.is_told_why {
+            linger(&mut *self.stream).await;
+        }
+    }
+}
+
+/// Ends once a client is to ask other nodes, which it does when it loses its connection, and otherwise after minutes. One that has just
+/// come is served: this node may be all that is left.
+async fn sent_away(network: &Network) {
+    let (mut cut_off, came) = (network.cut_off.clone(), Instant::now());
+    if cut_off.wait_for(|is_cut_off| *is_cut_off && came.elapsed() >= JUST_COME).await.is_err() {
+        pending().await
     }
 }
 
@@ -167,17 +221,17 @@ async fn stays_unknown(authentication: Option<&Authentication>) {
 
 /// Ends, with the reason, once what a client was let in by has expired or is revoked.
 async fn revoked(
-    network: Arc<Network>,
+    network: &Network,
     listener: usize,
     authentication: Option<&Authentication>,
-    mut chain: ClientChain,
+    chain: &mut ClientChain,
 ) -> String {
     while authentication.is_some() || !chain.is_empty() {
         tokio::time::sleep(RECHECK_EVERY).await;
         if let Some(Err(error)) = authentication.map(Authentication::check_revocation) {
             return error.to_string();
         }
-        if let Err(error) = network.tls.recheck(listener, &mut chain, network.env.clock.wall_ms()) {
+        if let Err(error) = network.tls.recheck(listener, chain, network.env.clock.wall_ms()) {
             return error.to_string();
         }
     }
@@ -194,6 +248,9 @@ impl Connection {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
         let turn = Turn::begin(&*self.network.env.clock);
         loop {
+            if self.is_in_lobby && self.authentication.as_ref().is_none_or(|own| own.is_known()) {
+                return Poll::Ready(Ended::Introduced);
+            }
             let mut progress = self.poll_mute(cx);
             while self.poll_answers(cx) | self.begin_next(cx) {
                 progress = true;
@@ -418,7 +475,7 @@ impl Connection {
     /// Another node of the cluster asks.
     fn answer_node(&self, request: Result<PeerRequest, PeerError>) -> Answer {
         let config = self.network.settings.config();
-        if !is_node(&config, &config.inter_broker.controllers, &self.origin) {
+        if !is_node(&config, &self.network.peers.image(), &config.inter_broker.controllers, &self.origin) {
             let reason = format!("{} speaks as a node of the cluster, and is none", self.origin.principal);
             let actor = Actor { principal: Some(self.origin.principal.clone()), host: self.origin.peer.ip() };
             self.network.audit.refused("denied", &actor, || json!({ "reason": reason }));

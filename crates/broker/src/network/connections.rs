@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_config::BrokerConfig;
 use parking_lot::Mutex;
-use tokio::time::{Duration, Instant};
+
+use super::Debtors;
 
 /// Connections that are kept for other nodes, and for whoever is on this machine: an administrator gets in while a flood lasts.
 const RESERVED: usize = 64;
@@ -16,12 +17,6 @@ const RESERVED: usize = 64;
 const MAX_STRANGERS_PER_IP: usize = 256;
 /// The same from all addresses. Each may hold a frame of `sasl.server.max.receive.size`.
 const MAX_STRANGERS: usize = 16_384;
-/// What an address owes for each connection that ends without its client having said who it is, and how much it may owe: a hundred of them a
-/// second, after a thousand at once. So fast passwords are guessed, and handshakes wasted; clients that belong here owe nothing.
-const OWED_BY_A_STRANGER: Duration = Duration::from_millis(10);
-const MAX_OWED: Duration = Duration::from_secs(10);
-/// Addresses that are remembered to owe something. Beyond it all are forgiven.
-const MAX_DEBTORS: usize = 65_536;
 /// Open files that are neither connections nor segments.
 const OTHER_FILES: usize = 256;
 
@@ -39,8 +34,8 @@ struct Counts {
     total: usize,
     strangers: usize,
     by_ip: BTreeMap<IpAddr, OfAddress>,
-    /// When an address will owe nothing any more.
-    debtors: BTreeMap<IpAddr, Instant>,
+    /// Of the listeners for clients, and of those for nodes alone: a node pays for no client on its host.
+    debtors: [Debtors; 2],
 }
 
 #[derive(Clone, Copy, Default)]
@@ -64,6 +59,7 @@ pub(super) struct Arrival {
 pub(super) struct Guard {
     connections: Arc<Connections>,
     ip: IpAddr,
+    is_of_nodes: bool,
     is_stranger: bool,
 }
 
@@ -108,7 +104,7 @@ impl Connections {
                     "{MAX_STRANGERS_PER_IP} connections from its address have yet to say who they are"
                 ));
             }
-            if counts.debtors.get(&ip).is_some_and(|until| *until >= Instant::now() + MAX_OWED) {
+            if counts.debtors[usize::from(is_of_nodes)].owes_too_much(ip) {
                 return Err("too many connections from its address have not authenticated of late".to_owned());
             }
         }
@@ -116,7 +112,7 @@ impl Connections {
         let strangers = of_ip.strangers + usize::from(is_stranger);
         counts.by_ip.insert(ip, OfAddress { total: of_ip.total + 1, strangers });
         counts.total += 1;
-        Ok(Guard { connections: self.clone(), ip, is_stranger })
+        Ok(Guard { connections: self.clone(), ip, is_of_nodes, is_stranger })
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -139,21 +135,10 @@ impl Guard {
     }
 }
 
-impl Counts {
-    fn charge(&mut self, ip: IpAddr) {
-        if self.debtors.len() >= MAX_DEBTORS {
-            self.debtors.clear();
-        }
-        let now = Instant::now();
-        let until = self.debtors.entry(ip).or_insert(now);
-        *until = (*until).clamp(now, now + 2 * MAX_OWED) + OWED_BY_A_STRANGER;
-    }
-}
-
 impl Drop for Guard {
     fn drop(&mut self) {
         if self.is_stranger {
-            self.connections.counts.lock().charge(self.ip);
+            self.connections.counts.lock().debtors[usize::from(self.is_of_nodes)].charge(self.ip);
         }
         self.introduced();
         let mut counts = self.connections.counts.lock();
@@ -226,8 +211,10 @@ mod tests {
         let admit = |ip| connections.admit(Arrival { is_stranger: true, ..from(ip) }, &config);
         let wasted = |ip| (0..5_000).filter(|_| admit(ip).is_ok()).count();
         assert_eq!((wasted("10.0.0.1"), wasted("10.0.0.3")), (1_000, 5_000));
-        tokio::time::advance(Duration::from_secs(1)).await;
+        tokio::time::advance(std::time::Duration::from_secs(1)).await;
         assert_eq!(wasted("10.0.0.1"), 100);
+        let node = Arrival { is_stranger: true, is_of_nodes: true, ..from("10.0.0.1") };
+        assert!(connections.admit(node, &config).is_ok());
         (0..5_000).for_each(|_| admit("10.0.0.2").expect("it owes nothing").introduced());
         assert_eq!(connections.counts.lock().strangers, 0);
     }

@@ -9,9 +9,10 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::net::{self, ListenOptions};
 use serde_json::json;
+use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::connection;
+use super::connection::Connection;
 use super::connections::{Arrival, Connections};
 use super::gate::Gate;
 use super::jwks::IdentityProviders;
@@ -85,8 +86,8 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
-    /// Held by each connection for a moment before its TLS handshake.
-    pub(crate) turnstile: tokio::sync::Mutex<()>,
+    /// Whether this node is cut off from the others: said every few seconds while it is.
+    pub(crate) cut_off: watch::Receiver<bool>,
     pub(crate) node_accounts: NodeAccounts,
     pub(crate) identity_providers: IdentityProviders,
     pub(crate) audit: Arc<Audit>,
@@ -167,20 +168,25 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
     let worker = origin.connection_id as usize;
     let pool = pools[worker % pools.len()].clone();
     let shared = network.clone();
-    network.env.tasks.spawn_on(
-        worker,
-        Box::pin(async move {
-            match incoming.into_stream() {
-                Ok(stream) => {
-                    if let Some((stream, chain)) = tls::secure(&shared, stream, &mut origin).await {
-                        if config.listeners[listener].sasl.is_none() {
-                            guard.introduced();
-                        }
-                        connection::serve(shared, stream, chain, origin, pool, guard).await;
-                    }
-                }
-                Err(e) => warn!(%peer, "connection lost: {e}"),
-            }
-        }),
-    );
+    // Elections do not wait in line with a flood.
+    let in_lobby = arrival.is_stranger && !arrival.is_of_nodes;
+    let served = Box::pin(async move {
+        let stream = match incoming.into_stream() {
+            Ok(stream) => stream,
+            Err(e) => return warn!(%peer, "connection lost: {e}"),
+        };
+        let Some((stream, chain)) = tls::secure(&shared, stream, &mut origin).await else { return };
+        if config.listeners[listener].sasl.is_none() {
+            guard.introduced();
+        }
+        let connection = Connection::new(shared, stream, origin, pool, guard);
+        match in_lobby {
+            true => connection.hand_to(worker, chain).await,
+            false => connection.serve(chain).await,
+        }
+    });
+    match in_lobby {
+        true => network.env.tasks.spawn_in_lobby(served),
+        false => network.env.tasks.spawn_on(worker, served),
+    }
 }

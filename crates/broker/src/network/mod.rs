@@ -4,6 +4,7 @@ mod accounts;
 mod authentication;
 mod connection;
 mod connections;
+mod debtors;
 mod gate;
 mod input;
 mod jwks;
@@ -15,6 +16,7 @@ mod tls;
 
 pub(crate) use accounts::Known;
 pub(crate) use connections::Connections;
+pub(crate) use debtors::Debtors;
 pub(crate) use gate::Gate;
 pub(crate) use jwks::IdentityProviders;
 pub(crate) use listener::{Network, accept, bind_all, bind_http};

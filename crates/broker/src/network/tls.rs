@@ -110,10 +110,6 @@ pub(crate) async fn secure(
         network.audit.not_authenticated(peer.ip(), None, reason);
         None
     };
-    // One at a time, and requests in between: a thousand that come at once would keep everybody waiting for all of them.
-    let turn = network.turnstile.lock().await;
-    tokio::task::yield_now().await;
-    drop(turn);
     let mut stop = network.stop.clone();
     let accepted = tokio::select! {
         biased;
@@ -145,6 +141,7 @@ pub(crate) async fn secure(
         let principal = Principal::user(user);
         info!(%peer, %principal, "authenticated by certificate");
         origin.principal = Arc::new(principal);
+        origin.own_principal = network.peers.principal_on(&config, origin.listener).map(Arc::new);
     }
     Some((stream, chain))
 }

@@ -34,8 +34,12 @@ impl Partitions {
         let config = Arc::new(self.topic_config(image, topic.as_str()));
         let now_ms = self.env.clock.wall_ms();
         let open = || {
-            let (options, start) = (self.options(&config), self.dir.unclean().start_of(key));
+            let (mut options, start) = (self.options(&config), self.dir.unclean().start_of(key));
             self.take_back(key, topic, &path, options.clone())?;
+            // Metadata that were given up may have known of later ones.
+            if self.settings.config().accepted_metadata_end.is_none() {
+                options.max_leader_epoch = known.leader_epoch;
+            }
             let mut checkpointed = self.checkpoints.get(topic.as_str(), key.index);
             checkpointed.log_start_offset = checkpointed.log_start_offset.max(known.log_start_offset);
             let found = || self.directories.stamp(topic.as_str(), key.index).unwrap_or(key.topic_id);
@@ -50,6 +54,9 @@ impl Partitions {
             other => other?,
         };
         report(topic, key.index, &recovery);
+        if log.latest_epoch() > log.options().max_leader_epoch {
+            warn!(topic = %topic, partition = key.index, epoch = log.latest_epoch(), "the log ends in a leader epoch that the metadata do not know, and takes nothing until they do. See \"When a replica lost files\" in the guide to clusters");
+        }
         if recovery.lost_start {
             // The next start may find nothing that tells of it.
             self.checkpoints.note_lost(topic.as_str(), key.index, log.log_start_offset());
@@ -89,6 +96,7 @@ impl Partitions {
             retention_bytes: config.retention_bytes,
             delete: config.cleanup_policy.delete,
             producer_id_expiration_ms: self.settings.config().producer_id_expiration_ms,
+            ..LogOptions::default()
         }
     }
 }

@@ -9,8 +9,11 @@ use chronik_env::Env;
 use chronik_metadata::controller::Rules;
 use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
-use chronik_quorum::{ControllerHandle, ControllerOptions, Forward, LocalOptions, OpenedLog, run_controller};
-use tokio::time::timeout;
+use chronik_protocol::types::Offset;
+use chronik_quorum::{
+    ControllerHandle, ControllerOptions, Forward, LocalOptions, OpenedLog, formation, run_controller,
+};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::cluster::{Applicant, Peers, Place, address_among_nodes, find_place};
@@ -21,6 +24,11 @@ use crate::topics::META;
 
 /// Between two complaints that the others send nothing.
 const REMIND: Duration = Duration::from_secs(10);
+/// How long a node with damaged metadata waits for others, which may have been started together with it, and how often it asks them.
+const OTHERS_START: Duration = Duration::from_secs(20);
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// By then a controller has resigned that has no majority without this node.
+const RESIGNED: Duration = Duration::from_secs(3);
 
 pub(super) struct Metadata {
     pub(super) controller: ControllerHandle,
@@ -44,6 +52,51 @@ fn others(env: &Env, config: &BrokerConfig) -> Vec<HostPort> {
     }
 }
 
+/// This node's copy of the metadata log, and whether it is an empty one in the place of what was lost.
+async fn open_log(
+    env: &Env,
+    config: &BrokerConfig,
+    dir: &DataDir,
+    peers: &Peers,
+    others: &[HostPort],
+    recovery_point: Offset,
+) -> Result<(OpenedLog, bool), StartError> {
+    let open = |recovery_point| {
+        let accepted_end = config.accepted_metadata_end;
+        let options = LocalOptions { recovery_point, accepted_end, ..LocalOptions::new(dir.last_stop()) };
+        OpenedLog::open(env, config.data_dir.clone(), options)
+    };
+    // What is lost the others may have, and nothing else will do unless that is said.
+    let may_ask = !others.is_empty() && config.accepted_metadata_end.is_none();
+    if !(may_ask && recovery_point > 0 && OpenedLog::is_missing(&*env.disk, &config.data_dir)?) {
+        let damage = match open(recovery_point).await {
+            Err(error) if may_ask && error.is_damage() => error,
+            opened => return Ok((opened?, false)),
+        };
+        // Otherwise what is left here may be the last copy of something.
+        if !others_decide(&dir.identity().cluster_id, peers, others).await {
+            return Err(damage.into());
+        }
+        let aside = OpenedLog::set_aside(&*env.disk, &config.data_dir)?;
+        warn!(kept = %aside.display(), "{damage}. This node has the metadata from the others again");
+    }
+    Ok((open(0).await?, true))
+}
+
+/// Waits a while for the others to have a controller without this node: then they have all that was ever acknowledged.
+async fn others_decide(cluster_id: &str, peers: &Peers, others: &[HostPort]) -> bool {
+    let decide = async {
+        let mut since = Instant::now();
+        while since.elapsed() < RESIGNED {
+            sleep(ASK_AGAIN).await;
+            if !formation::has_controller(cluster_id, &peers.greet(others).await) {
+                since = Instant::now();
+            }
+        }
+    };
+    timeout(OTHERS_START, decide).await.is_ok()
+}
+
 pub(super) async fn open(
     env: &Env,
     config: &BrokerConfig,
@@ -63,16 +116,7 @@ pub(super) async fn open(
     let others = others(env, config);
     // All below was durable when the last process wrote its checkpoints.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
-    // What was removed the others may have, and nothing else will do unless that is said.
-    let has_lost_log = recovery_point > 0
-        && !others.is_empty()
-        && config.accepted_metadata_end.is_none()
-        && OpenedLog::is_missing(&*env.disk, &config.data_dir)?;
-    let log_options = LocalOptions {
-        recovery_point: if has_lost_log { 0 } else { recovery_point },
-        accepted_end: config.accepted_metadata_end,
-        ..LocalOptions::new(dir.last_stop())
-    };
+    let (opened, has_lost_log) = open_log(env, config, dir, peers, &others, recovery_point).await?;
     let mut applicant = Applicant {
         node_id: dir.identity().node_id,
         directory_id: dir.identity().directory_id,
@@ -82,10 +126,9 @@ pub(super) async fn open(
         address: address_among_nodes(env, config, addresses),
         others,
         expected: 0,
-        has_served: recovery_point > 0,
+        has_served: recovery_point > 0 || has_lost_log,
         lost_cluster: has_lost_log.then(|| dir.identity().cluster_id.clone()),
     };
-    let opened = OpenedLog::open(env, config.data_dir.clone(), log_options).await?;
     dir.stamp_format()?;
     let place = find_place(&mut applicant, &opened, dir, peers).await?;
     let HostPort { host, port } = applicant.address.clone();

@@ -14,6 +14,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::Broker;
 use crate::settings::NoLoggers;
 
+/// The settings of tests, and `more`.
+pub(crate) fn configured(more: &[(&str, &str)]) -> (Settings, BrokerConfig) {
+    let entries = [("listeners", "PLAINTEXT://127.0.0.1:0"), ("http.listener", ""), ("log.dirs", "/data")];
+    let entries = entries.iter().chain(more).map(|(key, value)| Entry::new(*key, *value, Place::Unknown)).collect();
+    let (settings, _) =
+        Settings::parse(&[Layer::new(chronik_config::Origin::Flag, entries)]).expect("these settings are valid");
+    let config = BrokerConfig::resolve(&settings).expect("these settings are valid");
+    (settings, config)
+}
+
 pub(crate) struct TestBroker {
     pub(crate) broker: Arc<Broker>,
     pub(crate) disk: SimDisk,
@@ -26,11 +36,7 @@ impl TestBroker {
     }
 
     pub(crate) fn start_on(disk: SimDisk) -> Self {
-        let entries = [("listeners", "PLAINTEXT://127.0.0.1:0"), ("http.listener", ""), ("log.dirs", "/data")];
-        let entries = entries.map(|(key, value)| Entry::new(key, value, Place::Unknown)).to_vec();
-        let (settings, _) =
-            Settings::parse(&[Layer::new(chronik_config::Origin::Flag, entries)]).expect("these settings are valid");
-        let config = BrokerConfig::resolve(&settings).expect("these settings are valid");
+        let (settings, config) = configured(&[]);
         let (mut env, tasks) = real::env(&Options { workers: 1, ..Options::default() }).expect("threads");
         env.disk = Arc::new(disk.clone());
         let started = tasks.run(async { Broker::start(env, Arc::new(NoLoggers), settings, config).await });

@@ -75,6 +75,11 @@ impl Net for RealNet {
 }
 
 impl Stream for TcpStream {
+    fn adopt(&mut self) -> io::Result<()> {
+        *self = TcpStream::from_std(socket2::SockRef::from(&*self).try_clone()?.into())?;
+        Ok(())
+    }
+
     fn forget_unsent_at_end(&self) -> io::Result<()> {
         socket2::SockRef::from(self).set_linger(Some(Duration::ZERO))
     }

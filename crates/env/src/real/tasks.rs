@@ -22,6 +22,7 @@ use crate::task::{Job, Tasks, Usage};
 pub struct RealTasks {
     workers: Vec<Handle>,
     control: Handle,
+    lobby: Handle,
     queue: Arc<Queue>,
     /// Syncs have threads of their own.
     syncs: Arc<Queue>,
@@ -38,7 +39,7 @@ struct Running {
 }
 
 impl RealTasks {
-    /// Starts the threads `worker-0..`, `control` and `blocking-0..`.
+    /// Starts the threads `worker-0..`, `control`, `lobby` and `blocking-0..`.
     ///
     /// # Errors
     /// The operating system refused a thread or a runtime; what was started is ended.
@@ -48,8 +49,16 @@ impl RealTasks {
             .map(|n| start_runtime(format!("worker-{n}"), &mut running))
             .collect::<io::Result<_>>()?;
         let control = start_runtime("control".to_owned(), &mut running)?;
-        let tasks =
-            RealTasks { workers, control, queue: Arc::default(), syncs: Arc::default(), running: Mutex::new(running) };
+        let lobby = start_runtime("lobby".to_owned(), &mut running)?;
+        lobby.spawn(async { give_way() });
+        let tasks = RealTasks {
+            workers,
+            control,
+            lobby,
+            queue: Arc::default(),
+            syncs: Arc::default(),
+            running: Mutex::new(running),
+        };
         let lanes =
             [("blocking", &tasks.queue, options.blocking_threads), ("sync", &tasks.syncs, options.sync_threads)];
         for (name, queue, threads) in lanes {
@@ -106,6 +115,10 @@ impl Tasks for RealTasks {
         self.control.spawn(future);
     }
 
+    fn spawn_in_lobby(&self, future: BoxFuture<'static, ()>) {
+        self.lobby.spawn(future);
+    }
+
     fn run_blocking(&self, job: Job) {
         self.queue.push(job);
     }
@@ -136,6 +149,13 @@ fn start_runtime(name: String, running: &mut Running) -> io::Result<Handle> {
     running.runtime_stops.push(stop);
     running.runtimes.push(thread);
     Ok(handle)
+}
+
+/// Leaves this thread a tenth of a processor that another one wants: clients still log in to a busy broker. Only Linux knows how nice a
+/// single thread is; elsewhere, and where it is refused, the thread is as the others.
+fn give_way() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(10);
 }
 
 fn join(threads: Vec<JoinHandle<()>>) {

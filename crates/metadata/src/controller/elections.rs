@@ -144,13 +144,14 @@ impl Draft<'_> {
     }
 
     /// A node has lost its disk: none of its replicas may lead before it has caught up, where there are others. So many at a time that
-    /// nobody waits long behind them; none once there are no more.
-    pub(super) fn without_replicas_of(&self, node_id: BrokerId) -> Vec<Record> {
+    /// nobody waits long behind them; none once there are no more. One that `has_records`, and has lost its metadata alone, keeps its
+    /// place where no other replica is known to have everything.
+    pub(super) fn without_replicas_of(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
-                let has_others = partition.replicas().iter().any(|id| *id != node_id);
-                if !has_others || !partition.is_complete_on(node_id) {
+                let is_as_good = |id: &BrokerId| *id != node_id && (!has_records || partition.is_complete_on(*id));
+                if !partition.replicas().iter().any(is_as_good) || !partition.is_complete_on(node_id) {
                     continue;
                 }
                 let record = self.without_replica(topic.id, index, partition, node_id);

@@ -109,11 +109,11 @@ impl Draft<'_> {
             None => self.image.quorum().find(|member| member.node_id == node_id).cloned(),
         };
         if let Some(gone) = gone {
-            return Err(self.replace_member(gone, directory_id));
+            return Err(self.replace_member(gone, directory_id, is_empty));
         }
         if known.is_none() && is_empty {
             // After a recovery brokers are known of which none is a member.
-            let forgotten = self.without_replicas_of(node_id);
+            let forgotten = self.without_replicas_of(node_id, false);
             if !forgotten.is_empty() {
                 self.decide(forgotten);
                 return Err(JoinQuorumError::Replacing(node_id));
@@ -156,7 +156,7 @@ impl Draft<'_> {
     }
 
     /// Removes a member whose node comes back without what it had. Not while it may live, nor while nobody could go on without it.
-    fn replace_member(&mut self, gone: QuorumMember, by: uuid::Uuid) -> JoinQuorumError {
+    fn replace_member(&mut self, gone: QuorumMember, by: uuid::Uuid, is_empty: bool) -> JoinQuorumError {
         let node_id = gone.node_id;
         let lives = self.image.broker(node_id).is_some_and(|broker| !broker.fenced) && gone.directory_id.uuid() != by;
         let voters = self.image.voters().count();
@@ -164,7 +164,7 @@ impl Draft<'_> {
         if lives || is_last || self.image.controller() == Some(node_id) {
             return JoinQuorumError::Duplicate(node_id);
         }
-        let forgotten = self.without_replicas_of(node_id);
+        let forgotten = self.without_replicas_of(node_id, !is_empty && gone.directory_id.uuid() == by);
         if !forgotten.is_empty() {
             self.decide(forgotten);
             return JoinQuorumError::Replacing(node_id);

@@ -302,6 +302,7 @@ async fn snapshot_outcome(snapshot: &mut Option<(oneshot::Receiver<SnapshotOutco
 fn write(log: &mut Log, epoch: LeaderEpoch, now_ms: i64, proposal: &Proposal) -> Written {
     let mut written = Written::default();
     written.error = append(log, epoch, now_ms, proposal, &mut written).err();
+    log.checkpoint_epochs();
     // A failed append may have left bytes behind, so even what was appended before it is in doubt: it is not synced.
     if written.failure.is_none()
         && let Some(ticket) = log.unsynced()

@@ -121,6 +121,32 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Whether this copy is not as it was written, so that another node's would help. None helps where the disk fails, or the program is
+    /// older than the metadata.
+    pub fn is_damage(&self) -> bool {
+        use crate::raft::QuorumStateError;
+        match self {
+            OpenError::Snapshot { error, .. } => !matches!(
+                error,
+                SnapshotError::Format { .. } | SnapshotError::FeatureLevel { .. } | SnapshotError::Record { .. }
+            ),
+            OpenError::Batch { error, .. } => !matches!(error, BatchError::Entry { .. }),
+            OpenError::QuorumState(error) => !matches!(error, QuorumStateError::Io { .. }),
+            OpenError::SnapshotName { .. }
+            | OpenError::Damaged { .. }
+            | OpenError::AcknowledgedCut { .. }
+            | OpenError::Behind { .. }
+            | OpenError::NoSnapshot { .. }
+            | OpenError::LogTooShort { .. }
+            | OpenError::Epoch { .. } => true,
+            OpenError::Log(_)
+            | OpenError::Io { .. }
+            | OpenError::Read { .. }
+            | OpenError::Write { .. }
+            | OpenError::Stopped => false,
+        }
+    }
+
     pub(crate) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> OpenError + '_ {
         |error| OpenError::Io { path: path.to_owned(), error }
     }

@@ -82,6 +82,23 @@ impl OpenedLog {
         is_missing().map_err(OpenError::io(&dir))
     }
 
+    /// Moves a damaged copy out of the way, in the place of one that was set aside before. Where it is now. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn set_aside(disk: &dyn Disk, data_dir: &Path) -> Result<PathBuf, OpenError> {
+        let (dir, aside) = (data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged")));
+        let moved = || {
+            if disk.exists(&aside)? {
+                disk.remove_dir_all(&aside)?;
+            }
+            disk.rename(&dir, &aside)?;
+            disk.sync_dir(data_dir)
+        };
+        moved().map_err(OpenError::io(&dir))?;
+        Ok(aside)
+    }
+
     /// Opens and recovers the log on a blocking thread.
     pub async fn open(env: &Env, data_dir: PathBuf, options: LocalOptions) -> Result<Self, OpenError> {
         let place = Place { disk: Arc::clone(&env.disk), dir: data_dir.join(DIRECTORY) };

@@ -108,6 +108,10 @@ pub(crate) fn open(place: &Place, options: &LocalOptions, vote: Vote, now_ms: i6
     if vote.commit_end > end {
         return Err(OpenError::Behind { dir: place.dir.clone(), log_end_offset: end, recovery_point: vote.commit_end });
     }
+    // No checksum covers an epoch, and a late one wins elections.
+    if let Some(entry) = entries.iter().find(|entry| entry.offset < vote.commit_end && entry.epoch > vote.epoch) {
+        return Err(OpenError::Epoch { dir: place.dir.clone(), epoch: entry.epoch });
+    }
     apply(place, &mut image, entries.iter().take_while(|entry| entry.offset < vote.commit_end))?;
     tail.entries = (image.offset() + 1 - log_start) as u64;
     let (applied, members) = (image.offset(), members(&image));
@@ -154,6 +158,7 @@ pub(super) fn store(place: &Place, log: &mut Log, writes: &[Write], now_ms: i64)
         }
         append(log, &write.entries, now_ms)?;
     }
+    log.checkpoint_epochs();
     if let Some(ticket) = log.unsynced() {
         ticket.run()?;
         log.synced(&ticket);

@@ -190,8 +190,9 @@ fn the_last_member_has_left_when_the_empty_group_is_durable() {
             }
         };
         tokio::time::timeout(Duration::from_secs(30), stored).await.expect("the empty group is stored");
-        // How long what must not happen is given to happen: there is no sign of it.
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        // Nor is somebody else told meanwhile that it has members.
+        let mut other = Member::new(connect().await, GROUP);
+        assert_eq!(other.delete_group().await, chronik_protocol::error::ErrorCode::CoordinatorLoadInProgress.code());
         assert!(!left.is_finished());
         drop(disk);
         assert_eq!(left.await.expect("an answer"), 0);

@@ -354,7 +354,7 @@ fn a_fetch_that_waits_does_not_outlast_its_client_for_long() {
 #[test]
 fn http_requests_that_drip_do_not_keep_the_health_check_out() {
     /// More than are served at once.
-    const DRIPPING: usize = 70;
+    const DRIPPING: usize = 140;
     simulate(&disk(), &[("http.listener", "0.0.0.0:9644")], async |lone| {
         for _ in 0..DRIPPING {
             let mut dripping = lone.dial_http(9644).await;
@@ -368,7 +368,7 @@ fn http_requests_that_drip_do_not_keep_the_health_check_out() {
         let mut asking = lone.dial_http(9644).await;
         write(&mut *asking, b"GET /livez HTTP/1.1\r\nHost: broker\r\n\r\n").await;
         let mut answer = [0; 12];
-        timeout(seconds(40), asking.read_exact(&mut answer)).await.expect("in time").expect("an answer");
+        timeout(seconds(2), asking.read_exact(&mut answer)).await.expect("in time").expect("an answer");
         assert_eq!(&answer, b"HTTP/1.1 200");
     });
 }

@@ -198,6 +198,94 @@ fn a_flipped_bit_on_one_node_is_put_right_by_the_others() {
     }
 }
 
+/// No checksum covers it.
+#[test]
+fn a_flipped_bit_in_a_leader_epoch_is_put_right() {
+    const LEADER_EPOCH: usize = 12;
+    let mut nodes = Nodes::start(3, ATTENTIVE);
+    let topic = Filled { name: "t", value_len: 1_000, replicas: 3 };
+    topic.fill(&nodes);
+    let expected = topic.contents(&nodes, topic.leader(&nodes));
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+    for (batch, byte) in [(RECORDS / 2, 1), (RECORDS / 2, 3), (RECORDS - 1, 1), (0, 2)] {
+        let id = topic.leader(&nodes);
+        topic.crash(&mut nodes, id);
+        let mut rotten = expected.clone();
+        rotten[expected.len() / RECORDS * batch + LEADER_EPOCH + byte] ^= 1;
+        fs::write(&topic.segments(&nodes, id)[0], rotten).expect("a log");
+        nodes.start_one(id);
+        topic.all_are_equal_and_in_sync(&nodes, &expected);
+    }
+}
+
+/// The epoch that its last batch names is the one in which another node leads by now, and it lacks records of the one before.
+#[test]
+fn a_last_batch_that_claims_the_next_epoch_is_fetched_again() {
+    let mut nodes = Nodes::start(3, ATTENTIVE);
+    let topic = Filled { name: "t", value_len: 1_000, replicas: 3 };
+    topic.fill(&nodes);
+    let id = topic.leader(&nodes);
+    let expected = topic.contents(&nodes, id);
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+    topic.crash(&mut nodes, id);
+    let batch = expected.len() / RECORDS;
+    let mut rotten = expected[..10 * batch].to_vec();
+    rotten[9 * batch + 15] += 1;
+    fs::write(&topic.segments(&nodes, id)[0], rotten).expect("a log");
+    nodes.start_one(id);
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+}
+
+fn flip_metadata(nodes: &Nodes, id: i32) {
+    let log = Filled { name: "__meta", value_len: 0, replicas: 3 }.segments(nodes, id).pop().expect("a log");
+    let mut bytes = fs::read(&log).expect("a log");
+    bytes[30] ^= 1;
+    fs::write(&log, bytes).expect("a log");
+}
+
+#[test]
+fn the_last_replica_in_sync_leads_again_though_its_metadata_were_damaged() {
+    let mut nodes = Nodes::start(3, TIDY);
+    let topic = Filled { name: "t", value_len: 1_000, replicas: 2 };
+    topic.fill(&nodes);
+    let leader = topic.leader(&nodes);
+    let follower = nodes.ids().find(|id| *id != leader && nodes.has_log(*id, "t", 0)).expect("there are two");
+    nodes.kill(follower);
+    topic.await_in_sync(&nodes, 1);
+    nodes.kill(leader);
+    flip_metadata(&nodes, leader);
+    nodes.start_all();
+    topic.read(&nodes);
+    topic.await_in_sync(&nodes, 2);
+}
+
+#[test]
+fn damaged_metadata_come_back_from_the_others_and_stay_where_none_decide() {
+    let mut nodes = Nodes::start(3, ATTENTIVE);
+    let topic = Filled { name: "t", value_len: 1_000, replicas: 3 };
+    topic.fill(&nodes);
+    let expected = topic.contents(&nodes, topic.leader(&nodes));
+    let id = agreed_metadata(&nodes).controller_id;
+    nodes.kill(id);
+    flip_metadata(&nodes, id);
+    nodes.start_one(id);
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+    assert!(nodes.metadata_dir(id).with_extension("damaged").exists());
+
+    // The controller is left, and takes a moment to find that it is alone.
+    let controller = agreed_metadata(&nodes).controller_id;
+    let other = nodes.ids().find(|other| ![id, controller].contains(other)).expect("there are three");
+    nodes.kill(id);
+    nodes.kill(other);
+    flip_metadata(&nodes, other);
+    let (code, said) = nodes.start_to_end(other);
+    assert!(code == Some(74) && said.contains("the metadata log is damaged"), "{said}");
+    assert!(!nodes.metadata_dir(other).with_extension("damaged").exists());
+    nodes.start_all();
+    topic.read(&nodes);
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+}
+
 #[test]
 fn a_node_that_has_lost_all_records_fetches_them_again() {
     let mut nodes = Nodes::start(3, ATTENTIVE);

@@ -22,6 +22,7 @@ use chronik_protocol::types::BrokerId;
 use chronik_quorum::formation::{Greeting, Quorum};
 use chronik_quorum::raft::{self, Outgoing};
 use chronik_quorum::{ControllerHandle, Forward, Lane, LocalLog, MetadataLog, SubmitError};
+use chronik_security::Principal;
 use chronik_tls::TlsError;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -133,6 +134,19 @@ impl Peers {
         };
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
         dialer.connect(&address).await.map(Connection::new)
+    }
+
+    /// Whom other nodes take this one for on a listener, if they meet there.
+    pub(crate) fn principal_on(&self, config: &BrokerConfig, listener: usize) -> Option<Principal> {
+        let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
+        let dialers = [(controllers, &self.controllers), (brokers, &self.brokers.0)];
+        let (_, dialer) = dialers.into_iter().find(|(by, _)| by.index == listener)?;
+        dialer.principal(&config.listeners[listener]).ok()
+    }
+
+    /// The metadata as far as they are known, also while the broker starts.
+    pub(crate) fn image(&self) -> Arc<Image> {
+        self.log.get().map_or_else(Arc::default, |log| log.image())
     }
 
     /// What this node says of itself from now on. Others have to wait for it: it may have metadata, or not.

@@ -194,7 +194,7 @@ impl Session {
                 if data.error_code == 0 {
                     known.high_watermark = data.high_watermark;
                 }
-                match log.follow_leader(&asked, &from_leader(&data), now_ms) {
+                match log.follow_leader(&asked, &from_leader(&data, known.place.in_sync), now_ms) {
                     Followed::GoesOn => {}
                     Followed::BacksOff => {
                         // It is asked for again as if it were new.
@@ -224,7 +224,7 @@ impl Session {
     }
 }
 
-fn from_leader(data: &PartitionData) -> FromLeader<'_> {
+fn from_leader(data: &PartitionData, is_in_sync: bool) -> FromLeader<'_> {
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
     let answer = match ErrorCode::from_code(data.error_code) {
@@ -237,6 +237,7 @@ fn from_leader(data: &PartitionData) -> FromLeader<'_> {
     FromLeader {
         answer,
         records,
+        is_in_sync,
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
         log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() { data.last_stable_offset } else { -1 },
     }

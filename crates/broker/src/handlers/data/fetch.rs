@@ -153,7 +153,8 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
         by_topic_id: cx.version() >= FIRST_WITH_TOPIC_IDS,
         follower,
         of_replica,
-        is_node: (follower.is_some() || of_replica) && is_node(&config, &config.inter_broker.brokers, cx.origin),
+        is_node: (follower.is_some() || of_replica)
+            && is_node(&config, &cx.broker.controller.image(), &config.inter_broker.brokers, cx.origin),
         shows_records: follower.is_some() && config.reads_from_nearest_replica,
         // A copy: the fetch may wait for long, and the frame is not to.
         rack: Some(&*request.rack_id)

@@ -45,14 +45,8 @@ fn a_request_goes_on_though_its_client_does_not_read() {
         let (ours, mut deaf) = tokio::io::duplex(HELD_BY_THE_NETWORK);
         let arrival = Arrival { ip: origin().peer.ip(), is_of_nodes: false, is_stranger: false };
         let guard = network.connections.admit(arrival, &network.settings.config()).expect("room");
-        let serving = tokio::spawn(serve(
-            network.clone(),
-            Box::new(ours),
-            ClientChain::default(),
-            origin(),
-            BlockPool::default(),
-            guard,
-        ));
+        let connection = Connection::new(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard);
+        let serving = tokio::spawn(connection.serve(ClientChain::default()));
         send(&mut deaf, &ApiVersionsRequest::default(), 0).await;
         until("an answer waits for the client", || network.responses.bytes() > 0).await;
         let commit = disk.hold_up(Call::SyncData, "/data/__meta-0/");

@@ -27,6 +27,8 @@ pub(crate) struct FromLeader<'a> {
     pub(crate) offsets: LeaderOffsets,
     /// -1 where it does not say.
     pub(crate) log_end: Offset,
+    /// Whether the metadata count on this replica to have all that is committed.
+    pub(crate) is_in_sync: bool,
 }
 
 /// When a follower may ask for more.
@@ -191,9 +193,14 @@ impl Partition {
                     e @ (AppendError::Corrupt { .. }
                     | AppendError::Incomplete { .. }
                     | AppendError::Malformed { .. }
-                    | AppendError::Overlap { .. }
-                    | AppendError::StaleLeaderEpoch { .. }),
+                    | AppendError::Overlap { .. }),
                 ) => return Err(e.to_string()),
+                Err(e @ AppendError::StaleLeaderEpoch { epoch, .. }) => {
+                    if !from.is_in_sync {
+                        self.cut_lone_batch_after(state, epoch)?;
+                    }
+                    return Err(e.to_string());
+                }
                 Err(e) => return Err(self.append_failed(state, e).to_string()),
             }
         }
@@ -205,6 +212,16 @@ impl Partition {
             self.publish_log_start(state);
         }
         self.advanced(state, moved.high_watermark);
+        Ok(())
+    }
+
+    /// The leader goes on in `epoch`. Where nothing here is later but the last batch, the epoch of that is damaged, which no checksum
+    /// covers: it is fetched again.
+    fn cut_lone_batch_after(&self, state: &mut MutexGuard<'_, State>, epoch: i32) -> Result<(), String> {
+        let last = state.log.end_before(state.log.log_end_offset() - 1).map_err(|e| e.to_string())?;
+        if state.log.latest_epoch() > epoch && state.log.epoch_at(last - 1) <= epoch {
+            self.cut(state, last, |log| log.truncate_to(last))?;
+        }
         Ok(())
     }
 

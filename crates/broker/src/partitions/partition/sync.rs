@@ -152,7 +152,13 @@ impl Partition {
 
     /// Syncs what was appended, on this thread, unless a sync is running already.
     pub(crate) fn flush(self: &Arc<Self>) {
-        self.queue_sync(&mut self.state.lock());
+        let mut state = self.state.lock();
+        if state.log.checkpoint_epochs() {
+            // One that has begun does not write them.
+            self.end_syncs(&mut state);
+        }
+        self.queue_sync(&mut state);
+        drop(state);
         self.run_queued_sync();
     }
 

@@ -330,7 +330,7 @@ fn a_log_that_is_cut_is_not_missed_at_the_next_start() {
     let asked = partition.next_fetch().expect("all is on the disk");
     let answer = Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let from = FromLeader { answer, records: &[], offsets, log_end: -1 };
+    let from = FromLeader { answer, records: &[], offsets, log_end: -1, is_in_sync: true };
     assert_eq!(partition.follow_leader(&asked, &from, 0), Followed::AsksAnew);
     assert_eq!((partition.offsets().log_end, recovery_point()), (1, 1));
 }
@@ -349,7 +349,7 @@ fn a_follower_that_cut_its_log_off_is_told_again_of_the_high_watermark() {
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
     let answered = |answer| {
         let asked = partition.next_fetch().expect("all is on the disk");
-        partition.follow_leader(&asked, &FromLeader { answer, records: &[], offsets, log_end: -1 }, 0)
+        partition.follow_leader(&asked, &FromLeader { answer, records: &[], offsets, log_end: -1, is_in_sync: true }, 0)
     };
     assert_eq!(answered(Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 })), Followed::AsksAnew);
     assert_eq!(answered(Answer::Records { first: None }), Followed::GoesOn);
