@@ -7,7 +7,7 @@ use crate::clients::{self, ClientsOptions};
 use crate::run::{Failed, cargo, run, target_dir};
 use crate::{apps, chaos, kill, security, tidy};
 
-/// The profile of everything that is tested: optimised, with every assertion on.
+/// The profile of everything that is tested: a little optimised, with every assertion on.
 const PROFILE: &str = "checked";
 
 type Step = (&'static str, fn() -> Result<(), Failed>);

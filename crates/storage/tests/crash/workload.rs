@@ -30,6 +30,7 @@ pub fn log_dir() -> PathBuf {
 /// Tiny files, so that all that happens to large ones happens often.
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
+        max_leader_epoch: i32::MAX,
         segment_bytes: [4000, 5000, 8000, 40_000][(seed % 4) as usize],
         segment_ms: 500,
         segment_jitter_ms: 0,

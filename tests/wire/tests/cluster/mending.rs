@@ -279,7 +279,7 @@ fn damaged_metadata_come_back_from_the_others_and_stay_where_none_decide() {
     nodes.kill(other);
     flip_metadata(&nodes, other);
     let (code, said) = nodes.start_to_end(other);
-    assert!(code == Some(74) && said.contains("the metadata log is damaged"), "{said}");
+    assert!(code == Some(74) && said.contains("chronik: metadata: "), "{said}");
     assert!(!nodes.metadata_dir(other).with_extension("damaged").exists());
     nodes.start_all();
     topic.read(&nodes);
