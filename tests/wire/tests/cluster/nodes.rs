@@ -165,6 +165,10 @@ impl Nodes {
         get(self.node(id).http, "/metrics").expect("metrics")
     }
 
+    pub fn is_ready(&self, id: i32) -> bool {
+        is_ready(self.node(id).http)
+    }
+
     /// All that a node has said so far.
     pub fn log(&self, id: i32) -> String {
         fs::read_to_string(&self.node(id).log).expect("its log")

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use chronik_wire_tests::conn::WireError;
+use chronik_wire_tests::conn::{Conn, WireError};
 use chronik_wire_tests::errors::NONE;
-use chronik_wire_tests::requests::NewTopic;
+use chronik_wire_tests::requests::{API_VERSIONS, NewTopic};
 use chronik_wire_tests::responses::Metadata;
 
 use crate::client::*;
@@ -126,4 +126,18 @@ fn a_node_that_ran_alone_becomes_the_first_of_several() {
     let nodes = Nodes::grow(3, |alone| create(alone, &NewTopic::new("of-old", 3)));
     create_through_each(&nodes, "new");
     assert_eq!(names(&agreed_metadata(&nodes)).len(), 4);
+}
+
+#[test]
+fn a_node_that_hears_no_other_sends_its_clients_on_and_serves_those_who_come_back() {
+    let mut nodes = Nodes::start(3, SHORT_SESSIONS);
+    let mut client = Conn::open(nodes.address(1)).expect("it listens");
+    client.call(API_VERSIONS, 0, &[]).expect("an answer");
+    [2, 3].into_iter().for_each(|id| nodes.pause(id));
+    eventually("the connection ends", || client.call(API_VERSIONS, 0, &[]).err().ok_or("it is served".to_owned()));
+    assert!(!nodes.is_ready(1));
+    call(nodes.address(1), API_VERSIONS, 0, &[]).expect("an answer");
+    [2, 3].into_iter().for_each(|id| nodes.resume(id));
+    // Waits until all are ready.
+    nodes.start_all();
 }
