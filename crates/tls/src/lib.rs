@@ -14,6 +14,7 @@ mod subject;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod version_1;
 
 pub use authority::{Authority, AuthorityError, Issued, names, valid_since};
 pub use client::{ClientTls, Connector};

@@ -98,6 +98,7 @@ impl Server {
     fn of(config: &TlsConfig, files: Files) -> Result<Self, TlsError> {
         let identity = store::identity(&config.keystore, &files.keystore)?;
         let provider = crate::provider(&config.cipher_suites);
+        let shown = identity.shown(&provider)?;
         let builder = ServerConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(&crate::versions(config.versions))?;
         let clients = match config.truststore.as_ref().zip(files.truststore.as_deref()) {
@@ -110,7 +111,7 @@ impl Server {
             Some(clients) => builder.with_client_cert_verifier(clients.clone()),
             None => builder.with_no_client_auth(),
         };
-        let server = builder.with_single_cert(identity.chain, identity.key)?;
+        let server = builder.with_cert_resolver(shown);
         Ok(Server { config: config.clone(), files, acceptor: TlsAcceptor::from(Arc::new(server)), clients })
     }
 
@@ -130,7 +131,7 @@ impl Server {
         let subject = certificates.first().map(|own| subject(own).ok_or(HandshakeError::Subject)).transpose()?;
         let verifier = self.clients.as_ref().map(Arc::downgrade).unwrap_or_default();
         let chain = ClientChain { good_until_s: next_expiry_s(&certificates, i64::MIN), certificates, verifier };
-        Ok(Accepted { stream: Box::new(Secured(stream.into())), subject, chain })
+        Ok(Accepted { stream: Box::new(Secured(stream.into(), None)), subject, chain })
     }
 
     /// Whether a client would still be let in at `now_ms` since the Unix epoch. Costs next to nothing, unless this is a newer server than at
@@ -166,7 +167,7 @@ impl ClientChain {
     }
 }
 
-fn next_expiry_s(certificates: &[CertificateDer<'_>], now_s: i64) -> i64 {
+pub(crate) fn next_expiry_s(certificates: &[CertificateDer<'_>], now_s: i64) -> i64 {
     let read = certificates.iter().filter_map(|certificate| x509_parser::parse_x509_certificate(certificate).ok());
     let ends = read.map(|(_, certificate)| certificate.validity().not_after.timestamp());
     ends.filter(|end_s| *end_s >= now_s).min().unwrap_or(i64::MAX)

@@ -1,17 +1,22 @@
 //! What keystores and truststores hold. The format is told by the content, whatever the settings call it.
 
 use std::io;
+use std::sync::Arc;
 
 use chronik_config::{Password, Store, StoreContent};
 use chronik_env::fs::{Disk, read_file};
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
+use rustls::InconsistentKeys;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{
     CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer,
     PrivateSec1KeyDer,
 };
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::trust::Trusted;
+use crate::version_1::Version1;
 use crate::{ec, jks, pem};
 
 /// The largest file taken.
@@ -85,6 +90,23 @@ pub(crate) fn identity(store: &Store, bytes: &[u8]) -> Result<Identity, TlsError
         None => Err(Reason::NoChain),
     };
     identity.and_then(complete).map_err(|reason| wrong(store, reason))
+}
+
+impl Identity {
+    /// What is shown in every handshake.
+    ///
+    /// # Errors
+    /// The key is of no known kind, or not that of the certificate.
+    pub(crate) fn shown(self, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
+        let Some(old) = self.chain.first().and_then(Version1::read) else {
+            return Ok(Arc::new(CertifiedKey::from_der(self.chain, self.key, provider)?.into()));
+        };
+        let key = provider.key_provider.load_private_key(self.key)?;
+        if key.public_key().is_some_and(|own| own != old.public_key()) {
+            return Err(InconsistentKeys::KeyMismatch.into());
+        }
+        Ok(Arc::new(CertifiedKey::new(self.chain.clone(), key).into()))
+    }
 }
 
 /// # Errors

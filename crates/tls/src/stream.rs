@@ -8,7 +8,16 @@ use chronik_env::net::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-pub(crate) struct Secured(pub(crate) TlsStream<Box<dyn Stream>>);
+/// Whether the peer may still be spoken to.
+type Recheck = Box<dyn FnMut() -> io::Result<()> + Send>;
+
+pub(crate) struct Secured(pub(crate) TlsStream<Box<dyn Stream>>, pub(crate) Option<Recheck>);
+
+impl Secured {
+    fn recheck(&mut self) -> io::Result<()> {
+        self.1.as_mut().map_or(Ok(()), |recheck| recheck())
+    }
+}
 
 impl Stream for Secured {
     fn adopt(&mut self) -> io::Result<()> {
@@ -28,6 +37,7 @@ impl AsyncRead for Secured {
 
 impl AsyncWrite for Secured {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.recheck()?;
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
 
@@ -36,6 +46,7 @@ impl AsyncWrite for Secured {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.recheck()?;
         Pin::new(&mut self.0).poll_write_vectored(cx, bufs)
     }
 

@@ -1,6 +1,7 @@
 //! Handshakes over a connection within the process, with keys made here and by Java's tools.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use chronik_config::{CIPHER_SUITES, ClientAuth, Password, Store, StoreContent, TlsConfig, TlsVersions};
@@ -9,6 +10,7 @@ use chronik_env::net::Stream;
 use chronik_env::real::{RealClock, RealDisk};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio::sync::watch;
 
 use crate::subject::subject;
 use crate::{ClientTls, Connector, HandshakeError, Server, TlsError, pem};
@@ -169,6 +171,76 @@ async fn clients_are_known_by_their_certificates() {
         }
         let open = TlsConfig { versions, ..broker(ClientAuth::None) };
         assert_eq!(meet(&open, &alice, "localhost").await, Ok(None));
+    }
+}
+
+/// As Kafka's manual has them made: of version 1, and with the host as the common name.
+#[tokio::test]
+async fn certificates_without_extensions_are_taken_as_java_takes_them() {
+    let (good, forged, trusted) = (file("version-1.pem"), file("version-1-forged.pem"), file("old-authority.pem"));
+    let client = |keystore: &Store| ClientTls { keystore: Some(keystore.clone()), ..trusting(trusted.clone()) };
+    for versions in [BOTH, TlsVersions { v1_3: false, ..BOTH }] {
+        let broker = |keystore: &Store| TlsConfig {
+            truststore: Some(trusted.clone()),
+            client_auth: ClientAuth::Required,
+            versions,
+            ..listener(keystore.clone())
+        };
+        let met = meet(&broker(&good), &client(&good), "localhost").await;
+        assert_eq!(met, Ok(Some("CN=localhost,O=Example".to_owned())));
+        for (of_broker, of_client, host, why) in [
+            (&good, &good, "elsewhere", "NotValidForName"),
+            (&good, &good, "127.0.0.1", "NotValidForName"),
+            (&good, &forged, "localhost", "UnknownIssuer"),
+            (&forged, &good, "localhost", "UnknownIssuer"),
+        ] {
+            let refused = meet(&broker(of_broker), &client(of_client), host).await.expect_err(why);
+            assert!(refused.contains(why), "{refused}");
+        }
+    }
+    let (key, _) = include_str!("../testdata/version-1-forged.pem").split_once("-----BEGIN CERT").expect("both");
+    let (_, certificate) = include_str!("../testdata/version-1.pem").split_once("END PRIVATE KEY-----").expect("both");
+    assert!(Server::load(&listener(pem(format!("{key}{certificate}"))), &RealDisk).is_err(), "the key of another");
+}
+
+#[tokio::test]
+async fn a_certificate_without_extensions_that_is_trusted_vouches_for_no_others() {
+    let text = include_str!("../testdata/version-1.pem");
+    let (key, certificate) = text.split_at(text.find("-----BEGIN CERT").expect("both"));
+    let mut params = CertificateParams::default();
+    params.distinguished_name = Default::default();
+    params.distinguished_name.push(DnType::OrganizationName, "Example");
+    params.distinguished_name.push(DnType::CommonName, "localhost");
+    let posing = Authority(certificate.to_owned(), Issuer::new(params, KeyPair::from_pem(key).expect("a key")));
+    assert_eq!(meet(&listener(file("version-1.pem")), &trusting(posing.trusted()), "localhost").await, Ok(None));
+    assert!(meet(&listener(posing.store_of("broker")), &trusting(posing.trusted()), "localhost").await.is_err());
+}
+
+#[tokio::test]
+async fn a_common_name_is_no_host_where_hosts_are_listed() {
+    let authority = Authority::new("ours");
+    let met = meet(&listener(authority.store_of("elsewhere")), &trusting(authority.trusted()), "elsewhere").await;
+    assert!(met.is_err_and(|why| why.contains("not valid for name")));
+}
+
+#[tokio::test]
+async fn nothing_is_said_to_a_broker_that_is_trusted_no_more() {
+    let trusting = |store| Arc::new(Connector::load(&trusting(store), &RealDisk).expect("a truststore"));
+    let server = Server::load(&listener(file("version-1.pem")), &RealDisk).expect("a listener");
+    let (now_ms, centuries_ms) = (RealClock::default().wall_ms(), 200 * 365 * 24 * 3_600_000);
+    for (truststore, then_ms, goes_on) in [
+        ("old-authority.pem", now_ms, true),
+        ("trust.jks", now_ms, false),
+        ("old-authority.pem", now_ms + centuries_ms, false),
+    ] {
+        let (current, seen) = watch::channel((trusting(file("old-authority.pem")), now_ms));
+        let (near, far) = duplex(16_384);
+        let dialed = Connector::connect_while_trusted(Box::new(near), "localhost", move || seen.borrow().clone());
+        let (dialed, _accepted) = tokio::join!(dialed, server.accept(Box::new(far)));
+        let mut stream = dialed.expect("it is trusted");
+        stream.write_all(b"before").await.expect("it is trusted");
+        current.send_replace((trusting(file(truststore)), then_ms));
+        assert_eq!(stream.write_all(b"after").await.is_ok(), goes_on, "{truststore} at {then_ms}");
     }
 }
 

@@ -11,6 +11,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 use x509_parser::time::ASN1Time;
@@ -18,11 +19,15 @@ use x509_parser::x509::X509Version;
 
 use chronik_config::ClientAuth;
 
+use crate::version_1::Version1;
+
 /// Who issues certificates that are taken, and certificates that are taken whoever issued them.
 #[derive(Debug)]
 pub(crate) struct Trusted {
     /// Only authorities: whoever has a certificate that is trusted must not issue others.
     roots: Arc<RootCertStore>,
+    /// The same, where a truststore has them.
+    authorities: Vec<CertificateDer<'static>>,
     themselves: Vec<CertificateDer<'static>>,
     /// Of all of them.
     subjects: Vec<DistinguishedName>,
@@ -47,6 +52,7 @@ impl Trusted {
             all.add(certificate.clone()).ok()?;
             if is_authority(certificate) && !trusted.is_revoked(certificate) {
                 roots.add(certificate.clone()).ok()?;
+                trusted.authorities.push(certificate.clone());
             }
         }
         Some(Trusted { roots: Arc::new(roots), themselves: certificates, subjects: all.subjects(), ..trusted })
@@ -60,7 +66,8 @@ impl Trusted {
     }
 
     fn of_roots(roots: RootCertStore) -> Self {
-        Trusted { subjects: roots.subjects(), roots: Arc::new(roots), themselves: Vec::new(), revoked: BTreeSet::new() }
+        let (subjects, revoked) = (roots.subjects(), BTreeSet::new());
+        Trusted { roots: Arc::new(roots), authorities: Vec::new(), themselves: Vec::new(), subjects, revoked }
     }
 
     /// One that cannot be read may be.
@@ -86,12 +93,37 @@ impl Trusted {
         };
         self.themselves.contains(certificate) && is_valid().unwrap_or(false)
     }
+
+    /// Whether a certificate that lists no names of hosts has this one as its common name, which Java takes. Not from the system's authorities,
+    /// which do not issue such, nor where any has constraints on names: those are not held against it.
+    fn takes_common_name(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+    ) -> bool {
+        let (ServerName::DnsName(host), Ok((_, own))) = (host, X509Certificate::from_der(own)) else { return false };
+        let is_host = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_));
+        let lists_none = own
+            .subject_alternative_name()
+            .is_ok_and(|all| !all.is_some_and(|all| all.value.general_names.iter().any(is_host)));
+        let is_free = |one: &CertificateDer<'_>| {
+            X509Certificate::from_der(one).is_ok_and(|(_, one)| matches!(one.name_constraints(), Ok(None)))
+        };
+        let name = own.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
+        lists_none
+            && name.is_some_and(|name| name.eq_ignore_ascii_case(host.as_ref()))
+            && !self.themselves.is_empty()
+            && self.themselves.iter().all(is_free)
+            && others.iter().all(is_free)
+    }
 }
 
-/// Whether a certificate may issue others. Those of version 1 cannot say it, and are taken as Java takes them.
+/// Whether a certificate may issue others. Those of version 1 cannot say it: one that somebody else has issued is taken for none.
 fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
-    certificate.version() == X509Version::V1 || certificate.is_ca()
+    let is_its_own = certificate.subject().as_raw() == certificate.issuer().as_raw();
+    certificate.version() == X509Version::V1 && is_its_own || certificate.is_ca()
 }
 
 /// Checks brokers.
@@ -113,13 +145,18 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.trusted.refuse_revoked(end_entity, intermediates)?;
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        if !self.trusted.has(end_entity, now) {
-            let (roots, algorithms) = (&self.trusted.roots, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms)?;
+        let parsed = ParsedCertificate::try_from(end_entity);
+        let Trusted { roots, authorities, .. } = &self.trusted;
+        match (Version1::read(end_entity), &parsed) {
+            (None, Err(error)) => return Err(error.clone()),
+            _ if self.trusted.has(end_entity, now) => {}
+            (Some(old), _) => old.verify(authorities, now, &self.algorithms)?,
+            (None, Ok(parsed)) => {
+                verify_server_cert_signed_by_trust_anchor(parsed, roots, intermediates, now, self.algorithms.all)?;
+            }
         }
-        if self.checks_name {
-            verify_server_name(&certificate, server_name)?;
+        if self.checks_name && !self.trusted.takes_common_name(end_entity, intermediates, server_name) {
+            verify_server_name(&parsed.or(Err(CertificateError::NotValidForName))?, server_name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -130,7 +167,10 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        match Version1::read(certificate) {
+            Some(old) => old.verify_tls12_signature(message, signature, &self.algorithms),
+            None => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -139,7 +179,10 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        match Version1::read(certificate) {
+            Some(old) => old.verify_tls13_signature(message, signature, &self.algorithms),
+            None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -191,6 +234,11 @@ impl ClientCertVerifier for Clients {
         if self.trusted.has(end_entity, now) {
             return Ok(ClientCertVerified::assertion());
         }
+        if let Some(old) = Version1::read(end_entity) {
+            return old
+                .verify(&self.trusted.authorities, now, &self.algorithms)
+                .map(|()| ClientCertVerified::assertion());
+        }
         match &self.issued {
             Some(issued) => issued.verify_client_cert(end_entity, intermediates, now),
             None => Err(CertificateError::UnknownIssuer.into()),
@@ -203,7 +251,10 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        match Version1::read(certificate) {
+            Some(old) => old.verify_tls12_signature(message, signature, &self.algorithms),
+            None => verify_tls12_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -212,7 +263,10 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        match Version1::read(certificate) {
+            Some(old) => old.verify_tls13_signature(message, signature, &self.algorithms),
+            None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

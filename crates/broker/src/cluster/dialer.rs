@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::ArcSwap;
 use chronik_config::{BrokerConfig, ClientAuth, HostPort, Listener, NodeListener, NodeLogin};
 use chronik_env::Env;
 use chronik_env::net::Stream;
@@ -31,7 +31,7 @@ pub(crate) struct Dialer {
     env: Env,
     listener: NodeListener,
     /// There where that speaks TLS.
-    tls: ArcSwapOption<Connector>,
+    tls: Option<Arc<ArcSwap<Connector>>>,
 }
 
 impl Dialer {
@@ -41,7 +41,8 @@ impl Dialer {
         let listener = &config.listeners[by.index];
         let tls = connector(env, listener);
         let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
-        let dialer = Dialer { env: env.clone(), listener: by.clone(), tls: ArcSwapOption::from_pointee(tls) };
+        let dialer =
+            Dialer { env: env.clone(), listener: by.clone(), tls: tls.map(|tls| Arc::new(ArcSwap::from_pointee(tls))) };
         dialer.check_rights(config, listener)?;
         Ok(Arc::new(dialer))
     }
@@ -51,11 +52,11 @@ impl Dialer {
     /// # Errors
     /// No rule makes a name of its certificate.
     pub(super) fn principal(&self, listener: &Listener) -> Result<Principal, StartError> {
-        let tls = listener.tls.as_ref().filter(|tls| tls.client_auth != ClientAuth::None).zip(self.tls.load_full());
+        let tls = listener.tls.as_ref().filter(|tls| tls.client_auth != ClientAuth::None).zip(self.tls.as_ref());
         match (&self.listener.login, tls) {
             (Some(login), _) => Ok(Principal::user(login.user.clone())),
             (None, Some((tls, connector))) => {
-                let subject = connector.subject().to_owned();
+                let subject = connector.load().subject().to_owned();
                 tls.principals.user(&subject).map(Principal::user).ok_or(StartError::UnmappedNode { subject })
             }
             (None, None) => Ok(Principal::anonymous()),
@@ -75,13 +76,15 @@ impl Dialer {
         }
     }
 
-    /// Shows the certificate that `config` has now on connections to come.
+    /// Shows the certificate that `config` has now on connections to come, and ends those to nodes that it trusts no more.
     ///
     /// # Errors
     /// It cannot be used; the one before stays in use.
     pub(super) fn renew(&self, config: &BrokerConfig) -> Result<(), TlsError> {
         let tls = connector(&self.env, &config.listeners[self.listener.index])?;
-        self.tls.store(tls.map(Arc::new));
+        if let Some((current, renewed)) = self.tls.as_ref().zip(tls) {
+            current.store(Arc::new(renewed));
+        }
         Ok(())
     }
 
@@ -95,8 +98,11 @@ impl Dialer {
     }
 
     async fn introduce(&self, stream: Box<dyn Stream>, host: &str) -> io::Result<Box<dyn Stream>> {
-        let stream = match self.tls.load_full() {
-            Some(tls) => tls.connect(stream, host).await?,
+        let stream = match self.tls.clone() {
+            Some(tls) => {
+                let clock = self.env.clock.clone();
+                Connector::connect_while_trusted(stream, host, move || (tls.load_full(), clock.wall_ms())).await?
+            }
             None => stream,
         };
         match &self.listener.login {
