@@ -121,7 +121,11 @@ impl ControllerHandle {
             Asked::Submit { epoch, request } => {
                 let queued = self.send(request, Asker::Other { epoch });
                 Some(Box::pin(async move {
-                    let outcome: Result<Response, SubmitError> = queued.await;
+                    let outcome: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
+                        // That is the end of this node, and not of the one that asks.
+                        SubmitError::Failed { .. } if log.has_failed() => SubmitError::NotController,
+                        error => error,
+                    });
                     encode(&Answered { offset: log.image().offset(), outcome })
                 }))
             }

@@ -9,7 +9,7 @@ use chronik_metadata::record::Endpoint;
 use chronik_metadata::request::RegisterBroker;
 use chronik_protocol::Uuid;
 use chronik_protocol::types::BrokerId;
-use chronik_quorum::ControllerHandle;
+use chronik_quorum::{ControllerHandle, SubmitError};
 use tokio::time::{Instant, sleep};
 
 use super::advertised::with_host;
@@ -61,6 +61,8 @@ impl Registration {
             let (reason, is_final) = match controller.register_broker(request).await {
                 Ok(Ok(registered)) => return Ok(registered.broker_epoch),
                 Ok(Err(e)) => (e.to_string(), !e.may_be_tried_again()),
+                // On the disk of another node, which hands the metadata log over for it.
+                Err(e @ SubmitError::NoRoom { .. }) => (e.to_string(), controller.log().leader().is_here),
                 Err(e) => (e.to_string(), !e.may_be_tried_again()),
             };
             if is_final || Instant::now() >= give_up_at {

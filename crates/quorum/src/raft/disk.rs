@@ -11,7 +11,7 @@ use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::LeaderEpoch;
 use chronik_storage::{AppendError, ChangeError, Log};
 
-use super::quorum_state;
+use super::{QuorumStateError, quorum_state};
 use crate::local::snapshots::{self, SnapshotId};
 use crate::local::{Found, LocalOptions, OpenError, Place, Tail, batch, replay};
 
@@ -109,7 +109,7 @@ pub(crate) fn open(place: &Place, options: &LocalOptions, vote: Vote, now_ms: i6
         return Err(OpenError::Behind { dir: place.dir.clone(), log_end_offset: end, recovery_point: vote.commit_end });
     }
     // No checksum covers an epoch, and a late one wins elections.
-    if let Some(entry) = entries.iter().find(|entry| entry.offset < vote.commit_end && entry.epoch > vote.epoch) {
+    if let Some(entry) = entries.iter().find(|entry| entry.epoch > vote.epoch) {
         return Err(OpenError::Epoch { dir: place.dir.clone(), epoch: entry.epoch });
     }
     apply(place, &mut image, entries.iter().take_while(|entry| entry.offset < vote.commit_end))?;
@@ -152,6 +152,10 @@ pub(super) fn decoded(value: &[u8]) -> Result<Vec<Record>, entry::EntryError> {
 
 /// Makes writes durable, in their order. Blocks on the disk.
 pub(super) fn store(place: &Place, log: &mut Log, writes: &[Write], now_ms: i64) -> Result<(), StoreError> {
+    let vote = writes.iter().rev().find_map(|write| write.vote);
+    if let Some(vote) = vote.filter(|_| writes.iter().any(|write| !write.entries.is_empty())) {
+        announce_epoch(place, vote)?;
+    }
     for write in writes {
         if let Some(snapshot) = &write.snapshot {
             install(place, log, snapshot, now_ms)?;
@@ -163,10 +167,23 @@ pub(super) fn store(place: &Place, log: &mut Log, writes: &[Write], now_ms: i64)
         ticket.run()?;
         log.synced(&ticket);
     }
-    match writes.iter().rev().find_map(|write| write.vote) {
+    match vote {
         Some(vote) => Ok(quorum_state::write(&*place.disk, &place.dir, &vote)?),
         None => Ok(()),
     }
+}
+
+/// A new epoch is durable before its entries, so that an entry of a later one is known to be damaged. What is committed is said after them.
+fn announce_epoch(place: &Place, vote: Vote) -> Result<(), StoreError> {
+    let before = quorum_state::read(&*place.disk, &place.dir).map_err(|error| match error {
+        QuorumStateError::Io { error, .. } => error.into(),
+        error => StoreError::Failed(error.to_string()),
+    })?;
+    if before.is_none_or(|before| before.epoch < vote.epoch) {
+        let commit_end = before.unwrap_or_default().commit_end;
+        quorum_state::write(&*place.disk, &place.dir, &Vote { commit_end, ..vote })?;
+    }
+    Ok(())
 }
 
 fn append(log: &mut Log, entries: &[LogEntry], now_ms: i64) -> Result<(), StoreError> {
@@ -268,6 +285,29 @@ mod tests {
         let kept = [entries(0..4, 0), entries(4..6, 1), entries(6..7, 2)].concat();
         assert_eq!(restored.entries, kept);
         assert_eq!((restored.vote.epoch, image.offset(), image.next_producer_id()), (2, 6, 7));
+    }
+
+    /// The last entry decides elections, and is seldom known to be committed after a crash.
+    #[test]
+    fn an_entry_of_a_later_epoch_than_the_vote_is_damaged_and_no_crash_leaves_one() {
+        let disk = new_disk();
+        let mut log = found(&disk).log;
+        store(&place(&disk), &mut log, &[write(entries(0..3, 0))], 0).expect("a healthy disk");
+        disk.record();
+        let vote = Vote { epoch: 4, member: None, commit_end: 3 };
+        let next = Write { vote: Some(vote), ..write(entries(3..5, 4)) };
+        store(&place(&disk), &mut log, &[next], 0).expect("a healthy disk");
+        let history = disk.history();
+        let mut replay = history.replay();
+        while replay.step().is_some() {
+            replay.images(1, 6).for_each(|(_, left)| drop(found(&left)));
+        }
+
+        let rotten = Write { vote: None, ..write(entries(5..6, 4 | 256)) };
+        store(&place(&disk), &mut log, &[rotten], 0).expect("a healthy disk");
+        drop(log);
+        let opened = open(&place(&disk), &LocalOptions::new(Start::Unclean), vote, 0);
+        assert!(matches!(opened, Err(OpenError::Epoch { epoch: 260, .. })));
     }
 
     #[test]
