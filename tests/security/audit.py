@@ -1,6 +1,8 @@
 """The topic `__audit` tells who has changed what and who was refused, and nobody can change that."""
 
+import base64
 import contextlib
+import hashlib
 import json
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, TopicPartition, admin
@@ -19,6 +21,7 @@ def run(scene: Scene) -> None:
     for node in scene.cluster:
         scene.check(f"the audit has what node {node.number} did and refused", lambda: is_told(scene.cluster, node))
     scene.check("the audit has changes of ACLs, users and tokens", lambda: changes_are_told(scene.cluster))
+    scene.check("each event of the audit names the one before", lambda: is_chained(scene.cluster))
     scene.check("the audit is read by whom an ACL lets, and changed by nobody", lambda: is_guarded(scene))
 
 
@@ -54,6 +57,17 @@ def changes_are_told(cluster: Cluster) -> None:
         read_until(cluster, "watcher", event="request", principal="User:admin", api=api)
     cluster.login("delegation token", "watcher")
     read_until(cluster, "watcher", event="request", principal="User:watcher", api="CreateDelegationToken")
+
+
+def is_chained(cluster: Cluster) -> None:
+    values = read_until(cluster, "watcher", api="CreateDelegationToken")
+    events = {(event["node"], base64.b64encode(hashlib.sha256(value).digest()).decode()): event
+              for value, event in zip(values, map(json.loads, values))}
+    later = [event for event in events.values() if event["sequence"] > 0]
+    assert later, "there are no two events of one node"
+    for event in later:
+        before = events.get((event["node"], event["previous"]), {})
+        expect(f"the event before {event}", before.get("sequence"), event["sequence"] - 1)
 
 
 def is_guarded(scene: Scene) -> None:

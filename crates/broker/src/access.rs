@@ -1,16 +1,16 @@
 //! What the principal of a request may do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_config::{BrokerConfig, NodeListener};
+use chronik_config::{BrokerConfig, InterBrokerConfig, NodeListener};
 use chronik_metadata::Image;
 use chronik_metadata::controller::AUDIT_TOPIC;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
-use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
+use chronik_security::acl::{CLUSTER_NAME, Operation, PermissionType, ResourceType, WILDCARD};
 use chronik_security::delegation::TokenHmac;
-use chronik_security::{Principal, Requester};
+use chronik_security::{AuthorizerRules, Principal, Requester};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -24,27 +24,40 @@ pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListe
     if origin.is_delegated {
         return false;
     }
-    let rules = config.authorizer.as_ref();
-    if rules.is_some_and(|rules| rules.super_users.contains(&origin.principal)) {
-        return true;
-    }
-    if rules.is_some_and(|rules| !rules.allow_everyone_if_no_acl_found) {
-        return false;
-    }
-    // Of those whose certificates one authority vouches for only ACLs tell who is none, as with Kafka. But for those that would keep this
-    // very node out: whoever wrote them has not thought of nodes.
-    if let Some((rules, own)) = rules.zip(origin.own_principal.as_ref()) {
-        let acts = |principal| {
-            let who = Requester { principal, host: &host(origin) };
-            image.acls().allows(rules, who, Operation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
-        };
-        if acts(own) && !acts(&origin.principal) {
+    // Where the nodes know each other nobody else is one of them; nor is a client that had to say who it is.
+    let is_open =
+        !listener.authenticates && config.listeners.get(origin.listener).is_some_and(|own| !own.authenticates());
+    if let Some(rules) = &config.authorizer {
+        if rules.super_users.contains(&origin.principal) {
+            // What nodes ask is in no audit log, so the password of an administrator does not do where they have a way of their own.
+            let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
+            return is_open || [brokers.index, controllers.index].contains(&origin.listener);
+        }
+        if !rules.allow_everyone_if_no_acl_found || is_told_apart(rules, image, origin) {
             return false;
         }
     }
-    // Where the nodes know each other nobody else is one of them; nor is a client that had to say who it is.
-    let is_open = || config.listeners.get(origin.listener).is_some_and(|own| !own.authenticates());
-    comes_as_nodes_do(listener, origin) || !listener.authenticates && is_open()
+    is_open || comes_as_nodes_do(config, listener, origin)
+}
+
+/// Of those whose certificates one authority vouches for only ACLs tell who is no node, as with Kafka. But for those that would keep this very
+/// node out, wherever it is: whoever wrote them has not thought of nodes.
+fn is_told_apart(rules: &AuthorizerRules, image: &Image, origin: &Origin) -> bool {
+    let Some(own) = &origin.own_principal else { return false };
+    let (acls, operation, cluster) = (image.acls(), Operation::ClusterAction, ResourceType::Cluster);
+    let acts =
+        |principal| acls.allows(rules, Requester { principal, host: &host(origin) }, operation, cluster, CLUSTER_NAME);
+    // While this node starts it does not know what ACLs there are.
+    if image.offset() < 0 {
+        return rules.super_users.contains(own);
+    }
+    let everyone = Principal::user(WILDCARD);
+    let names = |principal, permission| acls.names(principal, permission, operation, cluster, CLUSTER_NAME);
+    let is_own_denied = || names(own, PermissionType::Deny) || names(&everyone, PermissionType::Deny);
+    let is_thought_of =
+        || acts(own) || *own != origin.principal && names(own, PermissionType::Allow) && !is_own_denied();
+    let is_shut_out = || names(&origin.principal, PermissionType::Deny) && !names(own, PermissionType::Deny);
+    !acts(&origin.principal) && (is_thought_of() || is_shut_out())
 }
 
 /// As ACLs name it.
@@ -52,8 +65,13 @@ fn host(origin: &Origin) -> String {
     origin.peer.ip().to_canonical().to_string()
 }
 
-fn comes_as_nodes_do(listener: &NodeListener, origin: &Origin) -> bool {
-    origin.listener == listener.index && listener.login.as_ref().is_none_or(|login| origin.principal.name == login.user)
+fn comes_as_nodes_do(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
+    let is_their_user = match &listener.login {
+        Some(login) => origin.principal.name == login.user,
+        // A node that is alone needs none.
+        None => config.listeners.get(listener.index).is_some_and(|own| own.sasl.is_none()),
+    };
+    origin.listener == listener.index && is_their_user
 }
 
 /// By the ACLs of the moment in which a request began. There is none without an authorizer: then everybody may do everything.
@@ -126,7 +144,9 @@ impl Access {
     fn is_another_node(&self) -> bool {
         let by = &self.config.inter_broker.brokers;
         let has_others = self.image.brokers().nth(1).is_some();
-        has_others && comes_as_nodes_do(by, &self.origin) && is_node(&self.config, &self.image, by, &self.origin)
+        has_others
+            && comes_as_nodes_do(&self.config, by, &self.origin)
+            && is_node(&self.config, &self.image, by, &self.origin)
     }
 
     /// Whether it may do what it asks for.
@@ -139,6 +159,11 @@ impl Access {
             });
         }
         is_allowed
+    }
+
+    /// Tells the audit log that it has asked as a node does, and is none.
+    pub(crate) fn has_posed_as_node(&self) {
+        self.audit.posed_as_node(&self.origin);
     }
 
     /// See [`Access::has`].
@@ -274,7 +299,9 @@ impl Changes {
 impl Drop for Changes {
     fn drop(&mut self) {
         let (Access { audit, api, .. }, actor) = (&*self.access, self.access.actor());
-        for (resource, change) in &self.asked {
+        let mut told = BTreeSet::new();
+        // Nobody fills the log by saying the same again and again.
+        for (resource, change) in self.asked.iter().filter(|(of, change)| told.insert((of, change.to_string()))) {
             let details = |outcome| json!({ "api": api, "resource": resource, "change": change, "outcome": outcome });
             let code = self.outcomes.get(resource).or(self.outcomes.get(&Changes::ALL));
             match code.copied().and_then(ErrorCode::from_code) {
@@ -287,47 +314,4 @@ impl Drop for Changes {
 }
 
 #[cfg(test)]
-mod tests {
-    use chronik_metadata::Record;
-    use chronik_metadata::record::AclRecord;
-
-    use super::*;
-
-    #[test]
-    fn acls_of_the_cluster_keep_clients_from_posing_as_nodes_and_no_node_from_the_others() {
-        const DESCRIBE: i32 = 8;
-        const CLUSTER_ACTION: i32 = 9;
-        let settings = [
-            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
-            ("allow.everyone.if.no.acl.found", "true"),
-        ];
-        let (_, config) = crate::testing::configured(&settings);
-        let passes = |image: &Image, name: &str| {
-            let (address, user) =
-                (([10, 0, 0, 1], 9092).into(), |name: &str| Arc::new(Principal::user(name.to_owned())));
-            let origin = Origin {
-                principal: user(name),
-                own_principal: Some(user("one")),
-                ..Origin::new(address, address, 0, 1)
-            };
-            is_node(&config, image, &config.inter_broker.controllers, &origin)
-        };
-        let allow = |name, operation| {
-            let (resource_name, principal, host) = (CLUSTER_NAME.into(), format!("User:{name}"), "*".into());
-            Record::Acl(AclRecord {
-                resource_type: 4,
-                pattern_type: 3,
-                resource_name,
-                principal,
-                host,
-                operation,
-                permission: 3,
-            })
-        };
-        let mut image = Image::default();
-        image.apply(0, 0, &[allow("alice", DESCRIBE)]);
-        assert!(passes(&image, "two"));
-        image.apply(1, 0, &[allow("one", CLUSTER_ACTION), allow("two", CLUSTER_ACTION)]);
-        assert!(passes(&image, "two") && !passes(&image, "alice"));
-    }
-}
+mod tests;

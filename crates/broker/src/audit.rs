@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use crate::origin::Origin;
 use crate::settings::LiveSettings;
 
 const WINDOW_MS: u64 = 10_000;
@@ -91,6 +92,14 @@ impl Audit {
     pub(crate) fn not_authenticated(&self, host: IpAddr, claimed: Option<&Principal>, reason: &str) {
         let details = || json!({ "principal": claimed.map(Principal::to_string), "reason": reason });
         self.refused("authentication.failed", &Actor { principal: None, host }, details);
+    }
+
+    /// Somebody speaks as a node of the cluster, and is none. That in words.
+    pub(crate) fn posed_as_node(&self, origin: &Origin) -> String {
+        let reason = format!("{} speaks as a node of the cluster, and is none", origin.principal);
+        let actor = Actor { principal: Some(origin.principal.clone()), host: origin.peer.ip() };
+        self.refused("denied", &actor, || json!({ "reason": reason }));
+        reason
     }
 
     /// Where a window is over, says how many refusals were not told.

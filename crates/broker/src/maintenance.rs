@@ -67,6 +67,7 @@ pub(crate) fn start(broker: &Arc<Maintained>) {
     if let Some(interval_ms) = broker.settings.config().leader_balance_interval_ms {
         after_each(broker, move |_| Duration::from_millis(interval_ms), balance_leaders);
     }
+    after_each(broker, |_| LOOK_EVERY, |broker| async move { broker.partitions.elect_unclean_leaders().await });
     if let Some(tokens) = &broker.settings.config().delegation_tokens {
         let pause = Duration::from_millis(tokens.expiry_check_interval_ms).max(LOOK_EVERY);
         after_each(broker, move |_| pause, remove_expired_tokens);

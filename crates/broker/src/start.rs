@@ -10,6 +10,7 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
+use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_quorum::ControllerHandle;
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -19,7 +20,7 @@ use crate::audit::Audit;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::{
     Advertised, AuditTopic, Mender, Peers, Reconciler, Registration, ReplicaFetchers, Session, create_initial_topics,
-    create_initial_users,
+    create_initial_users, share_min_insync_replicas,
 };
 use crate::directory::{Checkpoints, DataDir, Identity};
 use crate::error::StartError;
@@ -93,6 +94,7 @@ impl Broker {
         let connections = Arc::new(Connections::new(env.tasks.open_file_limit(), &config));
         let requests = Arc::new(RequestMemory::new(config.queued_max_request_bytes));
         let responses = Arc::new(ResponseMemory::default());
+        let min_insync_replicas = settings.setting(MIN_INSYNC_REPLICAS).map(|_| config.min_insync_replicas);
         // Settings alone are read again as they change.
         let settings = Arc::new(LiveSettings::new(settings, config.clone()));
         let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
@@ -275,6 +277,7 @@ impl Broker {
         let is_alone = controller.image().quorum().next().is_none();
         let patience = if is_alone { Duration::ZERO } else { patience };
         let sasl = config.listeners.iter().filter_map(|listener| listener.sasl.as_ref());
+        share_min_insync_replicas(&controller, config.node_id, min_insync_replicas).await;
         create_initial_users(&controller, sasl, &env.random).await?;
         create_initial_topics(&controller, &initial_topics, &settings, patience).await?;
         let api = Arc::new(api);

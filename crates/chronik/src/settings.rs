@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use chronik_config::{
-    BrokerConfig, ConfigError, Entry, InitialTopic, Layer, Origin, Place, Settings, Warning, from_env,
-    parse_initial_topics, parse_jaas_file, parse_properties,
+    BrokerConfig, ConfigError, Entry, InitialTopic, Layer, Origin, Place, Provider, Settings, Warning, from_env,
+    parse_initial_topics, parse_jaas_file, parse_properties, provide,
 };
 
 use crate::args::Start;
@@ -29,6 +29,7 @@ pub fn resolve(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Resolved, F
     let Given { mut layers, initial_topics, cluster_id } = given(args, ephemeral_dir)?;
     if let Some(path) = token::settings_in(&data_dir_of(&layers)?) {
         layers.insert(0, file(&path)?);
+        provide(&mut layers[..1], look_up).map_err(Failure::Config)?;
     }
     let (settings, mut warnings) = Settings::parse(&layers).map_err(config)?;
     let mut config = BrokerConfig::resolve(&settings).map_err(config)?;
@@ -78,7 +79,21 @@ fn given(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Given, Failure> {
     }
     layers.push(environment.layer);
     layers.push(flags(args, ephemeral_dir)?);
+    provide(&mut layers, look_up).map_err(Failure::Config)?;
     Ok(Given { layers, initial_topics, cluster_id: environment.cluster_id })
+}
+
+fn look_up(provider: Provider, path: &str, key: &str) -> Result<String, String> {
+    let read = |path: &Path| std::fs::read_to_string(path).map_err(|e| format!("cannot read {}: {e}", path.display()));
+    match provider {
+        Provider::Environment => std::env::var(key).map_err(|_| format!("there is no variable {key}")),
+        Provider::Directory => read(&Path::new(path).join(key)),
+        Provider::File => {
+            let entries = parse_properties(&read(Path::new(path))?).map_err(|e| format!("{path}: {e}"))?;
+            let entry = entries.into_iter().rfind(|entry| entry.key == key);
+            entry.map(|entry| entry.value).ok_or_else(|| format!("{path} has no {key}"))
+        }
+    }
 }
 
 /// Files that may lie beside the one that names them, wherever that is. Apache Kafka looks in the working directory alone, as is done

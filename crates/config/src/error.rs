@@ -183,6 +183,8 @@ pub enum DynamicConfigError {
     ReadOnly { key: String },
     #[error("{key} can only be set for one broker at a time, not as the default of all")]
     PerBrokerOnly { key: String },
+    #[error("{key} can be set for all brokers or for a topic, not for one broker")]
+    AllBrokersOnly { key: String },
     #[error("{key} is a secret and can only be set at start: what is set later is kept where every client can read it")]
     Sensitive { key: String },
     #[error("{key} asks for protection that this broker does not have yet; only its default is accepted")]

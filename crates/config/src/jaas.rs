@@ -65,6 +65,9 @@ pub fn parse_jaas_file(text: &str) -> Result<Vec<Entry>, &'static str> {
             None if section == "KafkaServer" => "sasl.jaas.config".to_owned(),
             None => continue,
         };
+        if modules.contains("${") {
+            return Err("values as they are: Java's properties, as `${name}`, are not known here");
+        }
         entries.push(Entry::new(key, modules, Place::Unknown));
     }
     Ok(entries)

@@ -121,6 +121,9 @@ pub struct Listener {
     /// What `advertised.listeners` says of it, an empty host standing for this machine's name. `None`: nothing, so a client is told
     /// the address that it dialed.
     pub advertised: Option<HostPort>,
+    /// Its own limits, beside those of the broker: connections, and new ones a second.
+    pub max_connections: Option<usize>,
+    pub max_connection_creation_rate: Option<u32>,
 }
 
 /// Reads `listeners`, `advertised.listeners`, `listener.security.protocol.map` and `controller.listener.names`.
@@ -151,7 +154,18 @@ pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError>
         let sasl = security_protocol.has_sasl().then(|| sasl::resolve(&name, &own)).transpose()?;
         let tls = security_protocol.has_tls().then(|| tls::resolve(&name, sasl.is_some(), &own)).transpose()?;
         let advertised = advertised.remove(&name);
-        listeners.push(Listener { name, address, security_protocol, sasl, tls, controller, advertised });
+        let limit = |key| (own.name(key) != key).then(|| own.long(key));
+        listeners.push(Listener {
+            max_connections: limit("max.connections").and_then(|most| most.try_into().ok()),
+            max_connection_creation_rate: limit("max.connection.creation.rate").and_then(|most| most.try_into().ok()),
+            name,
+            address,
+            security_protocol,
+            sasl,
+            tls,
+            controller,
+            advertised,
+        });
     }
     if let Some((name, _)) = advertised.pop_first() {
         let at = settings.set_at("advertised.listeners").into();

@@ -69,13 +69,12 @@ impl Settings {
         cluster: impl IntoIterator<Item = (&'a str, &'a str)>,
         broker: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Settings {
-        const OF_ALL: &str = "min.insync.replicas";
         let mut settings = self.clone();
         settings.put_dynamic(OF_ALL, &self.int(OF_ALL).to_string(), Origin::ClusterDynamic);
         for (name, text) in cluster {
             settings.put_dynamic(name, text, Origin::ClusterDynamic);
         }
-        for (name, text) in broker {
+        for (name, text) in broker.into_iter().filter(|(name, _)| *name != OF_ALL) {
             settings.put_dynamic(name, text, Origin::BrokerDynamic);
         }
         settings
@@ -206,6 +205,9 @@ fn wrong(name: &str, wanted: &str, found: &Option<Value>) -> ! {
     panic!("the table's row of {name} should be {wanted}, found {found:?}")
 }
 
+/// The key that no broker has a value of its own of: the controller counts on what leaders go by (KIP-966).
+const OF_ALL: &str = "min.insync.replicas";
+
 /// Checks one setting that a broker is given while it runs.
 ///
 /// # Errors
@@ -220,6 +222,9 @@ pub fn validate_dynamic(key: &str, value: &str, for_all_brokers: bool) -> Result
         _ if row.sensitive() => return Err(DynamicConfigError::Sensitive { key: key.to_owned() }),
         Dynamic::PerBroker if for_all_brokers => {
             return Err(DynamicConfigError::PerBrokerOnly { key: key.to_owned() });
+        }
+        _ if key == OF_ALL && !for_all_brokers => {
+            return Err(DynamicConfigError::AllBrokersOnly { key: key.to_owned() });
         }
         Dynamic::PerBroker | Dynamic::ClusterWide => {}
     }

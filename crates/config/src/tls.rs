@@ -176,7 +176,8 @@ pub(crate) fn resolve(listener: &str, has_sasl: bool, settings: &OfListener<'_>)
     let versions = TlsVersions::parse(versions.iter().map(String::as_str))
         .ok_or_else(|| settings.invalid("ssl.enabled.protocols", "TLSv1.2, TLSv1.3 or both"))?;
     let cipher_suites = settings.list("ssl.cipher.suites");
-    if cipher_suites.iter().any(|name| !CIPHER_SUITES.contains(&name.as_str())) {
+    // Lists that people keep have older ones too, which are not offered.
+    if !cipher_suites.is_empty() && !cipher_suites.iter().any(|name| CIPHER_SUITES.contains(&name.as_str())) {
         return Err(settings.invalid("ssl.cipher.suites", &format!("nothing, or some of {}", CIPHER_SUITES.join(", "))));
     }
     let rules = settings.text("ssl.principal.mapping.rules").unwrap_or_default();

@@ -82,6 +82,7 @@ pub struct TopicConfig {
     pub segment_index_bytes: u32,
     pub segment_jitter_ms: i64,
     pub segment_ms: i64,
+    pub unclean_leader_election_enable: bool,
 }
 
 impl TopicConfig {
@@ -121,6 +122,7 @@ impl TopicConfig {
             segment_index_bytes: of.size("segment.index.bytes"),
             segment_jitter_ms: of.long("segment.jitter.ms"),
             segment_ms: of.long("segment.ms"),
+            unclean_leader_election_enable: of.value("unclean.leader.election.enable") == Value::Boolean(true),
         }
     }
 }

@@ -446,7 +446,7 @@ fn no_secret_is_taken_while_running() {
 }
 
 /// A value other than the default for every key that the broker acts on and that may change while it runs.
-const CHANGED: [(&str, &str); 35] = [
+const CHANGED: [(&str, &str); 36] = [
     ("broker.replacement.timeout.ms", "1"),
     ("compression.gzip.level", "9"),
     ("compression.type", "zstd"),
@@ -482,6 +482,7 @@ const CHANGED: [(&str, &str); 35] = [
     ("min.insync.replicas", "2"),
     ("offset.commit.acks", "leader"),
     ("producer.id.expiration.ms", "1"),
+    ("unclean.leader.election.enable", "true"),
 ];
 
 #[test]

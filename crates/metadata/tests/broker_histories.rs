@@ -46,7 +46,6 @@ impl World {
         let limits = Limits { max_entry_bytes: 300 + rng.below(2_000) as usize, ..Limits::default() };
         let rules = Rules {
             limits,
-            min_insync_replicas: 1 + rng.below(3) as usize,
             // Much shorter than anybody would have it.
             broker_replacement_timeout_ms: Some(1_000 * rng.below(4)).filter(|ms| *ms > 0),
             ..Rules::default()
@@ -78,7 +77,7 @@ impl World {
         }
         self.log.push((self.epoch, records));
         let tip = self.controller.tip();
-        check(tip, &self.rules);
+        check(tip);
         for (key, complete) in &self.complete {
             let Some(partition) = tip.partition(key.0, key.1) else { continue };
             let may_lead = partition.isr().iter().chain(partition.elr());
@@ -193,7 +192,7 @@ impl World {
                 // their own.
                 let asked = self.asked.get(&(topic.id, index)).filter(|(epoch, _)| *epoch == partition.partition_epoch);
                 let waits = asked.is_some_and(|(_, members)| members.iter().any(|id| !partition.isr().contains(id)));
-                if !waits && partition.leader >= 0 && is_enough(&self.committed, &self.rules, topic.name(), partition) {
+                if !waits && partition.leader >= 0 && is_enough(&self.committed, topic.name(), partition) {
                     self.complete.insert((topic.id, index), partition.isr().iter().copied().collect());
                     self.acknowledged += 1;
                 }
@@ -369,14 +368,14 @@ impl World {
 }
 
 /// Whether records can be acknowledged.
-fn is_enough(image: &Image, rules: &Rules, topic: &str, partition: &Partition) -> bool {
+fn is_enough(image: &Image, topic: &str, partition: &Partition) -> bool {
     let min = |configs: &Configs| configs.get("min.insync.replicas").map(|min| min.parse().expect("a number"));
-    let min = min(image.topic_configs(topic)).or(min(image.broker_configs(None))).unwrap_or(rules.min_insync_replicas);
+    let min = min(image.topic_configs(topic)).or(min(image.broker_configs(None))).unwrap_or(1);
     partition.isr().len() >= min.min(partition.replication_factor())
 }
 
 /// What holds in every image.
-fn check(image: &Image, rules: &Rules) {
+fn check(image: &Image) {
     for topic in image.topics() {
         for partition in topic.partitions() {
             let (replicas, isr, elr) = (partition.replicas(), partition.isr(), partition.elr());
@@ -388,7 +387,7 @@ fn check(image: &Image, rules: &Rules) {
             let passing = || partition.adding().iter().chain(partition.removing());
             assert!(partition.replication_factor() > 0 && passing().all(|id| replicas.contains(id)), "{partition:?}");
             assert!(partition.target().next().is_some(), "{partition:?}");
-            assert!(elr.is_empty() || !is_enough(image, rules, topic.name(), partition), "{partition:?}");
+            assert!(elr.is_empty() || !is_enough(image, topic.name(), partition), "{partition:?}");
         }
     }
 }

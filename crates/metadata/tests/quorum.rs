@@ -5,7 +5,9 @@ mod common;
 use chronik_metadata::controller::{Controller, LOST_EPOCHS, Rules};
 use chronik_metadata::error::RegisterBrokerError;
 use chronik_metadata::record::{Endpoint, QuorumMember};
-use chronik_metadata::request::{CreateTopics, JoinQuorum, JoinedQuorum, NewTopic, RegisterBroker, TopicDefaults};
+use chronik_metadata::request::{
+    BrokerHeartbeat, CreateTopics, JoinQuorum, JoinedQuorum, NewTopic, RegisterBroker, TopicDefaults,
+};
 use chronik_metadata::{Image, Record, Request, Response};
 use common::{beat, heartbeat, register, with_brokers};
 use uuid::Uuid;
@@ -208,6 +210,43 @@ fn an_empty_node_takes_no_place_in_sync_after_a_recovery() {
     assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "first it is forgotten what the node had");
     assert!(!standing(&controller));
     join(&mut controller, 2, 99, false).expect("it is new");
+}
+
+#[test]
+fn the_broker_of_a_member_that_is_replaced_does_not_serve_again_by_its_last_heartbeat() {
+    let mut controller = first();
+    for node_id in [2, 3] {
+        join(&mut controller, node_id, node_id as u128, false).expect("it is new");
+        come_up(&mut controller, node_id);
+    }
+    controller.note_silent([2].into());
+    while !controller.tick(1).records.is_empty() {}
+    assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT), "the one before goes first");
+    controller.note_silent([].into());
+    while !controller.tick(2).records.is_empty() {}
+    assert!(controller.tip().broker(2).expect("it is registered").fenced);
+}
+
+/// The other one may be gone for good.
+#[test]
+fn a_node_that_has_its_records_gives_way_to_no_replica_that_is_down() {
+    let mut controller = first();
+    for (node_id, directory) in [(2, 2), (3, 3)] {
+        join(&mut controller, node_id, directory, false).expect("it is new");
+        come_up(&mut controller, node_id);
+    }
+    // With the spaces that settings may have.
+    let configs = [("min.insync.replicas".to_owned(), " 2 ".to_owned())].into();
+    let topic = NewTopic { assignments: vec![(0, vec![2, 3])], configs, ..common::new_topic("t", -1, -1) };
+    common::make(&mut controller, topic);
+    for id in [3, 2] {
+        let goes = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(id)(image) };
+        beat(&mut controller, 0, goes).expect("it is registered");
+    }
+    let (directory_id, host) = (Uuid::from_u128(2), "h2".to_owned());
+    let request = JoinQuorum { node_id: 2, directory_id, host, port: 9092, has_log: false, is_empty: false };
+    controller.handle(1, Request::JoinQuorum(request));
+    assert_eq!(controller.tip().topic("t").expect("it is there").partitions()[0].elr(), [2, 3]);
 }
 
 #[test]

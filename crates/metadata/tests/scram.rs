@@ -80,3 +80,12 @@ fn what_kafka_refuses_changes_nothing() {
     assert_eq!(alone(&mut controller, set("v", None)), Ok(()));
     assert!(controller.tip().scram_credentials().is_empty());
 }
+
+#[test]
+fn a_first_user_who_was_removed_does_not_come_back() {
+    let mut controller = controller(1);
+    let first = || vec![set("admin", Some(password(1)))];
+    assert!(!alter(&mut controller, first(), true).0.is_empty());
+    assert_eq!(alone(&mut controller, set("admin", None)), Ok(()));
+    assert_eq!(alter(&mut controller, first(), true).0, []);
+}

@@ -193,10 +193,38 @@ impl Acls {
             return true;
         }
         let mut found = Findings::default();
+        self.about(resource_type, name, |entries| found.add(entries, who, operation));
+        match found {
+            Findings { denied: true, .. } => false,
+            Findings { allowed: true, .. } => true,
+            Findings { any, .. } => !any && rules.allow_everyone_if_no_acl_found,
+        }
+    }
+
+    /// Whether an ACL for this very principal allows, or denies, it this from some host.
+    pub fn names(
+        &self,
+        principal: &Principal,
+        permission: PermissionType,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        let says = |entry: &AccessControlEntry| match permission {
+            PermissionType::Deny => entry.denies(operation),
+            _ => entry.allows(operation),
+        };
+        let mut found = false;
+        self.about(resource_type, name, |entries| found |= entries.get(principal).into_iter().flatten().any(says));
+        found
+    }
+
+    /// Looks at the entries of each pattern that a resource matches.
+    fn about(&self, resource_type: ResourceType, name: &str, mut see: impl FnMut(&Entries)) {
         let mut look = |pattern_type, name: &str| {
             let pattern = ResourcePattern { resource_type, pattern_type, name: name.to_owned() };
             if let Some(entries) = self.by_pattern.get(&pattern) {
-                found.add(entries, who, operation);
+                see(entries);
             }
         };
         look(PatternType::Literal, name);
@@ -207,11 +235,6 @@ impl Acls {
             if let Some(prefix) = name.get(..*length) {
                 look(PatternType::Prefixed, prefix);
             }
-        }
-        match found {
-            Findings { denied: true, .. } => false,
-            Findings { allowed: true, .. } => true,
-            Findings { any, .. } => !any && rules.allow_everyone_if_no_acl_found,
         }
     }
 

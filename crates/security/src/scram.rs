@@ -107,12 +107,32 @@ impl Credential {
     }
 
     /// What a user who does not exist is asked by, so that nobody learns who does: the same at each try, as `secret` is, and met by no
-    /// password.
-    pub fn of_nobody(hash: Hash, secret: &[u8], user: &str, iterations: u32) -> Self {
-        let mut salt = hash.hmac(secret, user.as_bytes());
-        salt.truncate(SALT_BYTES);
+    /// password. Salt and iterations look, by the name, as those of our tools, or of Apache Kafka's with either number of its manual.
+    pub fn of_nobody(hash: Hash, secret: &[u8], user: &str) -> Self {
+        let chance = hash.hmac(secret, user.as_bytes());
+        let (salt, kind) = (&chance[..=SALT_BYTES], chance[hash.size() - 1] % 4);
+        let (salt, iterations) = match kind {
+            0 => (as_java_writes(salt), USUAL_ITERATIONS),
+            1 => (as_java_writes(salt), 2 * USUAL_ITERATIONS),
+            _ => (salt[..SALT_BYTES].to_vec(), USUAL_ITERATIONS),
+        };
         Credential { salt, stored_key: Vec::new(), server_key: vec![0; hash.size()], iterations }
     }
+}
+
+/// 130 of these 136 bits as a number to the base 36.
+fn as_java_writes(chance: &[u8]) -> Vec<u8> {
+    let (mut number, mut digits) = (chance.to_vec(), Vec::new());
+    number[0] %= 4;
+    while number.iter().any(|byte| *byte > 0) {
+        let rest = number.iter_mut().fold(0, |rest, byte| {
+            let part = rest * 256 + usize::from(*byte);
+            *byte = (part / 36) as u8;
+            part % 36
+        });
+        digits.insert(0, b"0123456789abcdefghijklmnopqrstuvwxyz"[rest]);
+    }
+    digits
 }
 
 /// Why an exchange fails. The texts are for logs: a client that does not know a password is told no more than that.
@@ -147,7 +167,10 @@ impl ClientFirst {
     /// # Errors
     /// It is malformed, or asks for channel binding.
     pub fn parse(token: &[u8]) -> Result<Self, ScramError> {
-        let text = std::str::from_utf8(token).map_err(|_| ScramError::Malformed)?;
+        /// It is kept several times, for a stranger.
+        const MAX_BYTES: usize = 4096;
+        let text =
+            std::str::from_utf8(token).ok().filter(|text| text.len() <= MAX_BYTES).ok_or(ScramError::Malformed)?;
         let mut parts = text.splitn(3, ',');
         let (binding, authorization) = (parts.next().unwrap_or_default(), parts.next().ok_or(ScramError::Malformed)?);
         let bare = parts.next().ok_or(ScramError::Malformed)?;
@@ -365,9 +388,17 @@ mod tests {
         assert_eq!(attempt(credential.clone(), "päss", "x"), Ok(()));
         assert_eq!(attempt(credential.clone(), "pass", "x"), Err(ScramError::WrongPassword));
         assert_eq!(attempt(credential, "", "x"), Err(ScramError::WrongPassword));
-        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve", 4096);
+        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve");
         assert_eq!(of_nobody(), of_nobody());
         assert_eq!(attempt(of_nobody(), "", "x"), Err(ScramError::WrongPassword));
+    }
+
+    #[test]
+    fn the_salt_of_nobody_may_be_of_any_tool() {
+        let all = (0..100).map(|user| Credential::of_nobody(Hash::Sha256, b"secret", &user.to_string()));
+        let kind = |of: Credential| ((23..=26).contains(&of.salt.len()) && of.salt.is_ascii(), of.iterations);
+        let kinds: std::collections::BTreeSet<_> = all.map(kind).collect();
+        assert_eq!(Vec::from_iter(kinds), [(false, 4096), (true, 4096), (true, 8192)]);
     }
 
     /// A server that adds nothing to the client's nonce could replay what it once heard (CVE-2024-56128).
@@ -402,6 +433,7 @@ mod tests {
     #[test]
     fn malformed_messages_are_refused() {
         for text in [
+            &format!("n,,n=a,r={}", "b".repeat(5_000)),
             "",
             "n",
             "n,,",

@@ -44,8 +44,6 @@ pub enum SessionError {
     Refused(#[from] Refused),
     #[error("a request is out of turn in an authentication")]
     OutOfTurn,
-    #[error("{before} cannot become {now} on the same connection")]
-    AnotherPrincipal { before: Arc<Principal>, now: Principal },
     #[error("a client cannot change from {before} to {now}")]
     AnotherMechanism { before: Mechanism, now: Mechanism },
     #[error("{0} has not authenticated again in time")]
@@ -102,7 +100,9 @@ impl Session {
         };
         let before = self.identity.as_ref().map(|known| known.principal.clone());
         if let Some(before) = before.filter(|before| **before != principal) {
-            return Err(self.end(SessionError::AnotherPrincipal { before, now: principal }));
+            // As a wrong password: or those of others could be tried here, where no limit for strangers holds.
+            let reason = format!("{before} cannot become {principal} on the same connection");
+            return Err(self.end(Refused { mechanism, claimed: Some(principal), reason }.into()));
         }
         let lifetime_ms = accounts.lifetime_ms(mechanism, &proof);
         let principal = Arc::new(principal);

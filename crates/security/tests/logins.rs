@@ -49,7 +49,7 @@ impl Accounts for Known {
 
     fn scram(&self, hash: Hash, user: &str) -> Credential {
         let known = self.password(user).map(|password| Credential::new(hash, password, vec![1], 4096));
-        known.unwrap_or_else(|| Credential::of_nobody(hash, b"x", user, 4096))
+        known.unwrap_or_else(|| Credential::of_nobody(hash, b"x", user))
     }
 
     fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>) {
@@ -169,6 +169,6 @@ fn a_session_is_of_one_principal_until_it_lapses_or_is_revoked() {
     assert!(matches!(session.requester(&KNOWN, end_ms), Err(SessionError::Lapsed(_))));
     assert!(log_in(&mut session, "ann", end_ms).is_ok() && session.requester(&KNOWN, end_ms).is_ok());
     assert!(matches!(session.requester(&Known { holds: false }, end_ms), Err(SessionError::Revoked(_))));
-    assert!(matches!(log_in(&mut session, "bob", end_ms + 1_000), Err(SessionError::AnotherPrincipal { .. })));
+    assert!(matches!(log_in(&mut session, "bob", end_ms + 1_000), Err(SessionError::Refused(_))));
     assert!(session.requester(&KNOWN, end_ms + 1_000).is_err());
 }

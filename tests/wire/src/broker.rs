@@ -95,7 +95,7 @@ impl Broker {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/docker/etc/kafka/docker/run");
         let scratch = scratch()?;
         let http = free_address()?;
-        let mut command = Command::new("/bin/sh");
+        let mut command = Command::new("/bin/bash");
         let path = format!("{}:/usr/bin:/bin", binary.parent().unwrap_or(Path::new("/")).display());
         command.env("PATH", path).arg(script);
         without_settings(&mut command);

@@ -17,7 +17,8 @@ use crate::handlers::admin::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRIC
 
 /// A request that changes something.
 pub(super) trait Audited: Request {
-    /// Each resource with what is to become of it; several times, where that is several things.
+    /// Each resource with what is to become of it; several times, where that is several things. Nothing of a request that only
+    /// validates, or leaves no time.
     fn asked(&self, access: &Access) -> Vec<(String, Value)>;
     /// The error code of each resource. That of [`ALL`] counts for those that are not named.
     fn outcomes(response: &Self::Response, asked: &[(String, Value)]) -> Vec<(String, i16)>;
@@ -25,27 +26,27 @@ pub(super) trait Audited: Request {
 
 const ALL: String = Changes::ALL;
 
+/// Changes in one request: more than any tool asks for at once.
+const MAX_CHANGES: usize = 50_000;
+
 /// Has a handler answer a request.
+///
+/// # Errors
+/// It asks for more than the audit log is told of, so nothing is done.
 pub(super) async fn audited<R: Audited, F: Future<Output = R::Response>>(
     access: Option<&Arc<Access>>,
     request: R,
     handler: impl FnOnce(R) -> F,
-) -> R::Response {
-    let mut changes = access.map(|access| Changes::new(access, request.asked(access)));
-    let response = handler(request).await;
-    if let Some(changes) = &mut changes {
-        changes.settle(R::outcomes(&response, changes.asked()));
+) -> Result<R::Response, String> {
+    let Some(access) = access else { return Ok(handler(request).await) };
+    let asked = request.asked(access);
+    if asked.len() > MAX_CHANGES {
+        return Err(format!("{} asks for more than {MAX_CHANGES} changes in one request", access.principal()));
     }
-    response
-}
-
-/// A request may name the same a million times. Beyond as many as any tool asks for at once, one event says that there is more.
-fn bounded(asked: impl IntoIterator<Item = (String, Value)>) -> Vec<(String, Value)> {
-    const MAX_EVENTS: usize = 10_000;
-    let mut asked = asked.into_iter();
-    let mut told: Vec<_> = asked.by_ref().take(MAX_EVENTS).collect();
-    told.extend(asked.next().map(|_| ("MORE".to_owned(), Value::Null)));
-    told
+    let mut changes = Changes::new(access, asked);
+    let response = handler(request).await;
+    changes.settle(R::outcomes(&response, changes.asked()));
+    Ok(response)
 }
 
 macro_rules! changes {
@@ -53,7 +54,7 @@ macro_rules! changes {
         impl Audited for $type {
             fn asked(&self, $access: &Access) -> Vec<(String, Value)> {
                 let $request = self;
-                bounded($asked)
+                $asked.into_iter().take(MAX_CHANGES + 1).collect()
             }
 
             fn outcomes($response: &Self::Response, $before: &[(String, Value)]) -> Vec<(String, i16)> {
@@ -65,7 +66,7 @@ macro_rules! changes {
 
 changes! {
     CreateTopicsRequest:
-        |r, _| r.topics.iter().filter(|_| !r.validate_only).flat_map(|t| {
+        |r, _| r.topics.iter().filter(|_| !r.validate_only && r.timeout_ms > 0).flat_map(|t| {
             let made = json!({ "partitions": t.num_partitions, "replication_factor": t.replication_factor });
             let configs = t.configs.iter().map(|c| config(TOPIC, &c.name, &c.value, 0));
             [made].into_iter().chain(configs).map(|change| (topic(&t.name), change))
@@ -76,11 +77,13 @@ changes! {
             let named = r.topics.iter().filter_map(|t| t.name.as_ref().map(|name| name.to_string()));
             let by_id = r.topics.iter().filter_map(|t| access.name_of(t.topic_id));
             let names = r.topic_names.iter().map(|name| name.to_string()).chain(named).chain(by_id);
-            names.map(|name| (topic(&name), Value::Null))
+            names.filter(|_| r.timeout_ms > 0).map(|name| (topic(&name), Value::Null))
         },
         |r, _| r.responses.iter().filter_map(|t| Some((topic(t.name.as_ref()?), t.error_code)));
     CreatePartitionsRequest:
-        |r, _| r.topics.iter().filter(|_| !r.validate_only).map(|t| (topic(&t.name), json!({ "partitions": t.count }))),
+        |r, _| r.topics.iter().filter(|_| !r.validate_only && r.timeout_ms > 0).map(|t| {
+            (topic(&t.name), json!({ "partitions": t.count }))
+        }),
         |r, _| r.results.iter().map(|t| (topic(&t.name), t.error_code));
     DeleteRecordsRequest:
         |r, _| r.topics.iter().flat_map(|t| {

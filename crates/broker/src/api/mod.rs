@@ -79,11 +79,12 @@ pub(crate) struct Api {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Has a handler answer what of a request is allowed.
+/// Has a handler answer what of a request is allowed. `$cx` is what it is given of `$services`.
 macro_rules! allowed {
-    ($call:ident, $request:ident => $handled:expr) => {
+    ($call:ident, $services:expr, |$cx:pat_param, $request:ident| $handled:expr) => {
         match guards::guard($call.access.as_ref(), $request) {
-            Ok(guards::Allowed { request: $request, complete }) => {
+            Ok(guards::Allowed { request: $request, permit, complete }) => {
+                let $cx = &$call.to($services, &permit);
                 let mut response = $handled;
                 complete(&mut response);
                 $call.encode(response)
@@ -95,8 +96,13 @@ macro_rules! allowed {
 
 /// As `allowed`, of a request that changes something: the audit log is told.
 macro_rules! audited {
-    ($call:ident, $request:ident => $handled:expr) => {
-        allowed!($call, $request => audited::audited($call.access.as_ref(), $request, |$request| $handled).await)
+    ($call:ident, $services:expr, |$cx:ident, $request:ident| $handled:expr) => {
+        allowed!($call, $services, |$cx, $request| {
+            match audited::audited($call.access.as_ref(), $request, |$request| $handled).await {
+                Ok(response) => response,
+                Err(reason) => return Reply::Close(reason),
+            }
+        })
     };
 }
 
@@ -109,7 +115,11 @@ struct Call {
 }
 
 impl Call {
-    fn to<'a, B>(&'a self, broker: &'a B) -> RequestContext<'a, B> {
+    fn to<'a, B>(&'a self, broker: &'a B, _: &guards::Permit) -> RequestContext<'a, B> {
+        self.context(broker)
+    }
+
+    fn context<'a, B>(&'a self, broker: &'a B) -> RequestContext<'a, B> {
         RequestContext {
             broker,
             origin: &self.origin,
@@ -125,7 +135,7 @@ impl Call {
 
     /// `files` are what belongs into the response's holes, in their order.
     fn encode_with<R: Encodable + Throttled>(&self, mut response: R, files: VecDeque<FileSlice>) -> Reply {
-        response.set_throttle_time_ms(self.to(&()).charge_time());
+        response.set_throttle_time_ms(self.context(&()).charge_time());
         frame(self.header.api_key, self.header.api_version, self.header.correlation_id, &response, files)
     }
 }
@@ -148,7 +158,11 @@ impl Api {
         }
         let began = Instant::now();
         let quotas = self.image().quotas().clone();
-        let meter = (!quotas.is_empty()).then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
+        // Quotas are for clients: a follower that waits holds up every producer.
+        let follows =
+            || matches!(&body, RequestBody::Fetch(fetch) if data::fetch::is_of_follower(&self.data, &origin, fetch));
+        let meter = (!quotas.is_empty() && !follows())
+            .then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
         let mut call = Call { origin, header, access: None, meter: meter.clone() };
         let work = async move {
             let reply = match self.catch_up(&body).await {
@@ -181,12 +195,11 @@ impl Api {
     }
 
     async fn dispatch(&self, call: &Call, body: RequestBody) -> Reply {
-        let (data, group) = (&call.to(&self.data), &call.to(&self.group));
-        let (cluster, admin) = (&call.to(&self.cluster), &call.to(&self.admin));
+        let Api { data, group, cluster, admin, .. } = self;
         match body {
             RequestBody::Produce(mut request) => {
-                let access = call.access.as_ref();
-                let refused = access.map_or(Vec::new(), |access| guards::guard_produce(access, &mut request));
+                let (permit, refused) = guards::guard_produce(call.access.as_ref(), &mut request);
+                let data = &call.to(data, &permit);
                 match data::produce::handle(data, request).await {
                     data::produce::Answer::Response(mut response) => {
                         response.responses.extend(refused);
@@ -206,155 +219,163 @@ impl Api {
                 }
             }
             RequestBody::Fetch(request) => {
-                let (response, files) = data::fetch::handle(data, request).await;
+                let (response, files) =
+                    data::fetch::handle(&call.to(data, &guards::guard_fetch(&request)), request).await;
                 call.encode_with(response, files)
             }
-            RequestBody::ListOffsets(request) => allowed!(call, request => data::list_offsets::handle(data, request)),
+            RequestBody::ListOffsets(request) => {
+                allowed!(call, data, |cx, request| data::list_offsets::handle(cx, request))
+            }
             RequestBody::OffsetForLeaderEpoch(request) => {
-                allowed!(call, request => data::offset_for_leader_epoch::handle(data, request))
+                allowed!(call, data, |cx, request| data::offset_for_leader_epoch::handle(cx, request))
             }
             RequestBody::DeleteRecords(request) => {
-                audited!(call, request => data::delete_records::handle(data, request))
+                audited!(call, data, |cx, request| data::delete_records::handle(cx, request))
             }
             RequestBody::InitProducerId(request) => {
-                allowed!(call, request => data::init_producer_id::handle(data, request).await)
+                allowed!(call, data, |cx, request| data::init_producer_id::handle(cx, request).await)
             }
             RequestBody::Metadata(mut request) => {
                 cluster::metadata::say_all(&mut request, call.header.api_version);
-                // Whoever may see everything gets the answer that was made for others like it.
-                match call.access.as_ref().filter(|access| !access.is_unlimited()) {
-                    None => call.encode(cluster::metadata::handle(cluster, request).await),
-                    Some(access) => {
-                        let refused = guards::guard_metadata(access, &mut request);
-                        let mut response = cluster::metadata::handle(cluster, request).await.whole();
-                        guards::describe_metadata(access, &mut response);
-                        response.topics.extend(refused);
+                match guards::guard_metadata(call.access.as_ref(), &mut request) {
+                    (permit, None) => call.encode(cluster::metadata::handle(&call.to(cluster, &permit), request).await),
+                    (permit, Some(complete)) => {
+                        let mut response = cluster::metadata::handle(&call.to(cluster, &permit), request).await.whole();
+                        complete(&mut response);
                         call.encode(response)
                     }
                 }
             }
             RequestBody::JoinGroup(request) => {
-                allowed!(call, request => group::join_group::handle(group, request).await)
+                allowed!(call, group, |cx, request| group::join_group::handle(cx, request).await)
             }
             RequestBody::SyncGroup(request) => {
-                allowed!(call, request => group::sync_group::handle(group, request).await)
+                allowed!(call, group, |cx, request| group::sync_group::handle(cx, request).await)
             }
             RequestBody::Heartbeat(request) => {
-                allowed!(call, request => group::heartbeat::handle(group, request).await)
+                allowed!(call, group, |cx, request| group::heartbeat::handle(cx, request).await)
             }
             RequestBody::LeaveGroup(request) => {
-                allowed!(call, request => group::leave_group::handle(group, request).await)
+                allowed!(call, group, |cx, request| group::leave_group::handle(cx, request).await)
             }
             RequestBody::OffsetCommit(request) => {
-                allowed!(call, request => group::offset_commit::handle(group, request).await)
+                allowed!(call, group, |cx, request| group::offset_commit::handle(cx, request).await)
             }
-            RequestBody::OffsetFetch(request) => allowed!(call, request => group::offset_fetch::handle(group, request)),
+            RequestBody::OffsetFetch(request) => {
+                allowed!(call, group, |cx, request| group::offset_fetch::handle(cx, request))
+            }
             RequestBody::OffsetDelete(request) => {
-                audited!(call, request => group::offset_delete::handle(group, request))
+                audited!(call, group, |cx, request| group::offset_delete::handle(cx, request))
             }
             RequestBody::DescribeGroups(request) => {
-                allowed!(call, request => group::describe_groups::handle(group, request))
+                allowed!(call, group, |cx, request| group::describe_groups::handle(cx, request))
             }
-            RequestBody::ListGroups(request) => allowed!(call, request => group::list_groups::handle(group, request)),
+            RequestBody::ListGroups(request) => {
+                allowed!(call, group, |cx, request| group::list_groups::handle(cx, request))
+            }
             RequestBody::ConsumerGroupHeartbeat(request) => {
-                allowed!(call, request => group::consumer_group_heartbeat::handle(group, request).await)
+                allowed!(call, group, |cx, request| group::consumer_group_heartbeat::handle(cx, request).await)
             }
             RequestBody::ConsumerGroupDescribe(request) => {
-                allowed!(call, request => group::consumer_group_describe::handle(group, request))
+                allowed!(call, group, |cx, request| group::consumer_group_describe::handle(cx, request))
             }
             RequestBody::DeleteGroups(request) => {
-                audited!(call, request => group::delete_groups::handle(group, request))
+                audited!(call, group, |cx, request| group::delete_groups::handle(cx, request))
             }
             RequestBody::FindCoordinator(request) => {
-                allowed!(call, request => cluster::find_coordinator::handle(cluster, request))
+                allowed!(call, cluster, |cx, request| cluster::find_coordinator::handle(cx, request))
             }
             // A listener that asks who its clients are takes them before this.
             RequestBody::SaslHandshake(_) => respond(&call.header, &cluster::sasl::handshake()),
             RequestBody::SaslAuthenticate(_) => respond(&call.header, &cluster::sasl::authenticate()),
-            RequestBody::ApiVersions(request) => call.encode(cluster::api_versions::handle(cluster, request)),
+            RequestBody::ApiVersions(request) => {
+                allowed!(call, cluster, |cx, request| cluster::api_versions::handle(cx, request))
+            }
             RequestBody::DescribeCluster(request) => {
-                allowed!(call, request => cluster::describe_cluster::handle(cluster, request))
+                allowed!(call, cluster, |cx, request| cluster::describe_cluster::handle(cx, request))
             }
             RequestBody::DescribeTopicPartitions(request) => {
-                allowed!(call, request => cluster::describe_topic_partitions::handle(cluster, request))
+                allowed!(call, cluster, |cx, request| cluster::describe_topic_partitions::handle(cx, request))
             }
             RequestBody::CreateTopics(request) => {
-                audited!(call, request => admin::create_topics::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::create_topics::handle(cx, request))
             }
             RequestBody::DeleteTopics(request) => {
-                audited!(call, request => admin::delete_topics::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::delete_topics::handle(cx, request))
             }
             RequestBody::CreatePartitions(request) => {
-                audited!(call, request => admin::create_partitions::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::create_partitions::handle(cx, request))
             }
             RequestBody::AlterConfigs(request) => {
-                audited!(call, request => admin::alter_configs::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::alter_configs::handle(cx, request))
             }
             RequestBody::IncrementalAlterConfigs(request) => {
-                audited!(call, request => admin::incremental_alter_configs::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::incremental_alter_configs::handle(cx, request))
             }
             RequestBody::AlterReplicaLogDirs(request) => {
-                allowed!(call, request => admin::alter_replica_log_dirs::handle(admin, request))
+                allowed!(call, admin, |cx, request| admin::alter_replica_log_dirs::handle(cx, request))
             }
             RequestBody::DescribeLogDirs(request) => {
-                allowed!(call, request => admin::describe_log_dirs::handle(admin, request).await)
+                allowed!(call, admin, |cx, request| admin::describe_log_dirs::handle(cx, request).await)
             }
             RequestBody::DescribeProducers(request) => {
-                allowed!(call, request => admin::describe_producers::handle(admin, request))
+                allowed!(call, admin, |cx, request| admin::describe_producers::handle(cx, request))
             }
             RequestBody::ElectLeaders(request) => {
-                audited!(call, request => admin::elect_leaders::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::elect_leaders::handle(cx, request))
             }
             RequestBody::AlterPartitionReassignments(request) => {
-                audited!(call, request => admin::partition_reassignments::alter(admin, request))
+                audited!(call, admin, |cx, request| admin::partition_reassignments::alter(cx, request))
             }
             RequestBody::ListPartitionReassignments(request) => {
-                allowed!(call, request => admin::partition_reassignments::list(admin, request))
+                allowed!(call, admin, |cx, request| admin::partition_reassignments::list(cx, request))
             }
             RequestBody::DescribeClientQuotas(request) => {
-                allowed!(call, request => admin::client_quotas::describe(admin, request))
+                allowed!(call, admin, |cx, request| admin::client_quotas::describe(cx, request))
             }
             RequestBody::AlterClientQuotas(request) => {
-                audited!(call, request => admin::client_quotas::alter(admin, request))
+                audited!(call, admin, |cx, request| admin::client_quotas::alter(cx, request))
             }
             RequestBody::UnregisterBroker(request) => {
-                audited!(call, request => admin::unregister_broker::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::unregister_broker::handle(cx, request))
             }
             RequestBody::UpdateFeatures(request) => {
-                audited!(call, request => admin::update_features::handle(admin, request))
+                audited!(call, admin, |cx, request| admin::update_features::handle(cx, request))
             }
             RequestBody::DescribeQuorum(request) => {
-                allowed!(call, request => cluster::describe_quorum::handle(cluster, request).await)
+                allowed!(call, cluster, |cx, request| cluster::describe_quorum::handle(cx, request).await)
             }
             RequestBody::ListConfigResources(request) => {
-                allowed!(call, request => admin::list_config_resources::handle(admin, request))
+                allowed!(call, admin, |cx, request| admin::list_config_resources::handle(cx, request))
             }
             RequestBody::DescribeConfigs(request) => {
-                allowed!(call, request => admin::describe_configs::handle(admin, request))
+                allowed!(call, admin, |cx, request| admin::describe_configs::handle(cx, request))
             }
-            RequestBody::DescribeAcls(request) => allowed!(call, request => admin::acls::describe(admin, request)),
-            RequestBody::CreateAcls(request) => audited!(call, request => admin::acls::create(admin, request)),
-            RequestBody::DeleteAcls(request) => audited!(call, request => admin::acls::delete(admin, request)),
+            RequestBody::DescribeAcls(request) => {
+                allowed!(call, admin, |cx, request| admin::acls::describe(cx, request))
+            }
+            RequestBody::CreateAcls(request) => audited!(call, admin, |cx, request| admin::acls::create(cx, request)),
+            RequestBody::DeleteAcls(request) => audited!(call, admin, |cx, request| admin::acls::delete(cx, request)),
             RequestBody::CreateDelegationToken(request) => {
-                audited!(call, request => admin::delegation_tokens::create(admin, request))
+                audited!(call, admin, |cx, request| admin::delegation_tokens::create(cx, request))
             }
             RequestBody::RenewDelegationToken(request) => {
-                audited!(call, request => admin::delegation_tokens::renew(admin, request))
+                audited!(call, admin, |cx, request| admin::delegation_tokens::renew(cx, request))
             }
             RequestBody::ExpireDelegationToken(request) => {
-                audited!(call, request => admin::delegation_tokens::expire(admin, request))
+                audited!(call, admin, |cx, request| admin::delegation_tokens::expire(cx, request))
             }
             RequestBody::DescribeDelegationToken(request) => {
-                allowed!(call, request => admin::delegation_tokens::describe(admin, request))
+                allowed!(call, admin, |cx, request| admin::delegation_tokens::describe(cx, request))
             }
             RequestBody::DescribeUserScramCredentials(request) => {
-                allowed!(call, request => admin::user_scram_credentials::describe(admin, request))
+                allowed!(call, admin, |cx, request| admin::user_scram_credentials::describe(cx, request))
             }
             RequestBody::AlterUserScramCredentials(request) => {
-                audited!(call, request => admin::user_scram_credentials::alter(admin, request))
+                audited!(call, admin, |cx, request| admin::user_scram_credentials::alter(cx, request))
             }
             RequestBody::ListTransactions(request) => {
-                allowed!(call, request => admin::list_transactions::handle(request))
+                allowed!(call, admin, |_, request| admin::list_transactions::handle(request))
             }
         }
     }

@@ -12,14 +12,14 @@ use tracing::info;
 
 use crate::error::StartError;
 
-/// Only while nobody has a password: whom somebody has removed does not come back.
+/// Only while nobody ever had a password: whom somebody has removed does not come back.
 pub(crate) async fn create_initial_users<'a>(
     controller: &ControllerHandle,
     listeners: impl Iterator<Item = &'a SaslConfig>,
     random: &Random,
 ) -> Result<(), StartError> {
     let image = controller.image();
-    if !image.scram_credentials().is_empty() {
+    if !image.salt_secret().is_empty() {
         return Ok(());
     }
     let wanted = listeners.flat_map(|sasl| wanted(sasl, random));

@@ -49,6 +49,8 @@ pub(crate) struct Applicant {
     pub(crate) lost_cluster: Option<String>,
     /// Whether an earlier process has served with the metadata that are there.
     pub(crate) has_served: bool,
+    /// Whether it has logs of partitions, whatever has become of its metadata.
+    pub(crate) has_records: bool,
 }
 
 /// Why a node must not go on that was removed, where its own metadata say so.
@@ -57,7 +59,8 @@ const REMOVED: &str = "the cluster has given this node up: by its own metadata i
 impl Applicant {
     fn request(&self, has_log: bool) -> JoinQuorum {
         let HostPort { host, port } = self.address.clone();
-        let (node_id, directory_id, is_empty) = (self.node_id, self.directory_id, !self.has_served);
+        let (node_id, directory_id) = (self.node_id, self.directory_id);
+        let is_empty = !self.has_served && !self.has_records;
         JoinQuorum { node_id, directory_id, host, port, has_log, is_empty }
     }
 

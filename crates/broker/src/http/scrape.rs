@@ -80,6 +80,16 @@ fn own(broker: &Monitored, seen: &Snapshot) -> String {
         "Damaged parts of logs that were mended with the records of other replicas",
         broker.partitions.metrics().mended.clone(),
     );
+    registry.register(
+        "unclean_leader_elections",
+        "Leaders that may lack acknowledged records, elected through this node",
+        broker.partitions.metrics().unclean_elections.clone(),
+    );
+    registry.register(
+        "lost_records",
+        "Committed records that this node cut off, since a leader was elected without them",
+        broker.partitions.metrics().lost_records.clone(),
+    );
     let logs: Family<TopicLabel, Gauge> = Family::default();
     for rows in seen.partitions.chunk_by(|a, b| a.topic == b.topic) {
         let bytes: u64 = rows.iter().filter_map(|row| row.bytes).sum();

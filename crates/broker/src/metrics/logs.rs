@@ -37,6 +37,10 @@ pub(crate) struct LogMetrics {
     pub(crate) isr_expands: AtomicU64,
     /// Damaged ranges that were put right with what other replicas had.
     pub(crate) mended: Counter,
+    /// Those that this broker asked for.
+    pub(crate) unclean_elections: Counter,
+    /// Committed records that were cut off here, since a leader was elected without them.
+    pub(crate) lost_records: Counter,
 }
 
 impl Default for LogMetrics {
@@ -49,6 +53,8 @@ impl Default for LogMetrics {
             isr_shrinks: AtomicU64::new(0),
             isr_expands: AtomicU64::new(0),
             mended: Counter::default(),
+            unclean_elections: Counter::default(),
+            lost_records: Counter::default(),
         }
     }
 }

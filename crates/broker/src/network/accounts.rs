@@ -11,7 +11,7 @@ use chronik_security::Principal;
 use chronik_security::delegation::TokenHmac;
 use chronik_security::oauth::{Bearer, BearerError};
 use chronik_security::sasl::{Accounts, Mechanism, Proof};
-use chronik_security::scram::{Credential, Hash, USUAL_ITERATIONS};
+use chronik_security::scram::{Credential, Hash};
 
 use super::Network;
 use super::node_accounts::NodeAccount;
@@ -49,7 +49,7 @@ impl<'a> Known<'a> {
 
     /// Made also where there is somebody, so that it takes as long.
     fn nobody(&self, hash: Hash, name: &str) -> Credential {
-        Credential::of_nobody(hash, self.image.salt_secret(), name, USUAL_ITERATIONS)
+        Credential::of_nobody(hash, self.image.salt_secret(), name)
     }
 
     fn is_of_nodes(&self, proof: &Proof) -> bool {

@@ -18,7 +18,6 @@ use chronik_protocol::api::{Flow, of};
 use chronik_protocol::frame::{self, Frame};
 use chronik_protocol::peer::{PeerError, PeerRequest};
 use chronik_tls::{ClientChain, linger};
-use serde_json::json;
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, info, warn};
 
@@ -30,7 +29,6 @@ use super::output::Output;
 use super::pipeline::{Answer, Pipeline};
 use crate::access::is_node;
 use crate::api::{self, Reply};
-use crate::audit::Actor;
 use crate::origin::Origin;
 use crate::turn::{Turn, wake_after_others};
 
@@ -317,7 +315,13 @@ impl Connection {
         let rest_only = self.network.requests.is_exhausted();
         match self.input.poll_fill(cx, &mut *self.stream, rest_only) {
             Poll::Pending => return Ok(false),
-            Poll::Ready(Ok(Read::End)) => self.last = Some(Ended::ByPeer),
+            Poll::Ready(Ok(Read::End)) => {
+                // What it asked while this broker starts it has given up, and must not come after what it has done elsewhere since.
+                if !self.is_node && self.network.api.api().is_none() {
+                    self.requests = Pipeline::default();
+                }
+                self.last = Some(Ended::ByPeer);
+            }
             Poll::Ready(Ok(Read::Some)) => {
                 let taken = self.input.frames(|frame| self.requests.push(frame));
                 self.last = taken.err().map(|e| Ended::Refused(e.to_string()));
@@ -476,10 +480,7 @@ impl Connection {
     fn answer_node(&self, request: Result<PeerRequest, PeerError>) -> Answer {
         let config = self.network.settings.config();
         if !is_node(&config, &self.network.peers.image(), &config.inter_broker.controllers, &self.origin) {
-            let reason = format!("{} speaks as a node of the cluster, and is none", self.origin.principal);
-            let actor = Actor { principal: Some(self.origin.principal.clone()), host: self.origin.peer.ip() };
-            self.network.audit.refused("denied", &actor, || json!({ "reason": reason }));
-            return Answer::Ready(Reply::Close(reason).into());
+            return Answer::Ready(Reply::Close(self.network.audit.posed_as_node(&self.origin)).into());
         }
         let request = match request {
             Ok(request) => request,

@@ -1,6 +1,7 @@
 //! Who is connected, and who else may be.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +10,7 @@ use chronik_config::BrokerConfig;
 use parking_lot::Mutex;
 
 use super::Debtors;
+use super::debtors::host_of;
 
 /// Connections that are kept for other nodes, and for whoever is on this machine: an administrator gets in while a flood lasts.
 const RESERVED: usize = 64;
@@ -33,22 +35,29 @@ pub(crate) struct Connections {
 struct Counts {
     total: usize,
     strangers: usize,
-    by_ip: BTreeMap<IpAddr, OfAddress>,
+    by_ip: BTreeMap<IpAddr, usize>,
+    by_listener: BTreeMap<usize, usize>,
+    /// By whether they are at a listener for nodes alone, as are `debtors`.
+    strangers_by_host: BTreeMap<(bool, IpAddr), usize>,
     /// Of the listeners for clients, and of those for nodes alone: a node pays for no client on its host.
     debtors: [Debtors; 2],
 }
 
-#[derive(Clone, Copy, Default)]
-struct OfAddress {
-    total: usize,
-    /// Those among them who have yet to say who they are.
-    strangers: usize,
+/// Counts one less, and forgets what has none.
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
+    match counts.entry(key) {
+        Entry::Occupied(mut count) if *count.get() > 1 => *count.get_mut() -= 1,
+        Entry::Occupied(count) => drop(count.remove()),
+        Entry::Vacant(_) => {}
+    }
 }
 
 /// What is known of a connection before it is let in.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
     pub(super) ip: IpAddr,
+    /// The index of its listener in the configuration.
+    pub(super) listener: usize,
     /// Whether its listener is for other nodes alone.
     pub(super) is_of_nodes: bool,
     /// Whether its listener asks who it is.
@@ -59,6 +68,7 @@ pub(super) struct Arrival {
 pub(super) struct Guard {
     connections: Arc<Connections>,
     ip: IpAddr,
+    listener: usize,
     is_of_nodes: bool,
     is_stranger: bool,
 }
@@ -78,11 +88,17 @@ impl Connections {
 
     /// Counts a connection, unless a limit is reached; the text names it.
     pub(super) fn admit(self: &Arc<Self>, arrival: Arrival, config: &BrokerConfig) -> Result<Guard, String> {
-        let Arrival { ip, is_of_nodes, is_stranger } = arrival;
+        let Arrival { ip, listener, is_of_nodes, is_stranger } = arrival;
         let mut counts = self.counts.lock();
         // As Kafka has it, nodes reach each other whatever clients do.
         if counts.total >= config.max_connections && !is_of_nodes {
             return Err(format!("max.connections={} is reached", config.max_connections));
+        }
+        if let Some(own) = config.listeners.get(listener)
+            && let Some(most) = own.max_connections
+            && counts.by_listener.get(&listener).copied().unwrap_or_default() >= most
+        {
+            return Err(format!("max.connections={most} of listener {} is reached", own.name));
         }
         let reserved = if is_of_nodes || ip.is_loopback() { 0 } else { RESERVED };
         if counts.total + reserved >= self.most {
@@ -92,14 +108,18 @@ impl Connections {
         let overridden = config.max_connections_by_ip.get(&ip).copied();
         let by_default = if ip.is_loopback() { self.most } else { self.most / 2 };
         let most_of_ip = overridden.or(config.max_connections_per_ip).unwrap_or(by_default);
-        if of_ip.total >= most_of_ip {
+        if of_ip >= most_of_ip {
             return Err(format!("max.connections.per.ip={most_of_ip} is reached"));
         }
         if is_stranger && counts.strangers + reserved >= MAX_STRANGERS {
             return Err("too many connections have yet to say who they are".to_owned());
         }
         if is_stranger && overridden.is_none() {
-            if of_ip.strangers >= MAX_STRANGERS_PER_IP {
+            if counts
+                .strangers_by_host
+                .get(&(is_of_nodes, host_of(ip)))
+                .is_some_and(|count| *count >= MAX_STRANGERS_PER_IP)
+            {
                 return Err(format!(
                     "{MAX_STRANGERS_PER_IP} connections from its address have yet to say who they are"
                 ));
@@ -108,11 +128,14 @@ impl Connections {
                 return Err("too many connections from its address have not authenticated of late".to_owned());
             }
         }
-        counts.strangers += usize::from(is_stranger);
-        let strangers = of_ip.strangers + usize::from(is_stranger);
-        counts.by_ip.insert(ip, OfAddress { total: of_ip.total + 1, strangers });
+        if is_stranger {
+            counts.strangers += 1;
+            *counts.strangers_by_host.entry((is_of_nodes, host_of(ip))).or_default() += 1;
+        }
+        *counts.by_ip.entry(ip).or_default() += 1;
+        *counts.by_listener.entry(listener).or_default() += 1;
         counts.total += 1;
-        Ok(Guard { connections: self.clone(), ip, is_of_nodes, is_stranger })
+        Ok(Guard { connections: self.clone(), ip, listener, is_of_nodes, is_stranger })
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -130,7 +153,7 @@ impl Guard {
         if std::mem::take(&mut self.is_stranger) {
             let mut counts = self.connections.counts.lock();
             counts.strangers -= 1;
-            counts.by_ip.entry(self.ip).and_modify(|of_ip| of_ip.strangers -= 1);
+            count_down(&mut counts.strangers_by_host, (self.is_of_nodes, host_of(self.ip)));
         }
     }
 }
@@ -143,12 +166,8 @@ impl Drop for Guard {
         self.introduced();
         let mut counts = self.connections.counts.lock();
         counts.total -= 1;
-        if let Some(of_ip) = counts.by_ip.get_mut(&self.ip) {
-            of_ip.total -= 1;
-            if of_ip.total == 0 {
-                counts.by_ip.remove(&self.ip);
-            }
-        }
+        count_down(&mut counts.by_ip, self.ip);
+        count_down(&mut counts.by_listener, self.listener);
     }
 }
 
@@ -162,7 +181,7 @@ mod tests {
     }
 
     fn from(ip: &str) -> Arrival {
-        Arrival { ip: ip.parse().expect("an address"), is_of_nodes: false, is_stranger: false }
+        Arrival { ip: ip.parse().expect("an address"), listener: 0, is_of_nodes: false, is_stranger: false }
     }
 
     #[test]
@@ -223,7 +242,7 @@ mod tests {
     fn strangers_from_one_address_are_few_until_they_say_who_they_are() {
         let config = config(&[]);
         let connections = Arc::new(Connections::new(100_000, &config));
-        let stranger = |ip| Arrival { is_stranger: true, ..from(ip) };
+        let stranger = |ip: &str| Arrival { is_stranger: true, ..from(ip) };
         let admit = |ip| connections.admit(stranger(ip), &config);
         let mut strangers: Vec<Guard> =
             (0..MAX_STRANGERS_PER_IP).map(|_| admit("10.0.0.1").expect("below the limit")).collect();
@@ -233,5 +252,21 @@ mod tests {
         strangers[0].introduced();
         let one_more = admit("10.0.0.1");
         assert!(one_more.is_ok() && admit("10.0.0.1").is_err());
+        let of_one_host = (0..1_000).map(|last| connections.admit(stranger(&format!("2001:db8::{last}")), &config));
+        let of_one_host: Vec<_> = of_one_host.flatten().collect();
+        assert_eq!(of_one_host.len(), MAX_STRANGERS_PER_IP);
+        assert!(connections.admit(Arrival { is_of_nodes: true, ..stranger("2001:db8::1:1") }, &config).is_ok());
+    }
+
+    #[test]
+    fn a_listener_has_a_limit_of_its_own() {
+        let config = config(&[("listener.name.plaintext.max.connections", "1")]);
+        let connections = Arc::new(Connections::new(10_000, &config));
+        let first = connections.admit(from("10.0.0.1"), &config);
+        let refused = connections.admit(from("10.0.0.2"), &config).err();
+        assert_eq!(refused.as_deref(), Some("max.connections=1 of listener PLAINTEXT is reached"));
+        assert!(connections.admit(Arrival { listener: 1, ..from("10.0.0.2") }, &config).is_ok());
+        drop(first);
+        assert!(connections.admit(from("10.0.0.2"), &config).is_ok());
     }
 }

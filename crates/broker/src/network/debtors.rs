@@ -22,17 +22,17 @@ impl Debtors {
             self.0.clear();
         }
         let now = Instant::now();
-        let until = self.0.entry(debtor(ip)).or_insert(now);
+        let until = self.0.entry(host_of(ip)).or_insert(now);
         *until = (*until).clamp(now, now + 2 * MAX_OWED) + OWED_BY_A_STRANGER;
     }
 
     pub(crate) fn owes_too_much(&self, ip: IpAddr) -> bool {
-        self.0.get(&debtor(ip)).is_some_and(|until| *until >= Instant::now() + MAX_OWED)
+        self.0.get(&host_of(ip)).is_some_and(|until| *until >= Instant::now() + MAX_OWED)
     }
 }
 
 /// A host chooses the last 64 bits of its IPv6 address itself, as often as it likes (RFC 8981).
-fn debtor(ip: IpAddr) -> IpAddr {
+pub(super) fn host_of(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
         ip => ip,

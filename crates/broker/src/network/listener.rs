@@ -1,6 +1,6 @@
 //! Listening sockets: bound at the start, and accepting within the limits on connections.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,21 +125,25 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: Bound) {
 }
 
 /// How long a new connection from an address is to be kept waiting; 0 when it may come in.
-fn throttle_ms(network: &Network, ip: IpAddr) -> i64 {
-    let now_ms = network.env.clock.monotonic_ms() as i64;
-    let rate = network.settings.config().max_connection_creation_rate;
-    let of_all = rate.map_or(0, |rate| network.quotas.connect_any(rate.into(), now_ms));
+fn throttle_ms(network: &Network, config: &BrokerConfig, arrival: Arrival) -> i64 {
+    let (now_ms, Arrival { ip, listener, .. }) = (network.env.clock.monotonic_ms() as i64, arrival);
+    // As Kafka has it, nodes reach each other whatever clients do.
+    let of_broker = config.max_connection_creation_rate.filter(|_| !arrival.is_of_nodes).map(|rate| (None, rate));
+    let of_listener = config.listeners.get(listener).and_then(|own| own.max_connection_creation_rate);
+    let rates = of_broker.into_iter().chain(of_listener.map(|rate| (Some(listener), rate)));
+    let of_all = rates.map(|(by, rate)| network.quotas.connect_any(by, rate.into(), now_ms)).max().unwrap_or(0);
     let Some(image) = network.api.api().map(|api| api.image()) else { return of_all };
     if image.quotas().is_empty() {
         return of_all;
     }
-    of_all.max(network.quotas.connect(image.quotas(), &ip.to_canonical().to_string(), now_ms))
+    of_all.max(network.quotas.connect(image.quotas(), &ip.to_string(), now_ms))
 }
 
 fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usize, pools: &Arc<Vec<BlockPool>>) {
     let (peer, config) = (incoming.peer(), network.settings.config());
     let arrival = Arrival {
         ip: peer.ip().to_canonical(),
+        listener,
         is_of_nodes: config.is_for_nodes_alone(listener),
         is_stranger: config
             .listeners
@@ -154,7 +158,7 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
             return;
         }
     };
-    let throttle_ms = throttle_ms(network, peer.ip());
+    let throttle_ms = throttle_ms(network, &config, arrival);
     if throttle_ms > 0 {
         debug!(%peer, throttle_ms, "connection refused: connection_creation_rate is reached");
         // Held for a while and counted meanwhile, as Kafka does, so that a client that tries again at once gains nothing.

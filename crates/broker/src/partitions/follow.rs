@@ -19,7 +19,7 @@ impl Partitions {
                 self.delete(topic_id, topic.name(), topic.partitions().len() as PartitionId);
             }
         }
-        let (node_id, now_ms) = (self.settings.node_id(), self.env.clock.monotonic_ms() as i64);
+        let node_id = self.settings.node_id();
         let open = {
             // None is missed that is being opened under an earlier image.
             let _opening = self.opening.lock();
@@ -34,13 +34,7 @@ impl Partitions {
                 // It was opened under a later image than this one.
                 None => {}
                 Some(known) => {
-                    // First: it may be the leader from now on.
-                    if known.is_held_by(node_id) && known.log_start_offset > partition.offsets().log_start {
-                        partition.advance_log_start(known.log_start_offset, self.env.clock.wall_ms());
-                    }
-                    if known.partition_epoch > partition.partition_epoch() {
-                        partition.apply(node_id, known, now_ms);
-                    }
+                    self.bring_up(&partition, known);
                     if known.partition_epoch >= partition.partition_epoch() && !known.is_held_by(node_id) {
                         let topic = || (partition.topic.as_str().to_owned(), BTreeSet::new());
                         gone.entry(topic_id).or_insert_with(topic).1.insert(index);
@@ -54,6 +48,18 @@ impl Partitions {
             }
         }
         gone.into_iter().for_each(|(topic_id, (topic, partitions))| self.give_up(&topic, topic_id, partitions));
+    }
+
+    /// Gives an open partition the log start, the role and the ISR that are `known`.
+    fn bring_up(&self, partition: &super::Partition, known: &Partition) {
+        let node_id = self.settings.node_id();
+        // First: it may be the leader from now on.
+        if known.is_held_by(node_id) && known.log_start_offset > partition.offsets().log_start {
+            partition.advance_log_start(known.log_start_offset, self.env.clock.wall_ms());
+        }
+        if known.partition_epoch > partition.partition_epoch() {
+            partition.apply(node_id, known, self.env.clock.monotonic_ms() as i64);
+        }
     }
 
     /// Takes partitions of a topic out of service of which others have all records, and their files off the disk.
@@ -100,6 +106,12 @@ impl Partitions {
                 Some((_, config)) => config,
                 None => Arc::new(self.topic_config(now, partition.topic.as_str())),
             };
+            // Or a leader that is none any more would acknowledge what waits, and what its successor lacks.
+            if config.min_insync_replicas < partition.config().min_insync_replicas
+                && let Some(known) = now.partition(topic_id, partition.key.index)
+            {
+                self.bring_up(partition, known);
+            }
             partition.set_config(config.clone(), self.options(&config));
             last = Some((topic_id, config));
         }

@@ -19,6 +19,7 @@ mod retention;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod unclean_elections;
 
 use std::collections::HashMap;
 use std::io;

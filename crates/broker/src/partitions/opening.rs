@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_config::TopicConfig;
 use chronik_metadata::Image;
+use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicName};
 use chronik_storage::{Log, LogOptions, OpenError, Recovery, Start};
 use tracing::{error, warn};
@@ -75,10 +76,10 @@ impl Partitions {
     }
 
     pub(super) fn topic_config(&self, image: &Image, topic: &str) -> TopicConfig {
-        TopicConfig::resolve(
-            &self.settings.current(),
-            image.topic_configs(topic).iter().map(|(k, v)| (k.as_str(), v.as_str())),
-        )
+        // The settings in force may be older than the image, whose ISRs count on this one.
+        let of_all = image.broker_configs(None).get_key_value(MIN_INSYNC_REPLICAS);
+        let overrides = of_all.into_iter().chain(image.topic_configs(topic));
+        TopicConfig::resolve(&self.settings.current(), overrides.map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
     pub(super) fn options(&self, config: &TopicConfig) -> LogOptions {

@@ -58,7 +58,7 @@ pub(crate) struct Client<'a> {
 enum Sharers {
     Clients { of: Use, user: Option<String>, client_id: Option<String> },
     Address(String),
-    AllAddresses,
+    AllAddresses { listener: Option<usize> },
 }
 
 struct Counter {
@@ -168,9 +168,9 @@ impl ClientQuotas {
         quota.map_or(0, |quota| self.connect_within(quota, Sharers::Address(address.to_owned()), now_ms))
     }
 
-    /// Counts a connection from anywhere, of which there are to be no more than `quota` a second. As [`ClientQuotas::connect`].
-    pub(crate) fn connect_any(&self, quota: f64, now_ms: i64) -> i64 {
-        self.connect_within(quota, Sharers::AllAddresses, now_ms)
+    /// Counts a connection from anywhere to one listener, or to any, of which there are to be no more than `quota` a second. As [`ClientQuotas::connect`].
+    pub(crate) fn connect_any(&self, listener: Option<usize>, quota: f64, now_ms: i64) -> i64 {
+        self.connect_within(quota, Sharers::AllAddresses { listener }, now_ms)
     }
 
     fn connect_within(&self, quota: f64, sharers: Sharers, now_ms: i64) -> i64 {
@@ -267,7 +267,7 @@ mod tests {
         let waits: Vec<i64> = (0..12).map(|_| counted.connect(&rate, "10.0.0.1", 0)).collect();
         assert_eq!(waits.iter().filter(|wait| **wait == 0).count(), 10);
         assert_eq!(counted.connect(&rate, "10.0.0.2", 0), 0);
-        let waits: Vec<i64> = (0..12).map(|_| counted.connect_any(1.0, 0)).collect();
+        let waits: Vec<i64> = (0..12).map(|_| counted.connect_any(None, 1.0, 0)).collect();
         assert_eq!(waits.iter().filter(|wait| **wait == 0).count(), 10);
     }
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::cluster::{Applicant, Peers, Place, address_among_nodes, find_place};
-use crate::directory::{Checkpoints, DataDir};
+use crate::directory::{Checkpoints, DataDir, LogDirs};
 use crate::error::StartError;
 use crate::settings::metadata_limits;
 use crate::topics::META;
@@ -110,7 +110,6 @@ pub(super) async fn open(
         limits: metadata_limits(),
         broker_session_timeout_ms: config.broker_session_timeout_ms,
         broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
-        min_insync_replicas: config.min_insync_replicas,
     };
     let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
     let others = others(env, config);
@@ -127,6 +126,7 @@ pub(super) async fn open(
         others,
         expected: 0,
         has_served: recovery_point > 0 || has_lost_log,
+        has_records: !LogDirs::new(env.clone(), dir.clone()).names().map_err(StartError::Recovery)?.is_empty(),
         lost_cluster: has_lost_log.then(|| dir.identity().cluster_id.clone()),
     };
     dir.stamp_format()?;

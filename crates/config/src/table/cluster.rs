@@ -117,7 +117,8 @@ pub(super) const KEYS: &[Key] = &[
          metadata, and where those are not reached the connection is closed, so that the client asks another node. \
          Otherwise a node answers at once, from what it knows.").is(Own),
     broker("min.insync.replicas", Int, Some("1"), AtLeast(1), High, ClusterWide,
-        "In-sync replicas without which a write with acks=all is refused. Default of topics.").is(Honoured),
+        "In-sync replicas without which a write with acks=all is refused. Default of topics. The first value \
+         above 1 that a node is started with becomes that of all brokers, and is changed as such from then on.").is(Honoured),
     broker("node.id", Int, Some("1"), AtLeast(0), High, ReadOnly,
         "Number of this broker, unique within the cluster and never changed. Kafka has no default.").is(Honoured),
     broker("num.replica.alter.log.dirs.threads", Int, None, Any, High, ReadOnly,
@@ -161,7 +162,7 @@ pub(super) const KEYS: &[Key] = &[
         "A broker that has not started by then stops.").is(Internal),
     broker("unclean.leader.election.enable", Boolean, Some("false"), Any, High, ClusterWide,
         "Whether a replica that is not in sync may become leader when no other is left, which loses \
-         records. Default of topics."),
+         records. Default of topics.").is(Honoured),
     broker("unclean.leader.election.interval.ms", Long, Some("300000"), AtLeast(1), Medium, ReadOnly,
         "Pause between looks for partitions that need such an election.").is(Internal),
     broker("unstable.api.versions.enable", Boolean, Some("false"), Any, High, ReadOnly,

@@ -22,8 +22,9 @@ pub(super) const KEYS: &[Key] = &[
         "Threads for background work of the server."),
     broker("client.quota.callback.class", Class, None, Any, Low, ReadOnly,
         "Java class that computes client quotas.").is(Protecting),
-    broker("config.providers", List, Some(""), Distinct, Low, ClusterWide,
-        "Java classes that resolve variables inside other values."),
+    broker("config.providers", List, Some(""), Distinct, Low, ReadOnly,
+        "Names for where values are kept, as in `${name:path:key}`. `config.providers.NAME.class` is Kafka's \
+         provider for variables, files or directories. They are read at the start.").is(Honoured),
     broker("create.topic.policy.class.name", Class, None, Any, Low, ReadOnly,
         "Java class that may veto the creation of topics.").is(Protecting),
     broker("delete.records.purgatory.purge.interval.requests", Int, Some("1"), Any, Medium, ReadOnly,

@@ -98,5 +98,5 @@ pub(super) const KEYS: &[Key] = &[
         "Age at which a new segment is started even if it is not full.").is(Honoured),
     topic("unclean.leader.election.enable", Boolean, Some("false"), Any, &["unclean.leader.election.enable"],
         "Whether a replica that is not in sync may become leader when no other is left, which loses \
-         records."),
+         records.").is(Honoured),
 ];

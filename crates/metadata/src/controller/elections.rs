@@ -15,17 +15,18 @@ use super::Draft;
 use super::reassignments::Members;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::AlterPartitionError;
-use crate::image::{Broker, Configs, Partition, Topic};
+use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
 
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+/// `min.insync.replicas` where the metadata say nothing. Whatever a leader was started with is no less.
+const LEAST_IN_SYNC: usize = 1;
 /// Bytes of an entry that changes partitions because brokers came or went: some 10,000 changes.
 const SETTLED_BYTES: usize = 512 * 1024;
 
 /// What a value of `min.insync.replicas` says; `None` where it is not set.
 fn min_of(configs: &Configs) -> Option<usize> {
-    configs.get(MIN_INSYNC_REPLICAS)?.parse().ok()
+    configs.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()
 }
 
 /// Whether records can be acknowledged with so many in sync.
@@ -145,12 +146,13 @@ impl Draft<'_> {
 
     /// A node has lost its disk: none of its replicas may lead before it has caught up, where there are others. So many at a time that
     /// nobody waits long behind them; none once there are no more. One that `has_records`, and has lost its metadata alone, keeps its
-    /// place where no other replica is known to have everything.
+    /// place where no other replica is up that has everything.
     pub(super) fn without_replicas_of(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
-                let is_as_good = |id: &BrokerId| *id != node_id && (!has_records || partition.is_complete_on(*id));
+                let has_all = |id| partition.is_complete_on(id) && self.serves(id);
+                let is_as_good = |id: &BrokerId| *id != node_id && (!has_records || has_all(*id));
                 if !partition.replicas().iter().any(is_as_good) || !partition.is_complete_on(node_id) {
                     continue;
                 }
@@ -191,7 +193,7 @@ impl Draft<'_> {
 
     pub(super) fn min_insync_replicas_of(&self, topic: &str) -> usize {
         let set = min_of(self.image.topic_configs(topic)).or_else(|| min_of(self.image.broker_configs(None)));
-        set.unwrap_or(self.min_insync_replicas)
+        set.unwrap_or(LEAST_IN_SYNC)
     }
 
     /// What must come with new configs of a resource. Where fewer in sync are enough from here on, more is acknowledged
@@ -211,7 +213,7 @@ impl Draft<'_> {
                 ConfigResource::Broker(None) => min_of(self.image.topic_configs(topic.name())).or(min_of(configs)),
                 _ => min_of(configs).or_else(|| min_of(self.image.broker_configs(None))),
             };
-            let min = min.unwrap_or(self.min_insync_replicas);
+            let min = min.unwrap_or(LEAST_IN_SYNC);
             for (index, partition) in (0..).zip(topic.partitions()) {
                 if !partition.elr().is_empty() && is_enough(partition.replication_factor(), partition.isr().len(), min)
                 {

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::entry::RECORD_OVERHEAD;
-use crate::error::{HeartbeatError, LimitError};
+use crate::error::{HeartbeatError, JoinQuorumError, LimitError};
 use crate::ids::Ids;
 use crate::image::Image;
 use crate::record::Record;
@@ -56,8 +56,6 @@ pub struct Rules {
     pub broker_session_timeout_ms: u64,
     /// `broker.replacement.timeout.ms` where the metadata says nothing else: a broker that is away for so long is replaced. `None` = never.
     pub broker_replacement_timeout_ms: Option<u64>,
-    /// `min.insync.replicas` where the metadata says nothing else.
-    pub min_insync_replicas: usize,
 }
 
 impl Default for Rules {
@@ -66,7 +64,6 @@ impl Default for Rules {
             limits: Limits::default(),
             broker_session_timeout_ms: 9_000,
             broker_replacement_timeout_ms: Some(900_000),
-            min_insync_replicas: 1,
         }
     }
 }
@@ -171,8 +168,8 @@ impl Controller {
     /// the next controller as well. Where a broker goes by itself, others have led in its place for a while before that.
     pub fn tick(&mut self, now_ms: u64) -> Tick {
         let Due { arriving, leaving, handing_over } = self.sessions.due(now_ms, &self.tip);
+        self.unsettled |= !arriving.is_empty() || !leaving.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
-        self.unsettled |= !arriving.is_empty() || !leaving.is_empty() || !self.handing_over.is_empty();
         let mut draft = Draft::new(std::mem::take(&mut self.tip), self.epoch, &self.rules, &self.handing_over, 0);
         let mut records = draft.fence(&arriving, false);
         if records.is_empty() {
@@ -243,6 +240,7 @@ impl Controller {
             Request::SetConfigs(r) => {
                 r.resources.iter().any(|one| matches!(one.resource, ConfigResource::Broker(Some(_))))
             }
+            Request::CreateTopics(_) | Request::CreatePartitions(_) => !self.handing_over.is_empty(),
             // What a reassignment waited for may not be in sync any more.
             Request::ElectLeaders(r) => r.unclean,
             Request::RaiseLeaderEpochs(r) => r.has_crashed,
@@ -283,7 +281,14 @@ impl Controller {
             Request::UpdateFeatures(r) => Response::UpdateFeatures(draft.update_features(r)),
             Request::ChangeLogStart(r) => Response::ChangeLogStart(draft.change_log_start(r)),
             Request::AsCoordinator(r) => r.refused(),
-            Request::JoinQuorum(r) => Response::JoinQuorum(draft.join_quorum(r, &self.own)),
+            Request::JoinQuorum(r) => {
+                let joined = draft.join_quorum(r, &self.own);
+                // Or it would serve again, by its last heartbeat, once it is no member that could be silent.
+                if let Err(JoinQuorumError::Replacing(node_id)) = joined {
+                    self.sessions.end(node_id);
+                }
+                Response::JoinQuorum(joined)
+            }
             Request::ElectLeaders(r) => Response::ElectLeaders(draft.elect_leaders(&r)),
             Request::AlterPartitionReassignments(r) => {
                 Response::AlterPartitionReassignments(draft.alter_partition_reassignments(r))
@@ -311,8 +316,6 @@ struct Draft<'a> {
     offset: Offset,
     epoch: LeaderEpoch,
     limits: &'a Limits,
-    /// See [`Rules::min_insync_replicas`].
-    min_insync_replicas: usize,
     /// See [`Controller::handing_over`].
     handing_over: &'a [BrokerId],
     now_ms: i64,
@@ -322,10 +325,8 @@ struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     fn new(image: Image, epoch: LeaderEpoch, rules: &'a Rules, handing_over: &'a [BrokerId], now_ms: i64) -> Self {
-        let Rules { limits, min_insync_replicas, .. } = rules;
-        let (offset, min_insync_replicas) = (image.offset() + 1, *min_insync_replicas);
-        let (records, bytes) = (Vec::new(), 0);
-        Draft { image, offset, epoch, limits, min_insync_replicas, handing_over, now_ms, records, bytes }
+        let (offset, limits) = (image.offset() + 1, &rules.limits);
+        Draft { image, offset, epoch, limits, handing_over, now_ms, records: Vec::new(), bytes: 0 }
     }
 
     /// Adds records all together, or none of them when the entry would grow too large.

@@ -67,9 +67,9 @@ impl Draft<'_> {
         if partition.leader >= 0 {
             return Err(ElectLeaderError::NotNeeded);
         }
-        // Those that a reassignment brings may have next to nothing yet.
-        let up = || partition.replicas().iter().copied().filter(|id| self.serves(*id));
-        let leader = up().find(|id| !partition.adding().contains(id)).or_else(|| up().next());
+        // One that is eligible may just have come. Those that a reassignment brings may have next to nothing yet.
+        let up = partition.replicas().iter().copied().filter(|id| self.serves(*id));
+        let leader = up.min_by_key(|id| (!partition.is_complete_on(*id), partition.adding().contains(id)));
         leader.ok_or(ElectLeaderError::NotAvailable)
     }
 

@@ -19,7 +19,7 @@ impl Draft<'_> {
         &mut self,
         request: AlterScramCredentials,
     ) -> BTreeMap<String, Result<(), AlterScramError>> {
-        if request.only_first && !self.image.scram_credentials().is_empty() {
+        if request.only_first && !self.image.salt_secret().is_empty() {
             return request.changes.into_iter().map(|change| (change.user, Ok(()))).collect();
         }
         let mut by_user: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();

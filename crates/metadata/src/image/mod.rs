@@ -63,6 +63,8 @@ pub const RESOURCE_GROUP: i32 = 32;
 
 /// The setting of one broker by which it is [drained](Broker::is_drained).
 pub const DRAIN: &str = "broker.drain";
+/// The config of topics, and of all brokers, that leaders and the controller have to agree on (KIP-966).
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// Keys and values set on one resource, by key.
 pub type Configs = BTreeMap<String, String>;

@@ -182,3 +182,33 @@ fn told_by(address: SocketAddr) -> (String, i32) {
     let told = responses::metadata(12, &answer.expect("an answer")).expect("readable").brokers.remove(0);
     (told.1, told.2)
 }
+
+/// The name of the mechanism has hyphens, which some shells drop a variable for.
+#[test]
+fn the_image_takes_a_password_from_where_it_is_kept() {
+    let address = free_address().expect("a free port");
+    let listeners = format!("SASL_PLAINTEXT://{address}");
+    let login = |password| {
+        format!(
+            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"{password}\";"
+        )
+    };
+    let of_broker = login("${env:KEPT}");
+    let variables = [
+        ("KAFKA_LISTENERS", &*listeners),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-256"),
+        ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SCRAM-SHA-256_SASL_JAAS_CONFIG", &of_broker),
+        ("KAFKA_CONFIG_PROVIDERS", "env"),
+        ("KAFKA_CONFIG_PROVIDERS_ENV_CLASS", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+        ("KEPT", "secret"),
+    ];
+    let _broker = Broker::start_as_image(address, &variables).unwrap_or_else(|e| panic!("{e}"));
+    let cli = Cli::to(address.to_string());
+    for (code, password) in [(0, "secret"), (1, "${env:KEPT}")] {
+        let text = format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config={}\n",
+            login(password)
+        );
+        cli.run(code, &["topic", "list", "--command-config", &cli.file("client", &text)]);
+    }
+}

@@ -95,3 +95,19 @@ fn other_partitions_are_written_and_read_while_a_leader_is_away() {
     let all = before.iter().cloned().chain(after.clone()).chain(after).collect();
     assert_eq!(sorted(found), sorted(all), "every record once, and each key where it was");
 }
+
+/// Whichever leads the partition, and whichever is the controller.
+#[test]
+fn who_measures_while_each_node_goes_sees_no_error() {
+    let mut nodes = Nodes::start(3, &[]);
+    run(&nodes, 0, &["topic", "create", TOPIC], "");
+    for id in nodes.ids() {
+        let mut measuring = begin(&nodes, &["perf", "e2e", TOPIC, "-n", "3000"]);
+        run(&nodes, 0, &["consume", TOPIC, "--from", "beginning", "-c", &(3_000 * (id - 1) + 1).to_string()], "");
+        assert!(measuring.try_wait().expect("a child").is_none(), "it was done before");
+        nodes.kill(id);
+        let told = measuring.wait_with_output().expect("a child");
+        assert!(told.status.success(), "without node {id}: {told:?}");
+        nodes.start_all();
+    }
+}

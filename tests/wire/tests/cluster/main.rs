@@ -14,3 +14,4 @@ mod placement;
 mod reassignments;
 mod replicas;
 mod secured;
+mod too_few;

@@ -259,6 +259,24 @@ fn the_last_replica_in_sync_leads_again_though_its_metadata_were_damaged() {
     topic.await_in_sync(&nodes, 2);
 }
 
+/// As it is left where it ends again before it has any metadata from the others.
+#[test]
+fn the_last_replica_in_sync_leads_again_though_it_has_nothing_but_its_records() {
+    let mut nodes = Nodes::start(3, TIDY);
+    let topic = Filled { name: "t", value_len: 1_000, replicas: 2 };
+    topic.fill(&nodes);
+    let leader = topic.leader(&nodes);
+    nodes.kill(nodes.ids().find(|id| *id != leader && nodes.has_log(*id, "t", 0)).expect("there are two"));
+    topic.await_in_sync(&nodes, 1);
+    nodes.kill(leader);
+    fs::remove_dir_all(nodes.metadata_dir(leader)).expect("its metadata");
+    let checkpoint = nodes.metadata_dir(leader).with_file_name("recovery-point-offset-checkpoint");
+    fs::write(checkpoint, "0\n0\n").expect("its checkpoint");
+    nodes.start_all();
+    topic.read(&nodes);
+    topic.await_in_sync(&nodes, 2);
+}
+
 #[test]
 fn damaged_metadata_come_back_from_the_others_and_stay_where_none_decide() {
     let mut nodes = Nodes::start(3, ATTENTIVE);

@@ -3,6 +3,7 @@
 //! Runs against brokers it starts, or with `CHRONIK_WIRE_BOOTSTRAP` set against Apache Kafka.
 
 mod acls;
+mod attacks;
 mod client;
 mod consume;
 mod group_offsets;

@@ -21,7 +21,7 @@ const USERS: [&str; 4] = ["nobody", "reader", "writer", "admin"];
 /// What all is about that is not to be told. It is also the name of a group, and of a user with a password and quotas.
 const NAME: &str = "rights";
 
-fn broker() -> Broker {
+pub fn broker() -> Broker {
     let users = USERS.map(|user| format!("user_{user}=\"{user}\"")).join(" ");
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
     let login = format!("sasl.jaas.config={module} required {users};");
@@ -38,11 +38,11 @@ fn broker() -> Broker {
     Broker::start_secured(&own).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn text(text: impl Into<String>) -> StrBytes {
+pub fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-fn topic(name: impl Into<String>) -> TopicName {
+pub fn topic(name: impl Into<String>) -> TopicName {
     TopicName(text(name))
 }
 
@@ -51,12 +51,12 @@ fn group(name: impl Into<String>) -> GroupId {
 }
 
 /// A connection of a user.
-struct User {
-    conn: Conn,
+pub struct User {
+    pub conn: Conn,
 }
 
 impl User {
-    fn log_in(broker: &Broker, name: &str) -> User {
+    pub fn log_in(broker: &Broker, name: &str) -> User {
         let mut user = User { conn: broker.connect().expect("a connection") };
         let handshake = user.ask(1, SaslHandshakeRequest::default().with_mechanism(text("PLAIN")));
         assert_eq!(handshake.expect("an answer").error_code, NONE);
@@ -77,7 +77,7 @@ impl User {
         Ok(answer.unwrap_or_else(|e| panic!("the answer to API {} version {version}: {e}", R::KEY)).1)
     }
 
-    fn ask<R: Request>(&mut self, version: i16, request: R) -> Result<R::Response, WireError> {
+    pub fn ask<R: Request>(&mut self, version: i16, request: R) -> Result<R::Response, WireError> {
         self.send(version, &request);
         self.receive::<R>(version)
     }
@@ -104,7 +104,7 @@ impl User {
     }
 
     /// Allows, or denies, a user something.
-    fn acl(&mut self, user: &str, is_allowed: bool, operation: i8, resource: (i8, &str, i8)) {
+    pub fn acl(&mut self, user: &str, is_allowed: bool, operation: i8, resource: (i8, &str, i8)) {
         let (resource_type, name, pattern_type) = resource;
         let acl = create_acls_request::AclCreation::default()
             .with_resource_type(resource_type)
@@ -118,7 +118,7 @@ impl User {
         assert_eq!(made.results[0].error_code, NONE, "{made:?}");
     }
 
-    fn create(&mut self, names: &[String]) {
+    pub fn create(&mut self, names: &[String]) {
         let new = |name: &String| {
             let topic = create_topics_request::CreatableTopic::default().with_name(topic(name.clone()));
             topic.with_num_partitions(1).with_replication_factor(1)
@@ -128,7 +128,7 @@ impl User {
         assert!(made.topics.iter().all(|topic| topic.error_code == NONE), "{made:?}");
     }
 
-    fn produce(&mut self, name: &str) -> ProduceResponse {
+    pub fn produce(&mut self, name: &str) -> ProduceResponse {
         self.ask(9, produce(9, name, Uuid::nil())).expect("an answer")
     }
 }
@@ -148,7 +148,7 @@ fn produce(version: i16, name: &str, id: Uuid) -> ProduceRequest {
     ProduceRequest::default().with_acks(-1).with_timeout_ms(10_000).with_topic_data(vec![of])
 }
 
-fn fetch(version: i16, name: &str, id: Uuid, max_wait_ms: i32) -> FetchRequest {
+pub fn fetch(version: i16, name: &str, id: Uuid, max_wait_ms: i32) -> FetchRequest {
     let partition = fetch_request::FetchPartition::default().with_partition_max_bytes(1 << 20);
     let of = fetch_request::FetchTopic::default().with_partitions(vec![partition]);
     let of = if version >= 13 { of.with_topic_id(id) } else { of.with_topic(topic(name)) };
@@ -186,7 +186,7 @@ fn coordinator(version: i16, of_group: &str) -> FindCoordinatorRequest {
     }
 }
 
-fn acl_filter(name: &str) -> delete_acls_request::DeleteAclsFilter {
+pub fn acl_filter(name: &str) -> delete_acls_request::DeleteAclsFilter {
     let filter = delete_acls_request::DeleteAclsFilter::default().with_resource_type_filter(TOPIC);
     let filter = filter.with_resource_name_filter(Some(text(name))).with_pattern_type_filter(LITERAL);
     filter.with_principal_filter(None).with_host_filter(None).with_operation(1).with_permission_type(1)

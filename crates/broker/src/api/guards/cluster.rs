@@ -22,7 +22,7 @@ const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 const FIRST_WITHOUT_CREATION: i16 = 4;
 
 /// Takes out the topics that may not be described, or not be made where they would be; their answers. Whether one exists is not told.
-pub(in crate::api) fn guard_metadata(access: &Access, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
+pub(super) fn refuse_topics(access: &Access, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
     let creates = access.version < FIRST_WITHOUT_CREATION || request.allow_auto_topic_creation;
     let may_create = |name: &str| {
         !(creates && access.would_make(name))
@@ -43,7 +43,7 @@ pub(in crate::api) fn guard_metadata(access: &Access, request: &mut MetadataRequ
 }
 
 /// Leaves of an answer what may be seen.
-pub(in crate::api) fn describe_metadata(access: &Access, response: &mut MetadataResponse) {
+pub(super) fn describe_metadata(access: &Access, response: &mut MetadataResponse) {
     let name = |topic: &MetadataResponseTopic| topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
     response.topics.retain(|topic| topic.name.is_none() || access.sees_topic(&name(topic)));
     for topic in &mut response.topics {

@@ -19,7 +19,7 @@ use crate::access::Access;
 const REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
 /// Takes out the topics that may not be written to, or are not there; their answers.
-pub(in crate::api) fn guard_produce(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
+pub(super) fn refuse_topics(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
     let refused =
         split_refused(&mut request.topic_data, |topic| access.on_named(Operation::Write, &topic.name, topic.topic_id));
     let answer = |index, error| {

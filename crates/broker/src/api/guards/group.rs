@@ -1,5 +1,6 @@
 //! Groups and their offsets.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
@@ -148,21 +149,19 @@ impl Guarded for OffsetFetchRequest {
 fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowed<OffsetFetchRequest> {
     let refused = split(&mut request.groups, |group| access.on_group(Operation::Describe, &group.group_id));
     let refused: Vec<_> = refused.into_iter().map(|group| group.group_id).collect();
-    let mut of_groups = Vec::new();
+    let mut of_groups = BTreeMap::<_, Vec<_>>::new();
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
         let refused = split_refused(topics, |topic| access.on_named(Operation::Describe, &topic.name, topic.topic_id));
         if !refused.is_empty() {
-            of_groups.push((group.group_id.clone(), refused));
+            of_groups.entry(group.group_id.clone()).or_default().extend(refused);
         }
     }
     let access = access.clone();
     Allowed::with(request, move |response| {
         for group in &mut response.groups {
             group.topics.retain(|topic| access.on_named(Operation::Describe, &topic.name, topic.topic_id).is_ok());
-        }
-        for (group_id, topics) in of_groups {
-            let Some(group) = response.groups.iter_mut().find(|group| group.group_id == group_id) else { continue };
+            let topics = of_groups.remove(&group.group_id).unwrap_or_default();
             group.topics.extend(topics.into_iter().map(|(topic, error)| {
                 let partitions = topic.partition_indexes.into_iter().map(|index| {
                     OffsetFetchResponsePartitions::default()

@@ -10,10 +10,15 @@ mod security;
 use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
-pub(super) use cluster::{describe_metadata, guard_metadata};
-pub(super) use data::guard_produce;
+use chronik_protocol::messages::produce_response::TopicProduceResponse;
+use chronik_protocol::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest,
+};
 
 use crate::access::Access;
+
+/// What a guard gives, and without which a handler is given nothing of the broker. Nobody else can make one.
+pub(super) struct Permit(());
 
 /// Finishes the answer to a request of which something was refused.
 type Complete<R> = Box<dyn FnOnce(&mut R) + Send>;
@@ -30,16 +35,26 @@ pub(super) trait Guarded: Sized {
 /// What is left of a request.
 pub(super) struct Allowed<R: Guarded> {
     pub(super) request: R,
+    pub(super) permit: Permit,
     pub(super) complete: Complete<R::Response>,
 }
 
 impl<R: Guarded> Allowed<R> {
     fn whole(request: R) -> Self {
-        Allowed { request, complete: Box::new(|_| {}) }
+        Allowed { request, permit: Permit(()), complete: Box::new(|_| {}) }
     }
 
     fn with(request: R, complete: impl FnOnce(&mut R::Response) + Send + 'static) -> Self {
-        Allowed { request, complete: Box::new(complete) }
+        Allowed { request, permit: Permit(()), complete: Box::new(complete) }
+    }
+}
+
+impl Guarded for ApiVersionsRequest {
+    type Response = ApiVersionsResponse;
+
+    /// It comes before a client has said who it is.
+    fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
+        Ok(Allowed::whole(self))
     }
 }
 
@@ -49,6 +64,34 @@ pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Res
         None => Ok(Allowed::whole(request)),
         Some(access) => request.guard(access),
     }
+}
+
+/// Of a produce, which may have no answer to complete: those of the topics that were taken out.
+pub(super) fn guard_produce(
+    access: Option<&Arc<Access>>,
+    request: &mut ProduceRequest,
+) -> (Permit, Vec<TopicProduceResponse>) {
+    (Permit(()), access.map_or(Vec::new(), |access| data::refuse_topics(access, request)))
+}
+
+/// Of Metadata, with what finishes its answer. Whoever may see everything needs none, and gets the answer that was made for others like it.
+pub(super) fn guard_metadata(
+    access: Option<&Arc<Access>>,
+    request: &mut MetadataRequest,
+) -> (Permit, Option<Complete<MetadataResponse>>) {
+    let complete = access.filter(|access| !access.is_unlimited()).cloned().map(|access| {
+        let refused = cluster::refuse_topics(&access, request);
+        Box::new(move |response: &mut MetadataResponse| {
+            cluster::describe_metadata(&access, response);
+            response.topics.extend(refused);
+        }) as Complete<_>
+    });
+    (Permit(()), complete)
+}
+
+/// A fetch waits, and its session outlasts it: its handler asks the ACLs at each look at a partition.
+pub(super) fn guard_fetch(_: &FetchRequest) -> Permit {
+    Permit(())
 }
 
 /// Takes out what is refused, each with its error.

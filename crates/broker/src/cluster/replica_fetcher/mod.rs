@@ -38,6 +38,8 @@ pub(super) struct Place {
     epoch: LeaderEpoch,
     /// Whether this broker is in its ISR.
     in_sync: bool,
+    /// Whether it is in sync or eligible: then it may lead with what it has.
+    is_complete: bool,
 }
 
 /// What is to be fetched from one broker.
@@ -73,7 +75,8 @@ impl ReplicaFetchers {
             for (index, known) in (0..).zip(topic.partitions()) {
                 if known.leader >= 0 && known.leader != own && known.is_held_by(own) {
                     let key = PartitionKey { topic_id: topic.id, index };
-                    let place = Place { epoch: known.leader_epoch, in_sync: known.isr().contains(&own) };
+                    let (in_sync, is_complete) = (known.isr().contains(&own), known.is_complete_on(own));
+                    let place = Place { epoch: known.leader_epoch, in_sync, is_complete };
                     wanted.entry(known.leader).or_default().insert(key, place);
                 }
             }

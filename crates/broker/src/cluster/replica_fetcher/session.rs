@@ -194,7 +194,7 @@ impl Session {
                 if data.error_code == 0 {
                     known.high_watermark = data.high_watermark;
                 }
-                match log.follow_leader(&asked, &from_leader(&data, known.place.in_sync), now_ms) {
+                match log.follow_leader(&asked, &from_leader(&data, known.place.is_complete), now_ms) {
                     Followed::GoesOn => {}
                     Followed::BacksOff => {
                         // It is asked for again as if it were new.
@@ -224,7 +224,7 @@ impl Session {
     }
 }
 
-fn from_leader(data: &PartitionData, is_in_sync: bool) -> FromLeader<'_> {
+fn from_leader(data: &PartitionData, is_complete: bool) -> FromLeader<'_> {
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
     let answer = match ErrorCode::from_code(data.error_code) {
@@ -237,7 +237,7 @@ fn from_leader(data: &PartitionData, is_in_sync: bool) -> FromLeader<'_> {
     FromLeader {
         answer,
         records,
-        is_in_sync,
+        is_complete,
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
         log_end: if data.error_code == ErrorCode::OffsetOutOfRange.code() { data.last_stable_offset } else { -1 },
     }
@@ -262,7 +262,7 @@ mod tests {
             api.controller.create_topics(request).await.expect("submitted");
             let image = api.controller.image();
             let log = api.data.partitions.leader(image.topic("t").expect("it was made"), 0).expect("it is led here");
-            let place = |epoch| BTreeMap::from([(log.key, Place { epoch, in_sync: true })]);
+            let place = |epoch| BTreeMap::from([(log.key, Place { epoch, in_sync: true, is_complete: true })]);
             let mut session = Session::default();
             session.go_by(&place(0));
             session.open(|_| Some(log.clone()));

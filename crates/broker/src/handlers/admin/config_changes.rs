@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_config::table::key_of;
 use chronik_config::{
-    ResourceConfigError, Scope, append_to_list, subtract_from_list, validate_client_metrics, validate_dynamic,
-    validate_group_overrides, validate_topic_overrides,
+    DynamicConfigError, ResourceConfigError, Scope, append_to_list, subtract_from_list, validate_client_metrics,
+    validate_dynamic, validate_group_overrides, validate_topic_overrides,
 };
 use chronik_metadata::Image;
 use chronik_metadata::request::{ConfigResource, ResourceChanges, SetConfigs};
@@ -161,7 +161,10 @@ fn checked(cx: &Context<'_>, image: &Image, asked: Asked, replace: bool) -> Resu
         }
         ConfigResource::Broker(id) => {
             for (key, value) in set(&changes) {
-                validate_dynamic(key, value, id.is_none()).map_err(|e| invalid_request(e.to_string()))?;
+                validate_dynamic(key, value, id.is_none()).map_err(|e| match e {
+                    DynamicConfigError::AllBrokersOnly { .. } => invalid_config(e.to_string()),
+                    _ => invalid_request(e.to_string()),
+                })?;
             }
             cx.broker.settings.check(image, *id, &after).map_err(|e| invalid_request(e.to_string()))?;
         }

@@ -9,7 +9,6 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
-use tracing::warn;
 
 use super::Context;
 use crate::handlers::text;
@@ -65,16 +64,14 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
         Ok(elected) => elected,
         Err(e) => return refused(request.topic_partitions, cx.version(), e.code(), &e.to_string()),
     };
+    if unclean {
+        cx.broker.partitions.tell_of_unclean_elections(&elected);
+    }
     let image = cx.broker.controller.image();
     for elected in elected {
         let Some(name) = name_of(&image, elected.topic_id) else { continue };
         let (error, why) = match elected.outcome {
-            Ok(leader) => {
-                if unclean {
-                    warn!(topic = %name.0, partition = elected.partition, leader, "a leader was elected that may lack acknowledged records");
-                }
-                (ErrorCode::None, "")
-            }
+            Ok(_) => (ErrorCode::None, ""),
             // Of all partitions only those are named that had an election.
             Err(ElectLeaderError::NotNeeded) if asks_for_all => continue,
             Err(ElectLeaderError::NotNeeded) => {

@@ -24,6 +24,7 @@ use crate::backpressure::Gathered;
 use crate::handlers::data::fetch_session::{FetchKind, NOTHING_TOLD, Target, TargetKey, Targets, Told};
 use crate::handlers::wire_name;
 use crate::metrics::TopicTraffic;
+use crate::origin::Origin;
 use crate::partitions::Waiter;
 use crate::partitions::{NO_EPOCH, Readable, headers};
 use crate::partitions::{Offsets, Partition};
@@ -78,6 +79,21 @@ impl Wanted {
 fn follower(request: &FetchRequest) -> Option<(BrokerId, i64)> {
     let state = &request.replica_state;
     (state.replica_id.0 >= 0).then_some((state.replica_id, state.replica_epoch))
+}
+
+fn is_of_replica(request: &FetchRequest) -> bool {
+    [request.replica_id, request.replica_state.replica_id].contains(&BrokerId(DEBUGGING_CONSUMER))
+}
+
+/// Whether another node asks, to follow or to mend.
+fn is_of_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
+    let config = broker.settings.config();
+    (follower(request).is_some() || is_of_replica(request))
+        && is_node(&config, &broker.controller.image(), &config.inter_broker.brokers, origin)
+}
+
+pub(crate) fn is_of_follower(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
+    follower(request).is_some() && is_of_node(broker, origin, request)
 }
 
 /// What one look found.
@@ -143,7 +159,6 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
             .min(cx.most_to_fetch());
     let largest = max_bytes.min(cx.broker.responses.room_for_fetch());
     let (follower, config) = (follower(&request), cx.broker.settings.config());
-    let of_replica = [request.replica_id, request.replica_state.replica_id].contains(&BrokerId(DEBUGGING_CONSUMER));
     let wanted = Wanted {
         max_bytes,
         // As Kafka: nobody waits for more than may be had.
@@ -152,15 +167,17 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
         read_committed: request.isolation_level == READ_COMMITTED,
         by_topic_id: cx.version() >= FIRST_WITH_TOPIC_IDS,
         follower,
-        of_replica,
-        is_node: (follower.is_some() || of_replica)
-            && is_node(&config, &cx.broker.controller.image(), &config.inter_broker.brokers, cx.origin),
+        of_replica: is_of_replica(&request),
+        is_node: is_of_node(cx.broker, cx.origin, &request),
         shows_records: follower.is_some() && config.reads_from_nearest_replica,
         // A copy: the fetch may wait for long, and the frame is not to.
         rack: Some(&*request.rack_id)
             .filter(|rack| follower.is_none() && (1..=MAX_RACK_BYTES).contains(&rack.len()))
             .map(Box::from),
     };
+    if let Some(access) = cx.access.filter(|_| follower.is_some() && !wanted.is_node) {
+        access.has_posed_as_node();
+    }
     if cx.version() < FIRST_WITH_SESSIONS {
         request.session_id = 0;
         request.session_epoch = -1;
@@ -192,7 +209,7 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
     }
     // Partitions with records are in the response, and in this order.
     let files = found.answers.iter_mut().filter_map(|(_, answer)| answer.in_file.take()).map(|run| run.bytes).collect();
-    let mut response = respond(cx, kind, found, wanted.by_topic_id);
+    let mut response = respond(cx, kind, found, &wanted);
     current_leader::add_to_fetch(cx, &mut response);
     (response, files)
 }
@@ -549,7 +566,7 @@ fn refused(target: &Target, error: ErrorCode) -> Answer {
     Answer { data, told: None, in_file: None, traffic: None, end: Offset::MAX }
 }
 
-fn respond(cx: &Context<'_>, mut kind: FetchKind, found: Found<'_>, by_topic_id: bool) -> FetchResponse {
+fn respond(cx: &Context<'_>, mut kind: FetchKind, found: Found<'_>, wanted: &Wanted) -> FetchResponse {
     let mut response = FetchResponse::default();
     let is_incremental = matches!(kind, FetchKind::Incremental(_));
     let targets = kind.targets();
@@ -565,8 +582,9 @@ fn respond(cx: &Context<'_>, mut kind: FetchKind, found: Found<'_>, by_topic_id:
     match kind {
         FetchKind::Sessionless(_) => {}
         FetchKind::New(targets) => {
-            response.session_id =
-                cx.broker.fetch_sessions.create(targets, by_topic_id, cx.broker.env.clock.monotonic_ms());
+            let (is_privileged, now_ms) =
+                (wanted.is_node && wanted.follower.is_some(), cx.broker.env.clock.monotonic_ms());
+            response.session_id = cx.broker.fetch_sessions.create(targets, wanted.by_topic_id, is_privileged, now_ms);
         }
         FetchKind::Incremental(session) => response.session_id = session.id(),
     }

@@ -31,6 +31,8 @@ const MAX_PARTITIONS_OF_ALL: usize = 500_000;
 struct Session {
     epoch: i32,
     by_topic_id: bool,
+    /// Whether it is a follower's.
+    is_privileged: bool,
     /// `None` while a fetch has them.
     targets: Option<Targets>,
     /// When it was last used, in milliseconds of the monotonic clock.
@@ -175,8 +177,9 @@ impl FetchSessions {
     }
 
     /// Remembers a new session with what its client was told. Returns its id; 0 when sessions are switched off, the client wants
-    /// too many partitions or one that no topic can have, or the room is taken by sessions in use.
-    pub(crate) fn create(&self, mut targets: Targets, by_topic_id: bool, now_ms: u64) -> i32 {
+    /// too many partitions or one that no topic can have, or the room is taken by sessions in use. For one that `is_privileged`, a
+    /// follower's, those of consumers make room however new they are.
+    pub(crate) fn create(&self, mut targets: Targets, by_topic_id: bool, is_privileged: bool, now_ms: u64) -> i32 {
         if self.slots == 0 || !targets.may_stay() {
             return 0;
         }
@@ -184,7 +187,7 @@ impl FetchSessions {
         // What ends for it is freed when the lock is given back: every fetch takes it.
         let mut ended = Vec::new();
         let mut by_id = self.by_id.lock();
-        if !self.make_room(&mut by_id, &mut targets, now_ms, &mut ended) {
+        if !self.make_room(&mut by_id, &mut targets, is_privileged, now_ms, &mut ended) {
             return 0;
         }
         let id = loop {
@@ -193,7 +196,8 @@ impl FetchSessions {
                 break id;
             }
         };
-        let session = Session { epoch: next_epoch(INITIAL), by_topic_id, targets: Some(targets), used_ms: now_ms };
+        let session =
+            Session { epoch: next_epoch(INITIAL), by_topic_id, is_privileged, targets: Some(targets), used_ms: now_ms };
         by_id.insert(id, Arc::new(Mutex::new(session)));
         id
     }
@@ -204,6 +208,7 @@ impl FetchSessions {
         &self,
         by_id: &mut ById,
         new: &mut Targets,
+        is_privileged: bool,
         now_ms: u64,
         ended: &mut Vec<Arc<Mutex<Session>>>,
     ) -> bool {
@@ -212,11 +217,12 @@ impl FetchSessions {
         }
         // A session that a fetch waits with gives nothing back until that is over.
         let idle = by_id.iter().filter(|(_, session)| Arc::strong_count(session) == 1);
-        let known = idle.map(|(&id, session)| {
+        let may_end = idle.filter_map(|(&id, session)| {
             let session = session.lock();
-            (session.used_ms, id, session.partitions())
+            let is_old = now_ms.saturating_sub(session.used_ms) >= MIN_EVICTION_MS;
+            (is_old || is_privileged && !session.is_privileged).then(|| (session.used_ms, id, session.partitions()))
         });
-        let mut unused: Vec<_> = known.filter(|known| now_ms.saturating_sub(known.0) >= MIN_EVICTION_MS).collect();
+        let mut unused: Vec<_> = may_end.collect();
         unused.sort_unstable();
         let would_be_left = self.places.left() + unused.iter().map(|known| known.2).sum::<usize>();
         if by_id.len() - unused.len() >= self.slots || would_be_left < new.len() {

@@ -43,7 +43,7 @@ fn a_request_goes_on_though_its_client_does_not_read() {
     let (network, disk) = (running.broker.network.clone(), running.disk.clone());
     Builder::new_current_thread().enable_all().build().expect("a thread to run on").block_on(async {
         let (ours, mut deaf) = tokio::io::duplex(HELD_BY_THE_NETWORK);
-        let arrival = Arrival { ip: origin().peer.ip(), is_of_nodes: false, is_stranger: false };
+        let arrival = Arrival { ip: origin().peer.ip(), listener: 0, is_of_nodes: false, is_stranger: false };
         let guard = network.connections.admit(arrival, &network.settings.config()).expect("room");
         let connection = Connection::new(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard);
         let serving = tokio::spawn(connection.serve(ClientChain::default()));

@@ -18,6 +18,7 @@ use tracing::{error, warn};
 use super::append_times::AppendTimes;
 use super::role::{Role, log_state};
 use super::{Partition, State};
+use crate::partitions::headers;
 
 /// What a leader answered to a fetch of one partition.
 pub(crate) struct FromLeader<'a> {
@@ -28,7 +29,7 @@ pub(crate) struct FromLeader<'a> {
     /// -1 where it does not say.
     pub(crate) log_end: Offset,
     /// Whether the metadata count on this replica to have all that is committed.
-    pub(crate) is_in_sync: bool,
+    pub(crate) is_complete: bool,
 }
 
 /// When a follower may ask for more.
@@ -174,6 +175,10 @@ impl Partition {
         from: &FromLeader<'_>,
         now_ms: i64,
     ) -> Result<(), String> {
+        // With such a batch this replica would wait for ever to hear of its epoch.
+        if let Some(late) = headers(from.records).find(|batch| batch.partition_leader_epoch > state.role.epoch()) {
+            return Err(format!("the batch at {} is of a later epoch than its leader", late.base_offset));
+        }
         if let Some(at) = begin_at {
             self.cut(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
         }
@@ -196,7 +201,7 @@ impl Partition {
                     | AppendError::Overlap { .. }),
                 ) => return Err(e.to_string()),
                 Err(e @ AppendError::StaleLeaderEpoch { epoch, .. }) => {
-                    if !from.is_in_sync {
+                    if !from.is_complete {
                         self.cut_lone_batch_after(state, epoch)?;
                     }
                     return Err(e.to_string());
@@ -265,6 +270,7 @@ impl Partition {
 
     fn report_lost(&self, lost: Option<std::ops::Range<Offset>>) {
         if let Some(lost) = lost {
+            self.metrics.lost_records.inc_by(lost.end.abs_diff(lost.start));
             let (topic, partition) = (&self.topic, self.key.index);
             error!(%topic, partition, from = lost.start, to = lost.end, "committed records are lost: the leader was elected without them");
         }

@@ -330,7 +330,7 @@ fn a_log_that_is_cut_is_not_missed_at_the_next_start() {
     let asked = partition.next_fetch().expect("all is on the disk");
     let answer = Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let from = FromLeader { answer, records: &[], offsets, log_end: -1, is_in_sync: true };
+    let from = FromLeader { answer, records: &[], offsets, log_end: -1, is_complete: true };
     assert_eq!(partition.follow_leader(&asked, &from, 0), Followed::AsksAnew);
     assert_eq!((partition.offsets().log_end, recovery_point()), (1, 1));
 }
@@ -349,11 +349,36 @@ fn a_follower_that_cut_its_log_off_is_told_again_of_the_high_watermark() {
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
     let answered = |answer| {
         let asked = partition.next_fetch().expect("all is on the disk");
-        partition.follow_leader(&asked, &FromLeader { answer, records: &[], offsets, log_end: -1, is_in_sync: true }, 0)
+        partition.follow_leader(
+            &asked,
+            &FromLeader { answer, records: &[], offsets, log_end: -1, is_complete: true },
+            0,
+        )
     };
     assert_eq!(answered(Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 })), Followed::AsksAnew);
     assert_eq!(answered(Answer::Records { first: None }), Followed::GoesOn);
     assert_eq!(partition.offsets().high_watermark, 1);
+}
+
+/// No checksum covers it. With it a follower would take itself for ahead of its metadata, and never ask again.
+#[test]
+fn a_follower_takes_no_batch_of_a_later_epoch_than_its_leader() {
+    let bench = Bench::new("sync");
+    let partition = &bench.partition;
+    bench.append(0);
+    bench.syncs.run_one();
+    let mut next = partition.reader.read(0, 1, true, 1).expect("readable").to_vec();
+    // The last bytes of its offset and of its epoch.
+    (next[7], next[15]) = (1, 65);
+    partition.apply(1, &led_by(2, 1), 0);
+    let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
+    let answered = |records: &[u8]| {
+        let (asked, answer) = (partition.next_fetch().expect("it asks"), Answer::Records { first: Some(1) });
+        partition.follow_leader(&asked, &FromLeader { answer, records, offsets, log_end: -1, is_complete: true }, 0)
+    };
+    assert_eq!((answered(&next), partition.offsets().log_end), (Followed::BacksOff, 1));
+    next[15] = 1;
+    assert_eq!((answered(&next), partition.offsets().log_end), (Followed::GoesOn, 2));
 }
 
 /// Who had them may all be lost before it leads. What it then gives their offsets to must stay.

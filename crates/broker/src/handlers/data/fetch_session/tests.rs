@@ -45,7 +45,7 @@ fn create_from(sessions: &FetchSessions, request: FetchRequest, by_topic_id: boo
     for turn in targets.due() {
         targets.tell(turn, told(5), false);
     }
-    sessions.create(targets, by_topic_id, now_ms)
+    sessions.create(targets, by_topic_id, false, now_ms)
 }
 
 fn create(sessions: &FetchSessions, partitions: &[i32]) -> i32 {
@@ -294,4 +294,13 @@ fn the_cache_is_bounded_and_the_epoch_wraps() {
     assert_eq!(sessions.begin(request(second, 1, &[], &[]), false, 0).err(), Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!(next_epoch(i32::MAX), 1);
     assert_eq!(create(&FetchSessions::new(0, Random::from_seed(1)), &[0]), 0, "switched off");
+}
+
+#[test]
+fn consumers_make_room_for_a_follower_and_followers_for_nobody() {
+    let sessions = FetchSessions::new(1, Random::from_seed(1));
+    let of_follower = || sessions.create(Targets::of(&request(0, 0, &[1], &[])), false, true, 0);
+    assert_ne!(create(&sessions, &[1]), 0);
+    assert_ne!(of_follower(), 0);
+    assert_eq!((create(&sessions, &[1]), of_follower()), (0, 0));
 }
