@@ -302,6 +302,16 @@ impl Cluster {
         *self.nodes[node].disk.lock() = disk;
     }
 
+    /// The same where others have all that its cluster knew.
+    pub fn replace_disk_of_member(&mut self, node: usize, disk: SimDisk) {
+        self.published.lock().forget_node(&name(node));
+        *self.nodes[node].disk.lock() = disk;
+    }
+
+    pub fn machine(&self, node: usize) -> &Machine {
+        &self.nodes[node].machine
+    }
+
     /// Whether the broker is judged by what it shows from now on: not while it has metadata that are not its own.
     pub fn judge(&mut self, node: usize, is_judged: bool) {
         if is_judged {

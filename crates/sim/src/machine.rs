@@ -11,6 +11,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use chronik_env::net::BoxFuture;
 use chronik_protocol::dice::Dice;
@@ -57,6 +58,10 @@ struct State {
     /// The simulated millisecond in which turns are counted, and their number.
     turns: (u64, u64),
     runaway: Option<String>,
+    /// By how much its wall clock has jumped, in milliseconds.
+    jumped_ms: i64,
+    /// How much longer than usual its disk takes for everything.
+    disk_delay: Duration,
 }
 
 /// What a task is there for.
@@ -90,7 +95,20 @@ impl Machine {
     }
 
     pub fn wall_offset_ms(&self) -> i64 {
-        self.0.wall_offset_ms
+        self.0.wall_offset_ms + self.0.state.lock().jumped_ms
+    }
+
+    /// Sets its wall clock so many milliseconds off what it would show.
+    pub fn set_clock_jump(&self, jumped_ms: i64) {
+        self.0.state.lock().jumped_ms = jumped_ms;
+    }
+
+    pub fn disk_delay(&self) -> Duration {
+        self.0.state.lock().disk_delay
+    }
+
+    pub fn set_disk_delay(&self, delay: Duration) {
+        self.0.state.lock().disk_delay = delay;
     }
 
     pub fn monotonic_offset_ms(&self) -> u64 {

@@ -80,8 +80,9 @@ impl Tasks for SimTasks {
             0 => 50_000,
             n => n * 64,
         };
+        let takes = Duration::from_micros(micros) + self.machine.disk_delay();
         let later = async move {
-            tokio::time::sleep(Duration::from_micros(micros)).await;
+            tokio::time::sleep(takes).await;
             job();
         };
         tokio::spawn(self.machine.task(Kind::Job, Box::pin(later)));

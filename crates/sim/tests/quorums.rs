@@ -19,6 +19,9 @@ const FOUND: [(usize, u64); 2] = [(3, 236), (3, 25)];
 const ROTTEN: u64 = 12;
 /// Seeds in which disks fill up and fail.
 const BAD_DISKS: u64 = 12;
+/// Seeds in which clocks jump and disks are slow, and those in which single brokers lose what they had.
+const STRAINED: u64 = 8;
+const LOSSES: u64 = 8;
 /// In so many seeds a planted fault has to be found.
 const MOST_PLANTED: u64 = 40;
 /// Seeds of three brokers that are replayed.
@@ -46,17 +49,31 @@ fn no_seed_splits_a_brain() {
 /// misses it. In none of these seeds partitions move: one might be left to the crashed broker alone.
 #[test]
 fn no_record_goes_with_the_end_of_one_log() {
-    let seeds = number("CHRONIK_SIM_SEEDS").unwrap_or(ROTTEN);
-    let first = number("CHRONIK_SIM_FIRST").unwrap_or(0);
-    let all: Vec<_> = (first..first + seeds).map(|number| (3, MOVING * number)).collect();
-    none_breaks_a_promise(&all, chronik_sim::quorum::run_rot);
+    none_breaks_a_promise(&seeds(ROTTEN, MOVING), chronik_sim::quorum::run_rot);
+}
+
+/// Seed 8 found a node that did not start, since the disk of the controller failed meanwhile.
+#[test]
+fn no_record_goes_with_a_disk_that_fills_up_or_fails() {
+    none_breaks_a_promise(&seeds(BAD_DISKS, 1), chronik_sim::quorum::run_bad_disks);
 }
 
 #[test]
-fn no_record_goes_with_a_disk_that_fills_up_or_fails() {
-    let (first, seeds) = (number("CHRONIK_SIM_FIRST").unwrap_or(0), number("CHRONIK_SIM_SEEDS").unwrap_or(BAD_DISKS));
-    let all: Vec<_> = (first..first + seeds).map(|seed| (3, seed)).collect();
-    none_breaks_a_promise(&all, chronik_sim::quorum::run_bad_disks);
+fn no_record_goes_with_a_clock_that_jumps_or_a_disk_that_is_slow_or_does_not_read() {
+    none_breaks_a_promise(&seeds(STRAINED, 1), chronik_sim::quorum::run_strains);
+}
+
+/// By a disk that is emptied or lies, or by a power cut where nothing is synced (KIP-966). Partitions do not move here either. Seed 0 found a
+/// commit that waited for a broker to start, and took effect after its client had gone on elsewhere.
+#[test]
+fn no_record_goes_with_what_one_broker_loses() {
+    none_breaks_a_promise(&seeds(LOSSES, MOVING), chronik_sim::quorum::run_losses);
+}
+
+/// So many of three brokers unless others are asked for, each `step` after the one before.
+fn seeds(count: u64, step: u64) -> Vec<(usize, u64)> {
+    let (first, count) = (number("CHRONIK_SIM_FIRST").unwrap_or(0), number("CHRONIK_SIM_SEEDS").unwrap_or(count));
+    (first..first + count).map(|number| (3, step * number)).collect()
 }
 
 /// Simulates brokers and seeds.

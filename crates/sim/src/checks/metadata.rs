@@ -168,6 +168,11 @@ impl Published {
         behind.map(text).into_iter().collect()
     }
 
+    /// The disk of one node of several was taken back to an earlier state: it may show less than it did.
+    pub fn forget_node(&mut self, node: &str) {
+        self.nodes.remove(node);
+    }
+
     /// The only disk of a node's cluster was taken back to an earlier state: what it showed and promised since is forgotten.
     pub fn forget_cluster_of(&mut self, node: &str) {
         if let Some(node) = self.nodes.remove(node) {
