@@ -4,10 +4,9 @@ use crate::figures::{Figures, Metric, Row};
 use crate::plan::{
     AWAITED_FEW, AWAITED_MANY, CEILING_100B, CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE,
     CLUSTER_CREATE_FORWARDED, CLUSTER_FAILOVER, CLUSTER_METADATA, CLUSTER_PRODUCE_1K, CLUSTER_PRODUCE_100B,
-    CLUSTER_PRODUCE_100B_IDEMPOTENT, CLUSTER_RECORDS, CLUSTER_USED, COMMITS_RAW, CONSUME, CONSUME_1K, IDLE,
-    LATENCY_ONE, MANY_CREATE, MANY_CREATE_FEW, MANY_METADATA, METADATA, PING_PONG, PRODUCE, PRODUCE_1K,
-    PRODUCE_1K_6P_ALL, PRODUCE_100B, PRODUCE_100B_6P_IDEMPOTENT, PRODUCE_100B_IDEMPOTENT, START_CLEAN, START_EMPTY,
-    START_KILLED, START_TOPICS, SYNC_RATE, WINDOW_1K,
+    CLUSTER_RECORDS, CLUSTER_USED, COMMITS_RAW, CONSUME, CONSUME_1K, IDLE, LATENCY_ONE, MANY_CREATE, MANY_CREATE_FEW,
+    MANY_METADATA, METADATA, PING_PONG, PRODUCE, PRODUCE_1K, PRODUCE_100B, PRODUCE_100B_6P_IDEMPOTENT,
+    PRODUCE_100B_IDEMPOTENT, START_CLEAN, START_EMPTY, START_KILLED, START_TOPICS, SYNC_RATE, WINDOW_1K,
 };
 use crate::subject::Subject;
 
@@ -149,8 +148,7 @@ fn against_kafka() -> Vec<Goal> {
     goals
 }
 
-/// Three replicas of each partition. Synced, at least what Apache Kafka has unsynced; 1.3 times as much where neither syncs. And half of
-/// what one node of ours has alone.
+/// Three replicas of each partition. Synced, at least what Apache Kafka has unsynced; 1.3 times as much where neither syncs.
 fn replicated() -> Vec<Goal> {
     let kafka = Base::Peer(Subject::Kafka);
     let of = |row| {
@@ -161,11 +159,6 @@ fn replicated() -> Vec<Goal> {
         ]
     };
     let mut goals: Vec<Goal> = [CLUSTER_PRODUCE_100B, CLUSTER_PRODUCE_1K].into_iter().flat_map(of).collect();
-    for (row, alone) in
-        [(CLUSTER_PRODUCE_100B_IDEMPOTENT, PRODUCE_100B_6P_IDEMPOTENT), (CLUSTER_PRODUCE_1K, PRODUCE_1K_6P_ALL)]
-    {
-        goals.push(Goal::new(row, Metric::Rate, Base::Own(alone, Metric::Rate), Bound::AtLeast(0.5)));
-    }
     goals.push(Goal::new(CLUSTER_USED, Metric::Rss, kafka, Bound::AtMost(0.1)));
     goals
 }

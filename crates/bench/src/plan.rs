@@ -23,7 +23,6 @@ pub struct ProduceRow {
 pub const PRODUCE_100B: Row = "100 B, 1 p, acks=1";
 pub const PRODUCE_100B_IDEMPOTENT: Row = "100 B, 1 p, acks=all, idempotent";
 pub const PRODUCE_100B_6P_IDEMPOTENT: Row = "100 B, 6 p, acks=all, idempotent";
-pub const PRODUCE_1K_6P_ALL: Row = "1 KiB, 6 p, acks=all";
 pub const PRODUCE_1K: Row = "1 KiB, 1 p, acks=1";
 pub const CONSUME_100B: Row = "consume 100 B, 1 p";
 pub const CONSUME_100B_6P: Row = "consume 100 B, 6 p";
@@ -66,7 +65,7 @@ pub const PRODUCE: [ProduceRow; 11] = [
     row("1 KiB, 1 p, acks=all", None, 1024, 1, -1),
     ProduceRow { idempotent: true, lz4: true, ..row("1 KiB, 1 p, acks=all, idempotent, lz4", None, 1024, 1, -1) },
     row("1 KiB, 6 p, acks=1", Some(CONSUME_1K_6P), 1024, 6, 1),
-    row(PRODUCE_1K_6P_ALL, None, 1024, 6, -1),
+    row("1 KiB, 6 p, acks=all", None, 1024, 6, -1),
 ];
 
 pub const CONSUME: [Row; 4] = [CONSUME_100B, CONSUME_100B_6P, CONSUME_1K, CONSUME_1K_6P];
@@ -140,12 +139,11 @@ pub const CLUSTER_COMMITS: [CommitRow; 2] = [
 ];
 
 pub const CLUSTER_PRODUCE_100B: Row = "3 replicas: 100 B, 6 p, acks=all";
-pub const CLUSTER_PRODUCE_100B_IDEMPOTENT: Row = "3 replicas: 100 B, 6 p, acks=all, idempotent";
 pub const CLUSTER_PRODUCE_1K: Row = "3 replicas: 1 KiB, 6 p, acks=all";
 
 pub const CLUSTER_PRODUCE: [ProduceRow; 3] = [
     row(CLUSTER_PRODUCE_100B, Some(CLUSTER_CONSUME[0]), 100, 6, -1),
-    ProduceRow { idempotent: true, ..row(CLUSTER_PRODUCE_100B_IDEMPOTENT, None, 100, 6, -1) },
+    ProduceRow { idempotent: true, ..row("3 replicas: 100 B, 6 p, acks=all, idempotent", None, 100, 6, -1) },
     row(CLUSTER_PRODUCE_1K, Some(CLUSTER_CONSUME[1]), 1024, 6, -1),
 ];
 
