@@ -269,7 +269,7 @@ impl Engine {
     /// Takes a message. One that makes no sense here, or is from somebody who is no member any more, changes nothing.
     ///
     /// # Errors
-    /// The bytes are no message.
+    /// The bytes are no message, or show that this member has lost entries.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<(), MessageError> {
         let mut message = message::decode(bytes, self.options.change_of)?;
         if self.node.raft.prs().get(message.from).is_some() {
@@ -277,6 +277,11 @@ impl Engine {
         }
         planted::misread(&mut message, self.node.raft.term, self.node.store());
         if message.to == self.options.id && !self.has_to_wait(&message) {
+            let raft = &self.node.raft;
+            let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat && message.term >= raft.term;
+            if is_heartbeat && message.commit > raft.raft_log.last_index() {
+                return Err(MessageError::Forgotten);
+            }
             let _ = self.node.step(message);
             self.settle();
         }

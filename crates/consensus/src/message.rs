@@ -7,13 +7,16 @@ use raft::eraftpb::{self, Entry, MessageType};
 use crate::engine::{MemberChange, MemberId, Outgoing, Role};
 use crate::store::{conf_state, members_of, raft_entry, value_of};
 
-/// Why bytes are no message.
+/// Why a message is not taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     #[error("{0}")]
     Protobuf(#[from] prost::DecodeError),
     #[error("messages of type {0} are not known here")]
     Type(i32),
+    /// The leader counts on entries that this member has lost. It may have forgotten votes as well, and must not go on.
+    #[error("this node has less of the metadata than it has acknowledged: its data directory is a copy from earlier")]
+    Forgotten,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_consensus::{
-    Engine, LogEntry, MemberId, Options, Outgoing, Progress, Refused, Restored, Snapshot, Vote, Write,
+    Engine, LogEntry, MemberId, MessageError, Options, Outgoing, Progress, Refused, Restored, Snapshot, Vote, Write,
 };
 use chronik_env::Env;
 use chronik_metadata::record::QuorumMember;
@@ -242,11 +242,13 @@ impl Driver {
             Input::Propose { proposal, reply } => self.propose(proposal, reply),
             // Whoever asked hears that nobody leads here.
             _ if self.published.has_failed() => {}
-            Input::Receive(message) => {
-                if let Err(error) = self.engine.receive(&message) {
-                    tracing::warn!(%error, "a message about the metadata log cannot be read");
+            Input::Receive(message) => match self.engine.receive(&message) {
+                Ok(()) => {}
+                Err(error @ MessageError::Forgotten) => {
+                    self.fail(&format!("{error}. Without its __meta-0, and with --join, it has them from the others"));
                 }
-            }
+                Err(error) => tracing::warn!(%error, "a message about the metadata log cannot be read"),
+            },
             Input::SentSnapshot { to, is_sent } => self.engine.sent_snapshot(to, is_sent),
             Input::Read(reply) => {
                 self.last_read = self.last_read.wrapping_add(1);

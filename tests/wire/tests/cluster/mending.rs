@@ -278,6 +278,33 @@ fn the_last_replica_in_sync_leads_again_though_it_has_nothing_but_its_records() 
 }
 
 #[test]
+fn a_node_that_is_put_back_to_an_earlier_day_says_so_and_takes_nothing_from_the_others() {
+    let mut nodes = Nodes::start(3, ATTENTIVE);
+    let controller = agreed_metadata(&nodes).controller_id;
+    let id = nodes.ids().find(|id| *id != controller).expect("there are three");
+    let data = nodes.metadata_dir(id).parent().expect("its data directory").to_owned();
+    let earlier = data.with_extension("earlier");
+    nodes.stop(id);
+    assert!(std::process::Command::new("cp").arg("-r").args([&data, &earlier]).status().expect("cp").success());
+    nodes.start_all();
+    let topic = Filled { name: "t", value_len: 1_000, replicas: 3 };
+    topic.fill(&nodes);
+    let expected = topic.contents(&nodes, topic.leader(&nodes));
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+    nodes.kill(id);
+    nodes.empty(id);
+    fs::rename(&earlier, &data).expect("the copy");
+    // Only a controller knows what it has acknowledged, so this is to be the same one; where not, it just catches up.
+    if nodes.start_or_end(id).is_some() {
+        let said = nodes.log(id);
+        assert!(said.contains("a copy from earlier") && !said.contains("panicked"), "{said}");
+        fs::remove_dir_all(nodes.metadata_dir(id)).expect("its metadata");
+        nodes.start_all();
+    }
+    topic.all_are_equal_and_in_sync(&nodes, &expected);
+}
+
+#[test]
 fn damaged_metadata_come_back_from_the_others_and_stay_where_none_decide() {
     let mut nodes = Nodes::start(3, ATTENTIVE);
     let topic = Filled { name: "t", value_len: 1_000, replicas: 3 };

@@ -205,6 +205,19 @@ impl Nodes {
         (ended.code(), fs::read_to_string(&node.log).expect("its log"))
     }
 
+    /// Starts a node, and waits until it serves or has ended. How it has ended.
+    pub fn start_or_end(&mut self, id: i32) -> Option<ExitStatus> {
+        let settings = self.settings;
+        let node = self.node_mut(id);
+        node.start(settings);
+        let ended = eventually(&format!("node {id} serves or ends"), || {
+            let ended = node.process.as_mut().and_then(|process| process.try_wait().expect("a child"));
+            if ended.is_some() || is_ready(node.http) { Ok(ended) } else { Err("it does neither".to_owned()) }
+        });
+        node.process.take_if(|_| ended.is_some());
+        ended
+    }
+
     /// Waits until all that run serve.
     fn await_ready(&mut self) {
         eventually("every node serves", || {
