@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 
 use chronik_broker::Broker;
-use chronik_config::{BrokerConfig, FlushMode, Listener, SecurityProtocol};
+use chronik_config::{BrokerConfig, FlushMode, HostPort, Listener, SecurityProtocol};
 
 /// Prints it; nobody may be reading.
 pub fn print(broker: &Broker, config: &BrokerConfig, took_ms: u64) -> io::Result<()> {
@@ -15,6 +15,9 @@ pub fn print(broker: &Broker, config: &BrokerConfig, took_ms: u64) -> io::Result
     let bootstrap = match for_clients {
         // Its certificate may have no other name.
         Some((Listener { advertised: Some(advertised), tls: Some(_), .. }, _)) => advertised.to_string(),
+        Some((Listener { address: named, tls: Some(_), .. }, bound)) if !named.is_unspecified() => {
+            HostPort { port: bound.port(), ..named.clone() }.to_string()
+        }
         Some((_, address)) => reachable(*address),
         None => String::new(),
     };

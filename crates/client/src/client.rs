@@ -24,7 +24,7 @@ pub struct Client {
     pub(crate) net: Arc<dyn Net>,
     pub(crate) options: ClientOptions,
     bootstrap: Vec<HostPort>,
-    /// The bootstrap server that answered.
+    /// Who is asked what any broker knows.
     entry: Option<BrokerConnection>,
     brokers: BTreeMap<i32, HostPort>,
     controller_id: i32,
@@ -46,12 +46,13 @@ impl Client {
         &*self.net
     }
 
-    /// The first bootstrap server that can be used.
+    /// The first bootstrap server that can be used, or else any broker that they have told of.
     pub async fn any(&mut self) -> Result<&mut BrokerConnection, ClientError> {
         if self.entry.as_ref().is_none_or(BrokerConnection::is_broken) {
             self.entry = None;
             let mut failures = Vec::new();
-            for address in &self.bootstrap {
+            let others = self.brokers.values().filter(|address| !self.bootstrap.contains(address));
+            for address in self.bootstrap.iter().chain(others) {
                 match BrokerConnection::open(&*self.net, address, &self.options).await {
                     Ok(connection) => {
                         self.entry = Some(connection);

@@ -80,7 +80,7 @@ impl SubmitError {
     /// looking for another one.
     pub(crate) fn not_led(log: &dyn MetadataLog) -> Self {
         if log.has_failed() {
-            SubmitError::Failed { reason: "it takes nothing more until this node is started again".to_owned() }
+            SubmitError::Failed { reason: "this node has logged why, and takes nothing more".to_owned() }
         } else {
             SubmitError::NotController
         }

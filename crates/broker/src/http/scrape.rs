@@ -86,8 +86,13 @@ fn own(broker: &Monitored, seen: &Snapshot) -> String {
         broker.partitions.metrics().unclean_elections.clone(),
     );
     registry.register(
+        "truncated_records",
+        "Records that this node cut off since the leader does not have them, acknowledged or not",
+        broker.partitions.metrics().truncated_records.clone(),
+    );
+    registry.register(
         "lost_records",
-        "Committed records that this node cut off, since a leader was elected without them",
+        "Those of them that this node knew to be committed: a leader was elected without them",
         broker.partitions.metrics().lost_records.clone(),
     );
     let logs: Family<TopicLabel, Gauge> = Family::default();

@@ -39,7 +39,9 @@ pub(crate) struct LogMetrics {
     pub(crate) mended: Counter,
     /// Those that this broker asked for.
     pub(crate) unclean_elections: Counter,
-    /// Committed records that were cut off here, since a leader was elected without them.
+    /// Records that were cut off here, since the leader does not have them.
+    pub(crate) truncated_records: Counter,
+    /// Those of them that were known to be committed: a leader was elected without them.
     pub(crate) lost_records: Counter,
 }
 
@@ -54,6 +56,7 @@ impl Default for LogMetrics {
             isr_expands: AtomicU64::new(0),
             mended: Counter::default(),
             unclean_elections: Counter::default(),
+            truncated_records: Counter::default(),
             lost_records: Counter::default(),
         }
     }

@@ -15,8 +15,12 @@ const KEYS: usize = 30;
 
 /// `chronik ARGS` with this input.
 fn begin(nodes: &Nodes, args: &[&str]) -> Child {
+    begin_at(&nodes.peers(), args)
+}
+
+fn begin_at(bootstrap: &str, args: &[&str]) -> Child {
     let mut command = broker::command().expect("a binary");
-    command.args(args).args(["--bootstrap", &nodes.peers()]);
+    command.args(args).args(["--bootstrap", bootstrap]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary")
 }
 
@@ -96,13 +100,13 @@ fn other_partitions_are_written_and_read_while_a_leader_is_away() {
     assert_eq!(sorted(found), sorted(all), "every record once, and each key where it was");
 }
 
-/// Whichever leads the partition, and whichever is the controller.
+/// Whichever leads the partition, and whichever is the controller. It was told of the one that goes alone.
 #[test]
 fn who_measures_while_each_node_goes_sees_no_error() {
     let mut nodes = Nodes::start(3, &[]);
     run(&nodes, 0, &["topic", "create", TOPIC], "");
     for id in nodes.ids() {
-        let mut measuring = begin(&nodes, &["perf", "e2e", TOPIC, "-n", "3000"]);
+        let mut measuring = begin_at(&nodes.address(id).to_string(), &["perf", "e2e", TOPIC, "-n", "3000"]);
         run(&nodes, 0, &["consume", TOPIC, "--from", "beginning", "-c", &(3_000 * (id - 1) + 1).to_string()], "");
         assert!(measuring.try_wait().expect("a child").is_none(), "it was done before");
         nodes.kill(id);

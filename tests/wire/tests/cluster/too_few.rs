@@ -112,5 +112,6 @@ fn an_unclean_election_is_by_the_setting_alone_and_its_loss_is_counted() {
         }
     });
     assert!(nodes.log(leader).contains("committed records are lost"));
+    assert_eq!(counted("chronik_truncated_records_total 2\n"), 1);
     assert_eq!(run(&nodes, 0, &["consume", "t", "-e", "-f", "%s "], "").0, "first last ");
 }

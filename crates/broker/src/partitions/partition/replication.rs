@@ -2,6 +2,7 @@
 //! follows: what a leader's answer changes in the log.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,7 +14,7 @@ use chronik_replication::{
 use chronik_storage::{AppendError, ChangeError};
 use parking_lot::MutexGuard;
 use tokio::time::Instant;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::append_times::AppendTimes;
 use super::role::{Role, log_state};
@@ -142,12 +143,12 @@ impl Partition {
         let outcome = match step {
             Step::Append { begin_at } => self.append_from_leader(&mut state, begin_at, from, now_ms),
             Step::Truncate { to, lost } => {
-                self.report_lost(lost);
+                self.report_cut(to..known.end, lost);
                 let end = state.log.end_before(to).map_err(|e| e.to_string());
                 end.and_then(|end| self.cut(&mut state, end, |log| log.truncate_to(to)))
             }
             Step::StartAnew { at, lost } => {
-                self.report_lost(lost);
+                self.report_cut(at.max(known.start)..known.end, lost);
                 self.cut(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms))
             }
             Step::Ignore => return Followed::AsksAnew,
@@ -268,10 +269,15 @@ impl Partition {
         Ok(())
     }
 
-    fn report_lost(&self, lost: Option<std::ops::Range<Offset>>) {
+    /// `lost`: what of it is known to have been committed. After a crash that is as far as the last checkpoint says.
+    fn report_cut(&self, cut: Range<Offset>, lost: Option<Range<Offset>>) {
+        let (topic, partition) = (&self.topic, self.key.index);
+        if !cut.is_empty() {
+            self.metrics.truncated_records.inc_by(cut.end.abs_diff(cut.start));
+            info!(%topic, partition, from = cut.start, to = cut.end, "records that the leader does not have are cut off");
+        }
         if let Some(lost) = lost {
             self.metrics.lost_records.inc_by(lost.end.abs_diff(lost.start));
-            let (topic, partition) = (&self.topic, self.key.index);
             error!(%topic, partition, from = lost.start, to = lost.end, "committed records are lost: the leader was elected without them");
         }
     }
