@@ -4,6 +4,8 @@
 //! Written here rather than taken from a library: a user who does not exist has to get the same salt at every try, and delegation
 //! tokens come as an extension of the client's first message (KIP-48).
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
@@ -107,16 +109,38 @@ impl Credential {
     }
 
     /// What a user who does not exist is asked by, so that nobody learns who does: the same at each try, as `secret` is, and met by no
-    /// password. Salt and iterations look, by the name, as those of our tools, or of Apache Kafka's with either number of its manual.
-    pub fn of_nobody(hash: Hash, secret: &[u8], user: &str) -> Self {
+    /// password. Salt and iterations look, by the name, as those of one of the `others`, who do exist; without any, as those made here.
+    /// They change only when a new kind of credential comes among those, or the last of a kind goes.
+    pub fn of_nobody<'a>(hash: Hash, secret: &[u8], user: &str, others: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut kinds = BTreeSet::new();
+        kinds.extend(others.into_iter().map(|other| (SaltShape::of(&other.salt), other.iterations)));
         let chance = hash.hmac(secret, user.as_bytes());
-        let (salt, kind) = (&chance[..=SALT_BYTES], chance[hash.size() - 1] % 4);
-        let (salt, iterations) = match kind {
-            0 => (as_java_writes(salt), USUAL_ITERATIONS),
-            1 => (as_java_writes(salt), 2 * USUAL_ITERATIONS),
-            _ => (salt[..SALT_BYTES].to_vec(), USUAL_ITERATIONS),
+        let place = usize::from(chance[hash.size() - 1]) % kinds.len().max(1);
+        let (shape, iterations) =
+            kinds.into_iter().nth(place).unwrap_or((SaltShape::Bytes(SALT_BYTES), USUAL_ITERATIONS));
+        let salt = match shape {
+            SaltShape::Java => as_java_writes(&chance[..=SALT_BYTES]),
+            SaltShape::Bytes(count) => {
+                (0..u32::MAX).flat_map(|block| hash.hmac(&chance, &block.to_be_bytes())).take(count).collect()
+            }
         };
         Credential { salt, stored_key: Vec::new(), server_key: vec![0; hash.size()], iterations }
+    }
+}
+
+/// What a salt tells of the tool that made it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SaltShape {
+    /// So many random ones.
+    Bytes(usize),
+    /// The digits of a random number, as Apache Kafka's tools have it.
+    Java,
+}
+
+impl SaltShape {
+    fn of(salt: &[u8]) -> Self {
+        let is_number = salt.iter().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase());
+        if is_number && (20..=26).contains(&salt.len()) { SaltShape::Java } else { SaltShape::Bytes(salt.len()) }
     }
 }
 
@@ -388,17 +412,34 @@ mod tests {
         assert_eq!(attempt(credential.clone(), "päss", "x"), Ok(()));
         assert_eq!(attempt(credential.clone(), "pass", "x"), Err(ScramError::WrongPassword));
         assert_eq!(attempt(credential, "", "x"), Err(ScramError::WrongPassword));
-        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve");
+        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve", []);
         assert_eq!(of_nobody(), of_nobody());
         assert_eq!(attempt(of_nobody(), "", "x"), Err(ScramError::WrongPassword));
     }
 
     #[test]
-    fn the_salt_of_nobody_may_be_of_any_tool() {
-        let all = (0..100).map(|user| Credential::of_nobody(Hash::Sha256, b"secret", &user.to_string()));
-        let kind = |of: Credential| ((23..=26).contains(&of.salt.len()) && of.salt.is_ascii(), of.iterations);
-        let kinds: std::collections::BTreeSet<_> = all.map(kind).collect();
-        assert_eq!(Vec::from_iter(kinds), [(false, 4096), (true, 4096), (true, 8192)]);
+    fn the_salt_of_nobody_looks_as_those_of_the_users() {
+        let user =
+            |salt: &[u8], iterations| Credential::from_salted_password(Hash::Sha256, salt.to_vec(), b"", iterations);
+        let nobodies = |users: &[Credential]| {
+            Vec::from_iter(
+                (0..100).map(|name| Credential::of_nobody(Hash::Sha256, b"secret", &name.to_string(), users)),
+            )
+        };
+        let kinds = |users: &[Credential]| {
+            let length =
+                |of: &Credential| if of.salt.is_ascii() && of.salt.len() > 20 { None } else { Some(of.salt.len()) };
+            Vec::from_iter(BTreeSet::from_iter(nobodies(users).iter().map(|of| (length(of), of.iterations))))
+        };
+        let (ours, of_java) = (user(&[200; 16], 4096), user(b"1x2y3z4a5b6c7d8e9f0g1h2i3", 8192));
+        assert_eq!(kinds(&[]), [(Some(16), 4096)]);
+        assert_eq!(kinds(std::slice::from_ref(&ours)), [(Some(16), 4096)]);
+        assert_eq!(kinds(std::slice::from_ref(&of_java)), [(None, 8192)]);
+        let mut users = vec![ours, of_java, user(&[200; 64], 5000)];
+        assert_eq!(kinds(&users), [(None, 8192), (Some(16), 4096), (Some(64), 5000)]);
+        let before = nobodies(&users);
+        users.push(user(b"zzzzzzzzzzzzzzzzzzzzzzzz", 8192));
+        assert_eq!(nobodies(&users), before, "one more of a kind changes no salt");
     }
 
     /// A server that adds nothing to the client's nonce could replay what it once heard (CVE-2024-56128).

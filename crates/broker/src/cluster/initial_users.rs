@@ -12,7 +12,7 @@ use tracing::info;
 
 use crate::error::StartError;
 
-/// Only while nobody ever had a password: whom somebody has removed does not come back.
+/// Only while nobody ever had a password or a delegation token: whom somebody has removed does not come back.
 pub(crate) async fn create_initial_users<'a>(
     controller: &ControllerHandle,
     listeners: impl Iterator<Item = &'a SaslConfig>,
