@@ -98,12 +98,13 @@ impl Broker {
         // Settings alone are read again as they change.
         let settings = Arc::new(LiveSettings::new(settings, config.clone()));
         let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
-        let cut_off = watch::Sender::new(false);
+        let (cut_off, is_relieved) = (watch::Sender::new(false), watch::Sender::new(false));
         let network = Arc::new(Network {
             env: env.clone(),
             settings: settings.clone(),
             tls,
             cut_off: cut_off.subscribe(),
+            is_relieved: is_relieved.subscribe(),
             node_accounts: NodeAccounts::new(&config, &env.random),
             identity_providers,
             audit: audit.clone(),
@@ -195,7 +196,6 @@ impl Broker {
                 surveying: surveying.clone(),
             },
             audit: audit.clone(),
-            is_relieved: Arc::default(),
             clock: env.clock.clone(),
             controller: controller.clone(),
             quotas,
@@ -266,7 +266,7 @@ impl Broker {
             broker_epoch,
             interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
             disk: dir.subscribe(),
-            is_relieved: api.is_relieved.clone(),
+            is_relieved,
             cut_off,
             is_leaving: AtomicBool::new(false),
             is_wrong: watch::Sender::new(None),

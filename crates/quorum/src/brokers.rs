@@ -32,7 +32,7 @@ pub(crate) fn tell(
         let node = broker.broker_id;
         match silence_ms(node) {
             _ if !broker.fenced => tracing::info!(node, "the broker serves"),
-            None => tracing::info!(node, "the broker is fenced: its process ends"),
+            None => tracing::info!(node, "the broker is fenced: its process ends, or its disk takes nothing"),
             Some(ms) => {
                 tracing::warn!(node, "the broker is fenced: no heartbeat for {ms} ms");
                 metrics.silent_brokers.fetch_add(1, Ordering::Relaxed);

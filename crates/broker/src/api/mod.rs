@@ -7,7 +7,6 @@ mod outgoing;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -71,8 +70,6 @@ pub(crate) struct Api {
     pub(crate) cluster: cluster::Services,
     pub(crate) admin: admin::Services,
     pub(crate) audit: Arc<Audit>,
-    /// Whether others serve in place of this broker, whatever its metadata say. A consumer that stayed would wait for ever.
-    pub(crate) is_relieved: Arc<AtomicBool>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) controller: ControllerHandle,
     pub(crate) quotas: Arc<ClientQuotas>,
@@ -153,9 +150,6 @@ impl Api {
         header: RequestHeader,
         body: RequestBody,
     ) -> BoxFuture<'static, Handled> {
-        if self.is_relieved.load(Ordering::Relaxed) {
-            return Box::pin(async { Reply::Close("the disk is full, and other brokers serve".to_owned()).into() });
-        }
         let began = Instant::now();
         let quotas = self.image().quotas().clone();
         // Quotas are for clients: a follower that waits holds up every producer.

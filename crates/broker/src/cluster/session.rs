@@ -43,7 +43,7 @@ pub(crate) struct Session {
     pub(crate) interval: Duration,
     pub(crate) disk: watch::Receiver<DiskState>,
     /// See [`HeartbeatResponse::is_relieved`].
-    pub(crate) is_relieved: Arc<AtomicBool>,
+    pub(crate) is_relieved: watch::Sender<bool>,
     /// Whether this node is cut off from the others: said every few seconds while it is.
     pub(crate) cut_off: watch::Sender<bool>,
     pub(crate) is_leaving: AtomicBool,
@@ -93,7 +93,7 @@ impl Session {
                 let _ = timeout(SOON, session.reconciler.caught_up()).await;
                 let pause = session.beat().await;
                 let is_drained = session.controller.image().is_drained(session.applicant.node_id);
-                if is_drained || session.is_relieved.load(Ordering::Relaxed) {
+                if is_drained || *session.is_relieved.borrow() {
                     session.hand_over().await;
                 }
                 sleep(SOON.min(pause)).await;
@@ -148,7 +148,7 @@ impl Session {
         loop {
             sleep(FORSAKEN).await;
             // Nobody is there to say that others serve.
-            self.is_relieved.store(false, Ordering::Relaxed);
+            self.is_relieved.send_if_modified(std::mem::take);
             let is_cut_off = match self.applicant.is_cut_off(&self.controller.image(), &self.peers).await {
                 Ok(is_cut_off) => is_cut_off,
                 Err(reason) => return reason,
@@ -214,8 +214,11 @@ impl Session {
             return None;
         };
         let is_relieved = answer.as_ref().is_ok_and(|answer| answer.is_relieved);
-        if !self.is_relieved.swap(is_relieved, Ordering::Relaxed) && is_relieved {
-            warn!("the disk takes nothing: other brokers serve in place of this one until it does");
+        let is_new = self.is_relieved.send_if_modified(|known| std::mem::replace(known, is_relieved) != is_relieved);
+        if is_new && is_relieved {
+            warn!(
+                "the disk takes nothing: other brokers serve in place of this one until it does, and clients are sent to them"
+            );
         }
         if let (Ok(HeartbeatResponse { differs_from: Some(agreed), .. }), Some(own)) = (&answer, heartbeat.fingerprint)
         {

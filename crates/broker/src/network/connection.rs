@@ -53,8 +53,8 @@ const WAITED_FOR: &str = "a frame comes too slowly, answers are not read, or a q
 enum Ended {
     /// Only its time in the lobby has: the client has said who it is.
     Introduced,
-    /// This node is cut off from the others.
-    CutOff,
+    /// Its client is to ask other nodes: this one is cut off from them, or they serve in its place. That is logged once for all.
+    SentAway,
     ByPeer,
     Idle,
     ShuttingDown,
@@ -154,7 +154,7 @@ impl Connection {
     /// Serves it until it ends.
     pub(super) async fn serve(mut self: Box<Self>, mut chain: ClientChain) {
         let ended = match self.run(&mut chain).await {
-            Ended::CutOff if self.is_node => self.run(&mut chain).await,
+            Ended::SentAway if self.is_node => self.run(&mut chain).await,
             ended => ended,
         };
         self.end(ended).await;
@@ -163,6 +163,9 @@ impl Connection {
     async fn run(&mut self, chain: &mut ClientChain) -> Ended {
         let (network, authentication) = (self.network.clone(), self.authentication.clone());
         let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
+        // Requests that are under way then are given up. Who comes later is sent away at the first one: until then it may be a node.
+        let mut is_relieved = network.is_relieved.clone();
+        is_relieved.mark_unchanged();
         tokio::select! {
             biased;
             // First: a busy connection leaves nothing of its task's budget to timers behind it.
@@ -170,14 +173,15 @@ impl Connection {
             () = stays_unknown(authentication.as_deref()) => Ended::Refused("its client has not authenticated in time".to_owned()),
             ended = poll_fn(|cx| self.poll(cx)) => ended,
             () = stop.wait() => Ended::ShuttingDown,
-            () = sent_away(&network), if !self.is_node => Ended::CutOff,
+            () = cut_off(&network), if !self.is_node => Ended::SentAway,
+            Ok(()) = is_relieved.changed(), if !self.is_node => Ended::SentAway,
         }
     }
 
     async fn end(mut self: Box<Self>, ended: Ended) {
         let peer = self.origin.peer;
         match ended {
-            Ended::Introduced | Ended::CutOff | Ended::ByPeer | Ended::ShuttingDown => {
+            Ended::Introduced | Ended::SentAway | Ended::ByPeer | Ended::ShuttingDown => {
                 debug!(%peer, "connection closed")
             }
             Ended::Idle => {
@@ -199,7 +203,7 @@ impl Connection {
 
 /// Ends once a client is to ask other nodes, which it does when it loses its connection, and otherwise after minutes. One that has just
 /// come is served: this node may be all that is left.
-async fn sent_away(network: &Network) {
+async fn cut_off(network: &Network) {
     let (mut cut_off, came) = (network.cut_off.clone(), Instant::now());
     if cut_off.wait_for(|is_cut_off| *is_cut_off && came.elapsed() >= JUST_COME).await.is_err() {
         pending().await
@@ -381,20 +385,22 @@ impl Connection {
             }
             match handled.reply {
                 Reply::Response(answer) => self.output.push(answer),
-                Reply::Close(reason) => {
-                    self.closing = Some(Ended::Refused(reason));
-                    self.requests = Pipeline::default();
-                }
+                Reply::Close(reason) => self.close(Ended::Refused(reason)),
                 Reply::Silence => {}
                 Reply::Last(answer, reason) => {
                     self.is_told_why = true;
                     self.output.push(answer);
-                    self.closing = Some(Ended::Refused(reason));
-                    self.requests = Pipeline::default();
+                    self.close(Ended::Refused(reason));
                 }
             }
         }
         progress
+    }
+
+    /// Nothing more is answered: the connection ends once its output is written.
+    fn close(&mut self, ended: Ended) {
+        self.closing = Some(ended);
+        self.requests = Pipeline::default();
     }
 
     fn mute_for(&mut self, time: Duration) {
@@ -435,6 +441,10 @@ impl Connection {
             (None, Some(request)) => {
                 self.is_node = true;
                 (self.answer_node(request), Flow::AtOnce)
+            }
+            (None, None) if !self.is_node && *self.network.is_relieved.borrow() => {
+                self.close(Ended::SentAway);
+                return true;
             }
             (None, None) => self.answer_client(frame),
         };

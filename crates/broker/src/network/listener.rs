@@ -88,6 +88,9 @@ pub(crate) struct Network {
     pub(crate) tls: TlsListeners,
     /// Whether this node is cut off from the others: said every few seconds while it is.
     pub(crate) cut_off: watch::Receiver<bool>,
+    /// Whether others serve in place of this broker, whatever its metadata say: they are on its full disk, and stand still. A client that
+    /// stayed would wait for them, or for records that never come.
+    pub(crate) is_relieved: watch::Receiver<bool>,
     pub(crate) node_accounts: NodeAccounts,
     pub(crate) identity_providers: IdentityProviders,
     pub(crate) audit: Arc<Audit>,

@@ -1,13 +1,19 @@
 //! Producer ids, taken from the controller in blocks (KIP-730) and handed out one by one.
 
+use std::time::Duration;
+
 use chronik_metadata::request::{AllocateProducerIds, ProducerIdBlock};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 
 /// How many ids a block has, as in Kafka. A crash wastes the rest of one block.
 const BLOCK: i32 = 1_000;
+/// How long a producer waits for a block that was asked for on behalf of another. Where none comes, each in turn would wait for as long as
+/// the first has, and another broker may have ids.
+const IN_LINE: Duration = Duration::from_secs(2);
 
 pub(crate) struct ProducerIds {
     controller: ControllerHandle,
@@ -29,7 +35,8 @@ impl ProducerIds {
 
     /// An id that nobody had and nobody else will have.
     pub(crate) async fn next(&self) -> Result<i64, NoProducerId> {
-        let mut block = self.block.lock().await;
+        let late = |_| NoProducerId("the block of ids that was asked for has not come yet".to_owned());
+        let mut block = timeout(IN_LINE, self.block.lock()).await.map_err(late)?;
         if block.1 == 0 {
             let ProducerIdBlock { first, count } = self.allocate().await?;
             *block = (first, count);

@@ -91,6 +91,8 @@ struct State {
     accepted: Vec<(DamagedRange, Instant)>,
     /// When a leader was asked for more the last time, which may count on this replica since.
     fetched_at: Option<Instant>,
+    /// Why a leader's answer was not carried out, as it was logged last. It is asked again many times a second.
+    cannot_follow: Option<String>,
 }
 
 /// Appends that the high watermark is told of one by one. More of them wait only while it stands still.
@@ -149,6 +151,7 @@ impl Partition {
                 unheld: VecDeque::new(),
                 accepted: Vec::new(),
                 fetched_at: None,
+                cannot_follow: None,
             }),
             watches: Arc::default(),
             sync_ended: Condvar::new(),

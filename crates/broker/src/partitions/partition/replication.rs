@@ -159,11 +159,14 @@ impl Partition {
             }
             Step::AskForOffsets | Step::BackOff | Step::AwaitImage => return Followed::BacksOff,
         };
+        let logged = std::mem::replace(&mut state.cannot_follow, outcome.clone().err());
         match outcome {
             Ok(()) if is_cut => Followed::AsksAnew,
             Ok(()) => Followed::GoesOn,
             Err(reason) => {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot follow the leader now: {reason}");
+                if logged.as_ref() != Some(&reason) {
+                    warn!(topic = %self.topic, partition = self.key.index, "cannot follow the leader now: {reason}");
+                }
                 Followed::BacksOff
             }
         }
