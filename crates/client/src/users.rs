@@ -8,7 +8,7 @@ use chronik_protocol::messages::alter_user_scram_credentials_request::{
 use chronik_protocol::messages::describe_user_scram_credentials_request::UserName;
 use chronik_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use chronik_security::sasl::Mechanism;
-use chronik_security::scram::Hash;
+use chronik_security::scram::{Hash, SALT_BYTES};
 
 use crate::client::Client;
 use crate::error::{ApiError, ClientError, check};
@@ -56,7 +56,7 @@ impl Client {
         for change in changes {
             match change {
                 CredentialChange::Set { mechanism, password, iterations } => {
-                    let salt = Random::from_os().uuid().into_bytes().to_vec();
+                    let salt = Random::from_os().bytes(SALT_BYTES);
                     let hash = mechanism.hash().ok_or(ClientError::Unanswered("passwords of PLAIN"))?;
                     let salted_password = hash.salted_password(password.reveal(), &salt, *iterations);
                     upsertions.push(

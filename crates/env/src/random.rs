@@ -25,6 +25,13 @@ impl Random {
         self.0.lock().next_u64()
     }
 
+    /// So many, of which no bit tells anything, as some of a UUID do.
+    pub fn bytes(&self, count: usize) -> Vec<u8> {
+        let mut bytes = vec![0; count];
+        self.0.lock().fill_bytes(&mut bytes);
+        bytes
+    }
+
     /// A random (version 4) UUID, never one of Kafka's reserved ids (all zero, zero and one) nor one whose base64 form starts with a dash.
     pub fn uuid(&self) -> Uuid {
         loop {

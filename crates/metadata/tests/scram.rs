@@ -2,11 +2,12 @@
 
 mod common;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::error::AlterScramError;
 use chronik_metadata::request::{AlterScramCredentials, NewCredential, Request, ScramChange};
 use chronik_metadata::{Controller, Record, Response, snapshot};
+use chronik_security::scram::Hash;
 use common::controller;
 
 const SHA_256: i32 = 1;
@@ -88,4 +89,29 @@ fn a_first_user_who_was_removed_does_not_come_back() {
     assert!(!alter(&mut controller, first(), true).0.is_empty());
     assert_eq!(alone(&mut controller, set("admin", None)), Ok(()));
     assert_eq!(alter(&mut controller, first(), true).0, []);
+}
+
+#[test]
+fn the_kinds_of_credentials_are_those_that_somebody_has() {
+    let mut controller = controller(1);
+    let with = |iterations| Some(NewCredential { iterations, ..password(1) });
+    let steps = [
+        (set("a", with(4096)), 1),
+        (set("b", with(4096)), 1),
+        (set("c", with(8192)), 2),
+        (set("a", with(5000)), 3),
+        (set("b", with(4096)), 3),
+        (set("b", None), 2),
+        (set("c", with(5000)), 1),
+        (set("a", None), 1),
+        (set("c", None), 0),
+    ];
+    for (change, count) in steps {
+        assert_eq!(alone(&mut controller, change.clone()), Ok(()));
+        let image = controller.tip();
+        let had = Vec::from_iter(BTreeSet::from_iter(image.scram_credentials().values().map(|known| known.kind())));
+        let loaded = snapshot::decode(&snapshot::encode(image)).expect("a snapshot loads");
+        assert_eq!((had.len(), image.scram_kinds(Hash::Sha512).len()), (count, 0), "{change:?}");
+        assert_eq!([image.scram_kinds(Hash::Sha256), loaded.scram_kinds(Hash::Sha256)], [&*had; 2], "{change:?}");
+    }
 }

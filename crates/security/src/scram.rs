@@ -4,16 +4,14 @@
 //! Written here rather than taken from a library: a user who does not exist has to get the same salt at every try, and delegation
 //! tokens come as an extension of the client's first message (KIP-48).
 
-use std::collections::BTreeSet;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
-/// Bytes of a salt that is made here.
-const SALT_BYTES: usize = 16;
+/// Bytes of a salt that is made here. All their bits are random, as those that a user who does not exist is asked by.
+pub const SALT_BYTES: usize = 16;
 /// Iterations where nobody says how many: those of Kafka's tools.
 pub const USUAL_ITERATIONS: u32 = 4096;
 
@@ -108,16 +106,18 @@ impl Credential {
         Self::from_salted_password(hash, salt, &salted_password, iterations)
     }
 
+    pub fn kind(&self) -> CredentialKind {
+        CredentialKind { shape: SaltShape::of(&self.salt), iterations: self.iterations }
+    }
+
     /// What a user who does not exist is asked by, so that nobody learns who does: the same at each try, as `secret` is, and met by no
-    /// password. Salt and iterations look, by the name, as those of one of the `others`, who do exist; without any, as those made here.
-    /// They change only when a new kind of credential comes among those, or the last of a kind goes.
-    pub fn of_nobody<'a>(hash: Hash, secret: &[u8], user: &str, others: impl IntoIterator<Item = &'a Self>) -> Self {
-        let mut kinds = BTreeSet::new();
-        kinds.extend(others.into_iter().map(|other| (SaltShape::of(&other.salt), other.iterations)));
+    /// password. It is, by the name, of one of the `kinds` of those who do exist; without any, as those made here. So it changes only
+    /// when a new kind comes, or the last credential of one goes.
+    pub fn of_nobody(hash: Hash, secret: &[u8], user: &str, kinds: &[CredentialKind]) -> Self {
         let chance = hash.hmac(secret, user.as_bytes());
         let place = usize::from(chance[hash.size() - 1]) % kinds.len().max(1);
-        let (shape, iterations) =
-            kinds.into_iter().nth(place).unwrap_or((SaltShape::Bytes(SALT_BYTES), USUAL_ITERATIONS));
+        let ours = CredentialKind { shape: SaltShape::Bytes(SALT_BYTES), iterations: USUAL_ITERATIONS };
+        let CredentialKind { shape, iterations } = kinds.get(place).copied().unwrap_or(ours);
         let salt = match shape {
             SaltShape::Java => as_java_writes(&chance[..=SALT_BYTES]),
             SaltShape::Bytes(count) => {
@@ -128,8 +128,15 @@ impl Credential {
     }
 }
 
+/// What anybody learns of a credential by asking for its user, but for the salt itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CredentialKind {
+    shape: SaltShape,
+    iterations: u32,
+}
+
 /// What a salt tells of the tool that made it.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SaltShape {
     /// So many random ones.
     Bytes(usize),
@@ -370,6 +377,8 @@ fn unescaped(text: &str) -> Result<String, ScramError> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// The example of RFC 7677, which was made by another program.
@@ -412,7 +421,7 @@ mod tests {
         assert_eq!(attempt(credential.clone(), "päss", "x"), Ok(()));
         assert_eq!(attempt(credential.clone(), "pass", "x"), Err(ScramError::WrongPassword));
         assert_eq!(attempt(credential, "", "x"), Err(ScramError::WrongPassword));
-        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve", []);
+        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve", &[]);
         assert_eq!(of_nobody(), of_nobody());
         assert_eq!(attempt(of_nobody(), "", "x"), Err(ScramError::WrongPassword));
     }
@@ -422,8 +431,9 @@ mod tests {
         let user =
             |salt: &[u8], iterations| Credential::from_salted_password(Hash::Sha256, salt.to_vec(), b"", iterations);
         let nobodies = |users: &[Credential]| {
+            let kinds = Vec::from_iter(BTreeSet::from_iter(users.iter().map(Credential::kind)));
             Vec::from_iter(
-                (0..100).map(|name| Credential::of_nobody(Hash::Sha256, b"secret", &name.to_string(), users)),
+                (0..100).map(|name| Credential::of_nobody(Hash::Sha256, b"secret", &name.to_string(), &kinds)),
             )
         };
         let kinds = |users: &[Credential]| {

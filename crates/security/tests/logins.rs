@@ -49,7 +49,7 @@ impl Accounts for Known {
 
     fn scram(&self, hash: Hash, user: &str) -> Credential {
         let known = self.password(user).map(|password| Credential::new(hash, password, vec![1], 4096));
-        known.unwrap_or_else(|| Credential::of_nobody(hash, b"x", user, []))
+        known.unwrap_or_else(|| Credential::of_nobody(hash, b"x", user, &[]))
     }
 
     fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>) {

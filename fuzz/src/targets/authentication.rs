@@ -38,7 +38,7 @@ impl Accounts for Known {
     }
 
     fn scram(&self, hash: Hash, user: &str) -> Credential {
-        if user == "cy" { CREDENTIALS[hash as usize].clone() } else { Credential::of_nobody(hash, b"x", user, []) }
+        if user == "cy" { CREDENTIALS[hash as usize].clone() } else { Credential::of_nobody(hash, b"x", user, &[]) }
     }
 
     fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>) {

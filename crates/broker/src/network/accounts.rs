@@ -11,7 +11,7 @@ use chronik_security::Principal;
 use chronik_security::delegation::TokenHmac;
 use chronik_security::oauth::{Bearer, BearerError};
 use chronik_security::sasl::{Accounts, Mechanism, Proof};
-use chronik_security::scram::{Credential, Hash};
+use chronik_security::scram::{Credential, CredentialKind, Hash};
 
 use super::Network;
 use super::node_accounts::NodeAccount;
@@ -48,8 +48,8 @@ impl<'a> Known<'a> {
     }
 
     /// Made also where there is somebody, so that it takes as long.
-    fn nobody<'o>(&self, hash: Hash, name: &str, others: impl IntoIterator<Item = &'o Credential>) -> Credential {
-        Credential::of_nobody(hash, self.image.salt_secret(), name, others)
+    fn nobody(&self, hash: Hash, name: &str, kinds: &[CredentialKind]) -> Credential {
+        Credential::of_nobody(hash, self.image.salt_secret(), name, kinds)
     }
 
     fn is_of_nodes(&self, proof: &Proof) -> bool {
@@ -67,15 +67,14 @@ impl Accounts for Known<'_> {
     }
 
     fn scram(&self, hash: Hash, user: &str) -> Credential {
-        let users = self.image.scram_credentials().iter().filter(|((_, of), _)| *of == hash);
-        let nobody = self.nobody(hash, &format!("user {user}"), users.map(|(_, credential)| credential));
+        let nobody = self.nobody(hash, &format!("user {user}"), &self.image.scram_kinds(hash));
         let of_node = self.node().and_then(|node| node.scram(hash, user));
         of_node.or(self.image.scram_credentials().get(&(user.to_owned(), hash))).unwrap_or(&nobody).clone()
     }
 
     fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>) {
         // Another salt than of a user of this name: were they equal for nobody, they would tell who is somebody.
-        let nobody = self.nobody(hash, &format!("token {token_id}"), []);
+        let nobody = self.nobody(hash, &format!("token {token_id}"), &[]);
         let found = || {
             let digest = TokenHmac::new(self.config.delegation_tokens.as_ref()?.secret_key.reveal(), token_id).digest();
             let token = self.live_token(token_id).filter(|token| token.hmac_digest == digest)?;

@@ -3,7 +3,7 @@
 use chronik_config::{BrokerConfig, NodeLogin};
 use chronik_env::random::Random;
 use chronik_metadata::Image;
-use chronik_security::scram::{Credential, Hash, USUAL_ITERATIONS};
+use chronik_security::scram::{Credential, Hash, SALT_BYTES, USUAL_ITERATIONS};
 
 /// By listener.
 pub(crate) struct NodeAccounts(Vec<(usize, NodeAccount)>);
@@ -17,7 +17,7 @@ pub(super) struct NodeAccount {
 impl NodeAccounts {
     pub(crate) fn new(config: &BrokerConfig, random: &Random) -> Self {
         let account = |login: &NodeLogin| {
-            let salt = random.uuid().into_bytes().to_vec();
+            let salt = random.bytes(SALT_BYTES);
             let hash = login.mechanism.hash();
             let credential = hash.map(|hash| Credential::new(hash, login.password.reveal(), salt, USUAL_ITERATIONS));
             NodeAccount { login: login.clone(), credential }

@@ -9,7 +9,7 @@ use chronik_security::acl::AclBinding;
 use imbl::OrdMap;
 
 use super::partition::Partition;
-use super::{Broker, Configs, DRAIN, Image, RESOURCE_BROKER, RESOURCE_TOPIC, acl_record, scram};
+use super::{Broker, Configs, DRAIN, Image, RESOURCE_BROKER, RESOURCE_TOPIC, acl_record};
 use crate::record::{
     AclRecord, ClusterCreated, Config, ControllerElected, FeatureLevel, FinalizedFeature, Id, PartitionChange,
     PartitionRecord, ProducerIds, Record, RegisterBroker, RemoveTopic, SaltSecret, TopicRecord, UnregisterBroker,
@@ -54,9 +54,9 @@ impl Image {
             Record::RemoveConsumerMembers(r) => self.groups.remove_consumer_members(r),
             Record::ConsumerTarget(r) => self.groups.put_consumer_target(r),
             Record::ClientQuota(r) => self.quotas.set(r),
-            Record::ScramCredential(r) => scram::set(&mut self.scram_credentials, r),
+            Record::ScramCredential(r) => self.scram.set(r),
             Record::SaltSecret(r) => self.salt_secret = r.secret.as_slice().into(),
-            Record::RemoveScramCredential(r) => scram::remove(&mut self.scram_credentials, r),
+            Record::RemoveScramCredential(r) => self.scram.remove(r),
             Record::DelegationToken(r) => drop(self.delegation_tokens.insert(r.token_id.clone(), Arc::new(r.clone()))),
             Record::RemoveDelegationToken(r) => drop(self.delegation_tokens.remove(&r.token_id)),
             Record::Acl(r) => self.change_acl(r, |acls, acl| acls.insert(acl)),
@@ -256,7 +256,7 @@ impl Image {
         }
         self.groups.for_each_record(&mut visit);
         self.quotas.for_each_record(&mut visit);
-        scram::for_each_record(&self.scram_credentials, &mut visit);
+        self.scram.for_each_record(&mut visit);
         self.delegation_tokens.values().for_each(|token| visit(&Record::DelegationToken((**token).clone())));
         if !self.salt_secret.is_empty() {
             visit(&Record::SaltSecret(SaltSecret { secret: self.salt_secret.to_vec() }));

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_security::Acls;
+use chronik_security::scram::{CredentialKind, Hash};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use prost::Message;
@@ -125,7 +126,7 @@ pub struct Image {
     next_producer_id: i64,
     groups: Groups,
     quotas: ClientQuotas,
-    scram_credentials: ScramCredentials,
+    scram: scram::Scram,
     delegation_tokens: OrdMap<String, Arc<DelegationTokenRecord>>,
     salt_secret: Arc<[u8]>,
     acls: Acls,
@@ -158,7 +159,7 @@ impl Default for Image {
             next_producer_id: 0,
             groups: Groups::default(),
             quotas: ClientQuotas::default(),
-            scram_credentials: ScramCredentials::new(),
+            scram: scram::Scram::default(),
             delegation_tokens: OrdMap::new(),
             salt_secret: Arc::default(),
             acls: Acls::default(),
@@ -380,7 +381,12 @@ impl Image {
 
     /// What is kept of users' passwords.
     pub fn scram_credentials(&self) -> &ScramCredentials {
-        &self.scram_credentials
+        &self.scram.credentials
+    }
+
+    /// Of which kinds those of one mechanism are: each once, in the same order on every node.
+    pub fn scram_kinds(&self, hash: Hash) -> Vec<CredentialKind> {
+        self.scram.kinds(hash)
     }
 
     /// By id, with those that have expired and are not removed yet.
@@ -427,7 +433,7 @@ impl Image {
             + self.quorum().map(|member| size_of::<QuorumMember>() + 32 + member.host.len()).sum::<usize>()
             + self.groups.memory_bytes()
             + self.quotas.memory_bytes()
-            + scram::memory_bytes(&self.scram_credentials)
+            + self.scram.memory_bytes()
             + self.delegation_tokens.values().map(|token| 480 + token.encoded_len()).sum::<usize>()
             + self.acls.memory_bytes()
             + self.features.keys().map(|name| 16 + 32 + name.len()).sum::<usize>()

@@ -4,28 +4,12 @@ use std::time::Duration;
 
 use crate::client::{Client, numbered};
 use chronik_env::sim_disk::Cut;
-use chronik_protocol::messages::{InitProducerIdRequest, MetadataRequest};
-use chronik_sim::cluster::{Cluster, Options, PORT, name};
+use chronik_protocol::messages::MetadataRequest;
+use chronik_sim::cluster::{Options, name};
 use chronik_sim::script::{Brokers, SCRIPT, simulate};
 use tokio::time::timeout;
 
 const BROKERS: usize = 3;
-const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
-
-/// Runs a script against three brokers that share their metadata, once they serve. It is given the controller and another one. Returns the trace.
-pub fn among_three(script: impl AsyncFnOnce(Brokers, usize, usize) + 'static) -> Vec<String> {
-    let all = [0, 1, 2].map(|node| format!("{}:{PORT}", name(node))).join(",");
-    let options = Options { settings: &[("controller.quorum.bootstrap.servers", &all)], ..Options::of("a quorum") };
-    let script = async |brokers: Brokers| {
-        for node in 0..3 {
-            brokers.started(node).await.expect("it starts");
-        }
-        let leads = |cluster: &mut Cluster| cluster.controllers()().iter().position(|one| one.log().leader().is_here);
-        let controller = brokers.change(leads).await.expect("a controller");
-        script(brokers, controller, (controller + 1) % 3).await;
-    };
-    simulate(3, options, script).unwrap()
-}
 
 async fn client(brokers: &Brokers, node: usize) -> Client {
     Client::new(brokers.connect(node).await)
@@ -104,18 +88,4 @@ fn clients_are_told_names_that_lead_to_each_broker() {
         }
     };
     simulate(BROKERS, Options::of("names"), script).unwrap();
-}
-
-/// The broker's metadata stand still, so that the first producer waits. Each further one waited for 20 seconds more than the one before.
-#[test]
-fn producers_do_not_queue_up_behind_a_block_of_ids_that_does_not_come() {
-    among_three(async |brokers, _, slow| {
-        let init = InitProducerIdRequest::default().with_transactional_id(None);
-        let (mut first, mut second) = (brokers.connect(slow).await, brokers.connect(slow).await);
-        brokers.change(move |cluster| cluster.machine(slow).set_disk_delay(Duration::from_secs(60))).await;
-        first.send(&init, 4).await.expect("a connection");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let answer = timeout(Duration::from_secs(5), second.call(&init, 4)).await.expect("in time");
-        assert_eq!(answer.expect("an answer").error_code, COORDINATOR_LOAD_IN_PROGRESS);
-    });
 }

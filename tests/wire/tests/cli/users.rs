@@ -1,5 +1,9 @@
 //! Who may log in where the listener asks, and what the command line does about it.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use chronik_protocol::request;
 use chronik_wire_tests::broker::Broker;
 
 use crate::cli::Cli;
@@ -48,6 +52,38 @@ fn only_who_has_a_password_is_let_in() {
     topics(1, &login(&cli, "SCRAM-SHA-256", "ann", "secret"));
     let left = cli.run(0, &["user", "list", "--command-config", &admin]).lines();
     assert_eq!(left[left.len() - 2..], ["admin SCRAM-SHA-256 4096", "admin SCRAM-SHA-512 4096"]);
+}
+
+/// What anybody is told who begins to log in under a name.
+fn salt_of(broker: &Broker, user: &str) -> Vec<u8> {
+    let mut conn = broker.connect().expect("a connection");
+    let handshake = SaslHandshakeRequest::default().with_mechanism("SCRAM-SHA-256".into());
+    let first = SaslAuthenticateRequest::default().with_auth_bytes(format!("n,,n={user},r=nonce").into());
+    conn.send(&request::encode(&handshake, 1, 1, "salts").expect("a request")).expect("sent");
+    conn.recv().expect("an answer");
+    conn.send(&request::encode(&first, 1, 2, "salts").expect("a request")).expect("sent");
+    let answer = request::decode_response::<SaslAuthenticateRequest>(conn.recv().expect("an answer").into(), 1);
+    let told = String::from_utf8(answer.expect("readable").1.auth_bytes.to_vec()).expect("text");
+    BASE64.decode(told.split(',').find_map(|part| part.strip_prefix("s=")).expect("a salt")).expect("Base64")
+}
+
+/// Those of users were UUIDs, of which six bits are always the same, and those of nobody were not.
+#[test]
+fn no_bit_of_a_salt_tells_whether_there_is_such_a_user() {
+    let broker = Broker::start_with(&SASL).expect("a broker");
+    let cli = Cli::to(broker.address.to_string());
+    let admin = login(&cli, "SCRAM-SHA-256", "admin", "first");
+    // By chance a bit is the same in so many once in eight million times.
+    let names = |kind: &str| Vec::from_iter((0..32).map(|number| format!("{kind}-{number}")));
+    for name in names("user") {
+        cli.run_given(0, &["user", "add", &name, "--command-config", &admin], "secret\n");
+    }
+    for kind in ["user", "nobody"] {
+        let salts = names(kind).into_iter().map(|name| salt_of(&broker, &name).try_into().expect("16 bytes"));
+        let (ones, zeros) =
+            salts.map(u128::from_be_bytes).fold((0, 0), |(ones, zeros), salt| (ones | salt, zeros | !salt));
+        assert_eq!((ones, zeros), (u128::MAX, u128::MAX), "{kind}");
+    }
 }
 
 /// As scripts for Kafka make users.

@@ -19,7 +19,7 @@ use chronik_protocol::messages::{
 use chronik_protocol::{StrBytes, base64};
 use chronik_security::Principal;
 use chronik_security::delegation::TokenHmac;
-use chronik_security::scram::{Credential, Hash, USUAL_ITERATIONS};
+use chronik_security::scram::{Credential, Hash, SALT_BYTES, USUAL_ITERATIONS};
 
 use super::Context;
 use crate::handlers::text;
@@ -83,10 +83,9 @@ async fn make(
     if kinds.any(|kind| kind != Principal::USER) {
         return Err(ErrorCode::InvalidPrincipalType);
     }
-    let random = || env.random.uuid().into_bytes().to_vec();
     let token_id = base64::encode_id(env.random.uuid());
     let hmac = TokenHmac::new(config.secret_key.reveal(), &token_id);
-    let (password, salts) = (hmac.password(), Hash::ALL.map(|hash| (hash, random())));
+    let (password, salts) = (hmac.password(), Hash::ALL.map(|hash| (hash, env.random.bytes(SALT_BYTES))));
     // One at a time: every user may ask, and the threads that may block are few.
     let turn = cx.broker.deriving_credentials.clone().lock_owned().await;
     let derive = move || {
@@ -104,7 +103,7 @@ async fn make(
         period_ms: config.expiry_time_ms,
         max_lifetime_ms: at_most(request.max_lifetime_ms, config.max_lifetime_ms),
         hmac_digest: hmac.digest(),
-        salt_secret: random(),
+        salt_secret: env.random.uuid().into_bytes().to_vec(),
     };
     let decided = cx.broker.controller.create_delegation_token(new).await.map_err(|e| e.code())?;
     Ok((decided.map_err(|e| e.code())?, hmac))
