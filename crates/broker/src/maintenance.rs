@@ -35,13 +35,9 @@ pub(crate) struct Maintained {
     pub(crate) stop: Stop,
 }
 
-/// Starts the maintenance of a broker on the control plane; it ends with the broker.
-pub(crate) fn start(broker: &Arc<Maintained>) {
-    let retention = Duration::from_millis(broker.settings.config().log_retention_check_interval_ms.max(1));
-    // What a crash has to scan is at most what was appended since.
-    let checkpoint = Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
+/// Looks at the disk from now on. From the first heartbeat, which tells of it: what is left of the start may wait for room.
+pub(crate) fn watch_disk(broker: &Arc<Maintained>) {
     repeat(broker, Arc::default(), LOOK_EVERY, |broker| {
-        broker.audit.turn_windows();
         broker.dir.check_in_place();
         if broker.controller.log().met_full_disk() {
             broker.dir.room().refused(&io::ErrorKind::StorageFull.into());
@@ -51,6 +47,14 @@ pub(crate) fn start(broker: &Arc<Maintained>) {
             broker.dir.fail("the metadata log failed");
         }
     });
+}
+
+/// Starts the other maintenance of a broker on the control plane; it ends with the broker.
+pub(crate) fn start(broker: &Arc<Maintained>) {
+    let retention = Duration::from_millis(broker.settings.config().log_retention_check_interval_ms.max(1));
+    // What a crash has to scan is at most what was appended since.
+    let checkpoint = Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
+    repeat(broker, Arc::default(), LOOK_EVERY, |broker| broker.audit.turn_windows());
     repeat(broker, Arc::default(), LOOK_EVERY, |broker| broker.partitions.look_after_isrs());
     // Each goes through all partitions, which may take long: one at a time, they leave threads to who waits for an answer.
     let long = Arc::<Mutex<()>>::default();

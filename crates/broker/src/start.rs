@@ -271,6 +271,7 @@ impl Broker {
             is_leaving: AtomicBool::new(false),
             is_wrong: watch::Sender::new(None),
         });
+        maintenance::watch_disk(&maintained);
         session.start(Stop::new(&stopping));
         session.settled().await;
         // They may need others that are only starting.
@@ -278,7 +279,7 @@ impl Broker {
         let patience = if is_alone { Duration::ZERO } else { patience };
         let sasl = config.listeners.iter().filter_map(|listener| listener.sasl.as_ref());
         share_min_insync_replicas(&controller, config.node_id, min_insync_replicas).await;
-        create_initial_users(&controller, sasl, &env.random).await?;
+        create_initial_users(&controller, sasl, &env.random, patience).await?;
         create_initial_topics(&controller, &initial_topics, &settings, patience).await?;
         let api = Arc::new(api);
         network.api.open(api.clone());

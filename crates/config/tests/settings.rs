@@ -238,6 +238,14 @@ fn a_tls_listener_is_read_and_its_own_keys_count_first() {
 }
 
 #[test]
+fn one_known_cipher_suite_among_older_ones_is_enough() {
+    let text = "listeners=SSL://127.0.0.1:1\nssl.keystore.location=/a\n\
+        ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA,TLS_AES_256_GCM_SHA384";
+    let listeners = broker(text).listeners;
+    assert!(listeners[0].tls.as_ref().expect("TLS").cipher_suites.contains(&"TLS_AES_256_GCM_SHA384".to_owned()));
+}
+
+#[test]
 fn a_tls_listener_that_cannot_work_is_refused() {
     let keys = "ssl.keystore.location=/a\n";
     for (text, part) in [

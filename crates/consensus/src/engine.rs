@@ -355,6 +355,24 @@ impl Engine {
         self.settle();
     }
 
+    /// For a leader that cannot write: hands the leadership to another voter, where those that live and have written more than this one are a
+    /// majority. They hear its heartbeats, and would not elect one of their own. Where all disks are as bad nothing happens.
+    pub fn transfer_to_one_ahead(&mut self) {
+        let progress = self.progress();
+        let Some(own) = progress.iter().find(|one| one.member == self.options.id) else { return };
+        let members = self.node.raft.prs();
+        let is_ahead = |one: &&Progress| {
+            let lives = one.silent_ticks < self.options.election_ticks as u64;
+            lives && one.log_end > own.log_end && members.conf().voters().contains(one.member)
+        };
+        let ahead = progress.iter().filter(is_ahead);
+        if members.has_quorum(&ahead.clone().map(|one| one.member).collect())
+            && let Some(furthest) = ahead.max_by_key(|one| one.log_end)
+        {
+            self.transfer(furthest.member);
+        }
+    }
+
     /// A write is durable, and with it all before it.
     pub fn written(&mut self, write: &Write) {
         self.written = if planted(Fault::WritesOutOfOrder) { self.given_out } else { write.number };

@@ -318,6 +318,19 @@ fn cipher_suites_have_javas_names() {
     assert_eq!(crate::provider(&named[..2]).cipher_suites.len(), 2);
 }
 
+/// Lists that people keep are from before TLS 1.3, and have suites that are not offered here.
+#[tokio::test]
+async fn of_a_list_of_cipher_suites_those_are_offered_that_are_known() {
+    let authority = Authority::new("ours");
+    let cipher_suites = ["TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"].map(str::to_owned);
+    let broker = TlsConfig { cipher_suites: cipher_suites.into(), ..listener(authority.store_of("broker")) };
+    let client = |versions| ClientTls { versions, ..trusting(authority.trusted()) };
+    let newest = TlsVersions { v1_2: false, v1_3: true };
+    assert_eq!(meet(&broker, &client(BOTH), "localhost").await, Ok(None));
+    assert!(meet(&broker, &client(newest), "localhost").await.is_err());
+    assert!(Server::load(&TlsConfig { versions: newest, ..broker }, &RealDisk).is_err(), "nobody could connect");
+}
+
 /// As Java's `X500Principal.getName` has it.
 #[test]
 fn subjects_are_written_as_java_writes_them() {

@@ -13,7 +13,7 @@ use crate::error::StartError;
 use crate::settings::LiveSettings;
 
 /// Between two tries.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// A topic that is there is left as it is, whatever its partitions and settings. Those that need more brokers than there are wait for them,
 /// at most for `patience`.

@@ -2,7 +2,7 @@
 //!
 //! They are keyed by name, as Kafka's are, so an entry must be gone from the disk before its directory may stand for another topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -31,6 +31,8 @@ struct Entries {
     high_watermark: ByPartition,
     compacted: ByPartition,
     lost_before: ByPartition,
+    /// Those that are lowered here by [`Checkpoints::cut`], and may not be in the files: there was no room for that.
+    unwritten_cuts: BTreeSet<(String, PartitionId)>,
     /// Whether this is not what the files say.
     changed: bool,
 }
@@ -48,6 +50,7 @@ impl Checkpoints {
             read => Some(read?),
         };
         let entries = Entries {
+            unwritten_cuts: BTreeSet::new(),
             recovery_point: read(checkpoint::RECOVERY_POINT)?,
             log_start: read(checkpoint::LOG_START)?,
             changed: high_watermark.is_none(),
@@ -115,7 +118,7 @@ impl Checkpoints {
     /// Durably notes that a log is about to end at `end`: nothing of it is above that any more.
     pub(crate) fn cut(&self, topic: &str, index: PartitionId, end: Offset) -> io::Result<()> {
         let name = (topic.to_owned(), index);
-        let is_cut = {
+        let is_unwritten = {
             let mut entries = self.entries.lock();
             let Entries { recovery_point, log_start, high_watermark, compacted, .. } = &mut *entries;
             let mut is_cut = false;
@@ -128,10 +131,17 @@ impl Checkpoints {
             if entries.lost_before.get(&name).is_some_and(|lost_before| *lost_before > end) {
                 is_cut = entries.lost_before.remove(&name).is_some();
             }
-            entries.changed |= is_cut;
-            is_cut
+            if is_cut {
+                entries.changed = true;
+                entries.unwritten_cuts.insert(name.clone());
+            }
+            entries.unwritten_cuts.contains(&name)
         };
-        if is_cut { self.write() } else { Ok(()) }
+        if is_unwritten {
+            self.write()?;
+            self.entries.lock().unwritten_cuts.remove(&name);
+        }
+        Ok(())
     }
 
     /// Forgets a partition; on disk with the next [`Checkpoints::write`].
@@ -142,6 +152,7 @@ impl Checkpoints {
         let known = [recovery_point, log_start, high_watermark, compacted, lost_before]
             .map(|offsets| offsets.remove(&name).is_some());
         entries.changed |= known.contains(&true);
+        entries.unwritten_cuts.remove(&name);
     }
 
     /// Writes the files, durably, unless they are as they should be. Where that fails for more than a

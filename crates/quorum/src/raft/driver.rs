@@ -486,6 +486,8 @@ impl Driver {
                 if is_full {
                     self.published.note_full_disk();
                 }
+                // Not by the image, as when a broker goes: it stands still, and may not know of those that serve by now.
+                self.engine.transfer_to_one_ahead();
                 self.paused_until = self.tick + PAUSE_TICKS;
                 writes.into_iter().rev().for_each(|write| self.writes.push_front(write));
             }

@@ -290,7 +290,7 @@ pub fn quota_frame(key: &'static str, value: f64) -> Bytes {
     request::encode(&quota_request(key, value), ALTER_QUOTAS, 1, "raw").expect("a request")
 }
 
-fn produce_request(topic: &str, acks: i16, value: &str) -> ProduceRequest {
+pub fn produce_request(topic: &str, acks: i16, value: &str) -> ProduceRequest {
     let mut builder = BatchBuilder::new();
     builder.push(TIMESTAMP_MS, None, Some(value.as_bytes()), &[]);
     let batch = builder.build().expect("one record fits");

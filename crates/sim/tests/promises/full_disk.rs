@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use crate::client::{Client, disk, numbered};
-use crate::cluster::among_three;
+use crate::three::{among_three, creation, init_producer_id, replicated, soon, until_fenced};
 use chronik_env::fs::Disk;
-use chronik_env::sim_disk::SimDisk;
-use chronik_protocol::messages::create_topics_request::CreatableTopic;
-use chronik_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest, TopicName};
-use chronik_sim::cluster::Cluster;
+use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest};
 use chronik_sim::lone::{Lone, simulate};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, sleep, timeout};
@@ -115,24 +113,19 @@ fn a_broker_below_the_mark_is_not_ready_and_says_why() {
     });
 }
 
-fn creation(topic: &'static str, partitions: i32) -> CreateTopicsRequest {
-    let topic = CreatableTopic::default().with_name(TopicName(topic.into()));
-    CreateTopicsRequest::default().with_topics(vec![topic.with_num_partitions(partitions).with_replication_factor(3)])
-}
-
 /// Both wait until the metadata here have what the controller has decided, for which there is no room. Two producers that started then
 /// waited for 20 and 40 seconds.
 #[test]
 fn requests_that_are_under_way_when_others_take_over_keep_no_client() {
-    among_three(async |brokers, _, full| {
-        let init = InitProducerIdRequest::default().with_transactional_id(None);
+    among_three(async |brokers, [controller, full, _]| {
+        let init = init_producer_id();
         let mut producers = [brokers.connect(full).await, brokers.connect(full).await];
         let mut admin = brokers.connect(full).await;
         brokers.change(move |cluster| cluster.disk(full).set_capacity(0)).await;
         for producer in &mut producers {
             producer.send(&init, 4).await.expect("a connection");
         }
-        admin.send(&creation("t", 1), 5).await.expect("a connection");
+        admin.send(&creation(&[controller]), 5).await.expect("a connection");
         let sent_away = async {
             for producer in &mut producers {
                 producer.receive::<InitProducerIdRequest>(4).await.expect_err("the connection ends");
@@ -149,16 +142,10 @@ fn requests_that_are_under_way_when_others_take_over_keep_no_client() {
 /// Its log may be on that disk. It wrote 170 lines a second: one for each client that it sent away, and for each try to follow.
 #[test]
 fn a_broker_for_which_others_serve_does_not_say_so_over_and_over() {
-    let trace = among_three(async |brokers, controller, full| {
-        let mut client = Client::new(brokers.connect(controller).await);
-        assert_eq!(client.call(&creation("t", 1), 5).await.topics[0].error_code, 0);
-        sleep(SOON).await;
-        let leader =
-            |cluster: &mut Cluster| Some(cluster.controllers()()[0].image().topic("t")?.partitions()[0].leader);
-        let leader = brokers.change(leader).await.expect("a topic") as usize - 1;
-        let full = if leader == full { (full + 1) % 3 } else { full };
+    let trace = among_three(async |brokers, [leader, full, other]| {
+        let mut client = replicated(&brokers, &[leader, full, other]).await;
         brokers.change(move |cluster| cluster.disk(full).set_capacity(0)).await;
-        assert_eq!(Client::new(brokers.connect(leader).await).produce("t", 1, "value").await.0, 0);
+        assert_eq!(client.produce("t", 1, "value").await.0, 0);
         sleep(SOON).await;
         for _ in 0..20 {
             assert_eq!(Client::new(brokers.connect(full).await).try_produce("t", 1, "value").await, None);
@@ -167,4 +154,18 @@ fn a_broker_for_which_others_serve_does_not_say_so_over_and_over() {
     let times = |said: &str| trace.iter().filter(|line| line.contains(said)).count();
     let said = ["other brokers serve", "cannot follow the leader now"].map(times);
     assert_eq!(said, [1, 1], "{}", trace.join("\n"));
+}
+
+/// To the controller the other one is fenced for ever, and so too few serve for it to be relieved. Nothing was decided until it had room.
+#[test]
+fn a_controller_without_room_hands_over_whatever_its_metadata_say() {
+    among_three(async |brokers, [full, restarted, other]| {
+        brokers.stop(restarted).await;
+        brokers.change(move |cluster| cluster.crash(restarted, Cut::Process)).await;
+        brokers.change(move |cluster| cluster.disk(full).set_capacity(0)).await;
+        brokers.change(move |cluster| cluster.start(restarted)).await;
+        soon(&brokers, "it is registered", brokers.started(restarted)).await.expect("it starts");
+        until_fenced(&brokers, other, full).await;
+        replicated(&brokers, &[restarted, other]).await;
+    });
 }

@@ -10,7 +10,9 @@ use chronik_env::net::Stream;
 use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::messages::{ApiVersionsRequest, CreatePartitionsRequest};
 use chronik_protocol::request;
+use chronik_sim::cluster::Options;
 use chronik_sim::lone::{simulate, simulate_slow};
+use chronik_sim::script::{self, Brokers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -371,4 +373,33 @@ fn http_requests_that_drip_do_not_keep_the_health_check_out() {
         timeout(seconds(2), asking.read_exact(&mut answer)).await.expect("in time").expect("an answer");
         assert_eq!(&answer, b"HTTP/1.1 200");
     });
+}
+
+#[test]
+fn a_listener_lets_in_no_more_new_connections_than_its_own_rate() {
+    let settings = [
+        ("listeners", "PLAINTEXT://0.0.0.0:9092,RARE://0.0.0.0:9094"),
+        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,RARE:PLAINTEXT"),
+        ("listener.name.rare.max.connection.creation.rate", "1"),
+    ];
+    let script = async |brokers: Brokers| {
+        brokers.started(0).await.expect("it starts");
+        let answered = async |port| {
+            let mut streams = Vec::new();
+            for _ in 0..40 {
+                streams.push(brokers.dial(0, port).await);
+            }
+            let mut answered = 0;
+            for mut stream in streams {
+                let is_asked = stream.write_all(&question()).await.is_ok();
+                answered += usize::from(is_asked && is_answered(&mut *stream).await);
+            }
+            answered
+        };
+        // A rate is one over `quota.window.num` seconds, of which the last has only begun.
+        assert_eq!((answered(9094).await, answered(9092).await), (10, 40));
+        sleep(seconds(20)).await;
+        assert_eq!(answered(9094).await, 10);
+    };
+    script::simulate(1, Options { settings: &settings, ..Options::of("a rate") }, script).unwrap();
 }

@@ -187,28 +187,41 @@ fn told_by(address: SocketAddr) -> (String, i32) {
 #[test]
 fn the_image_takes_a_password_from_where_it_is_kept() {
     let address = free_address().expect("a free port");
-    let listeners = format!("SASL_PLAINTEXT://{address}");
-    let login = |password| {
+    let (cli, listeners) = (Cli::to(address.to_string()), format!("SASL_PLAINTEXT://{address}"));
+    let login = |password: &str| {
         format!(
             "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"{password}\";"
         )
     };
-    let of_broker = login("${env:KEPT}");
-    let variables = [
-        ("KAFKA_LISTENERS", &*listeners),
-        ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-256"),
-        ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SCRAM-SHA-256_SASL_JAAS_CONFIG", &of_broker),
-        ("KAFKA_CONFIG_PROVIDERS", "env"),
-        ("KAFKA_CONFIG_PROVIDERS_ENV_CLASS", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
-        ("KEPT", "secret"),
-    ];
-    let _broker = Broker::start_as_image(address, &variables).unwrap_or_else(|e| panic!("{e}"));
-    let cli = Cli::to(address.to_string());
-    for (code, password) in [(0, "secret"), (1, "${env:KEPT}")] {
-        let text = format!(
-            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config={}\n",
-            login(password)
-        );
-        cli.run(code, &["topic", "list", "--command-config", &cli.file("client", &text)]);
+    let start = |class: &str, reference: &str| {
+        let (of_broker, class) = (login(reference), format!("org.apache.kafka.common.config.provider.{class}"));
+        let variables = [
+            ("KAFKA_LISTENERS", &*listeners),
+            ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-256"),
+            ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SCRAM-SHA-256_SASL_JAAS_CONFIG", &of_broker),
+            ("KAFKA_CONFIG_PROVIDERS", "kept"),
+            ("KAFKA_CONFIG_PROVIDERS_KEPT_CLASS", &class),
+            ("KEPT", "secret"),
+        ];
+        Broker::start_as_image(address, &variables)
+    };
+    let (properties, alone) = (cli.file("secrets.properties", "other=x\nkey = secret\n"), cli.file("key", "secret"));
+    let directory = alone.strip_suffix("/key").expect("a path");
+    for (class, reference) in [
+        ("EnvVarConfigProvider", "${kept:KEPT}".to_owned()),
+        ("FileConfigProvider", format!("${{kept:{properties}:key}}")),
+        ("DirectoryConfigProvider", format!("${{kept:{directory}:key}}")),
+    ] {
+        let missing = reference.replace('}', "_not}");
+        let refusal = start(class, &missing).err().map(|e| e.to_string()).unwrap_or_default();
+        assert!(refusal.contains("sasl.jaas.config") && refusal.contains("_not"), "{missing}: {refusal}");
+        let _broker = start(class, &reference).unwrap_or_else(|e| panic!("{e}"));
+        for (code, password) in [(0, "secret"), (1, &reference)] {
+            let text = format!(
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config={}\n",
+                login(password)
+            );
+            cli.run(code, &["topic", "list", "--command-config", &cli.file("client", &text)]);
+        }
     }
 }

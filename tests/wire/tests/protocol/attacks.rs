@@ -95,3 +95,29 @@ fn no_change_is_hidden_from_the_audit_behind_others() {
     let deleted = User::log_in(&broker, "admin").ask(3, all).expect("an answer");
     assert_eq!(deleted.filter_results[0].matching_acls.len(), 2, "nothing came of what was refused");
 }
+
+/// Each refused topic was put back by a search through all groups.
+#[test]
+fn offsets_of_very_many_groups_are_refused_each_in_its_place() {
+    const GROUPS: usize = 50_000;
+    const EVERY_GROUP: (i8, &str, i8) = (3, "*", 3);
+    let broker = broker();
+    if broker.is_oracle() {
+        return;
+    }
+    User::log_in(&broker, "admin").acl("reader", true, ALL, EVERY_GROUP);
+    let group = |number: usize| {
+        let hidden = offset_fetch_request::OffsetFetchRequestTopics::default().with_name(topic(number.to_string()));
+        let group = offset_fetch_request::OffsetFetchRequestGroup::default();
+        group
+            .with_group_id(GroupId(text(number.to_string())))
+            .with_topics(Some(vec![hidden.with_partition_indexes(vec![0])]))
+    };
+    let request = OffsetFetchRequest::default().with_groups((0..GROUPS).map(group).collect());
+    let groups = User::log_in(&broker, "reader").ask(8, request).expect("an answer").groups;
+    assert_eq!(groups.len(), GROUPS);
+    for group in groups {
+        let told: Vec<_> = group.topics.iter().map(|topic| (&topic.name.0, topic.partitions[0].error_code)).collect();
+        assert_eq!(told, [(&group.group_id.0, TOPIC_AUTHORIZATION_FAILED)]);
+    }
+}

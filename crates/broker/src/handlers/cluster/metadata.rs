@@ -14,7 +14,7 @@ use chronik_protocol::types::TopicName;
 
 use super::Context;
 use super::all_topics::{AllTopics, Answer};
-use super::auto_create::auto_create;
+use super::auto_create::AutoCreator;
 use crate::handlers::{operations, text, wire_ids, wire_name};
 use crate::topics;
 
@@ -73,10 +73,11 @@ async fn named(
         _ => (None, topic.topic_id),
     });
     let (mut seen, mut answers) = (BTreeSet::new(), Vec::new());
+    let mut creator = (may_create && cx.broker.settings.config().auto_create_topics_enable).then(AutoCreator::default);
     // As Kafka: however often a topic is named, it is described once.
     for (name, id) in named.filter(|topic| seen.insert(*topic)) {
         answers.push(match name {
-            Some(name) => by_name(cx, name, may_create, operations).await,
+            Some(name) => by_name(cx, name, creator.as_mut(), operations).await,
             // Topics by id came with version 12; before, a null name is a mistake (KIP-516).
             None if cx.version() < 12 => nameless(),
             None => by_id(cx, id, operations),
@@ -85,7 +86,12 @@ async fn named(
     answers
 }
 
-async fn by_name(cx: &Context<'_>, name: &str, may_create: bool, operations: i32) -> MetadataResponseTopic {
+async fn by_name(
+    cx: &Context<'_>,
+    name: &str,
+    creator: Option<&mut AutoCreator>,
+    operations: i32,
+) -> MetadataResponseTopic {
     let image = cx.broker.controller.image();
     if name == topics::META {
         return meta_topic(&image, cx.broker.controller_id(&image), operations);
@@ -95,8 +101,8 @@ async fn by_name(cx: &Context<'_>, name: &str, may_create: bool, operations: i32
     }
     let error = if TopicName::new(name).is_err() {
         ErrorCode::InvalidTopicException
-    } else if may_create && cx.broker.settings.config().auto_create_topics_enable {
-        match auto_create(cx, name).await {
+    } else if let Some(creator) = creator {
+        match creator.create(cx, name).await {
             Ok(()) => {
                 let image = cx.broker.controller.image();
                 match image.topic(name) {

@@ -19,11 +19,11 @@ use crate::topics::{self, Found};
 const HIGH_WATERMARK: i64 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let mut topics = Vec::with_capacity(request.topics.len());
+    let (mut topics, mut undecided) = (Vec::with_capacity(request.topics.len()), None);
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
-            partitions.push(delete(cx, &topic.name, asked.partition_index, asked.offset).await);
+            partitions.push(delete(cx, &topic.name, asked.partition_index, asked.offset, &mut undecided).await);
         }
         topics.push((topic, partitions));
     }
@@ -45,8 +45,15 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-/// Has the log start moved, which takes effect once this broker has caught up.
-async fn delete(cx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Arc<Partition>, ErrorCode> {
+/// Has the log start moved, which takes effect once this broker has caught up. `undecided`: why the controller has not decided upon
+/// a partition before. That may have taken seconds, and it is not asked again.
+async fn delete(
+    cx: &Context<'_>,
+    topic: &str,
+    index: i32,
+    offset: i64,
+    undecided: &mut Option<ErrorCode>,
+) -> Result<Arc<Partition>, ErrorCode> {
     let image = cx.broker.controller.image();
     let (partition, topic_id) = find(cx, &image, topic, index)?;
     let policy = partition.config().cleanup_policy;
@@ -61,13 +68,16 @@ async fn delete(cx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Resul
         return Err(ErrorCode::OffsetOutOfRange);
     }
     if offset > offsets.log_start {
+        if let Some(error) = *undecided {
+            return Err(error);
+        }
         let request = ChangeLogStart { topic_id, partition: index, offset, leader_epoch };
         match cx.broker.controller.change_log_start(request).await {
             Ok(Ok(_)) => {}
             Ok(Err(e)) => return Err(e.code()),
             Err(e) => {
                 warn!(topic, partition = index, "cannot delete records: {e}");
-                return Err(e.code());
+                return Err(*undecided.insert(e.code()));
             }
         }
     }

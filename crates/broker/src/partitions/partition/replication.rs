@@ -143,13 +143,13 @@ impl Partition {
         let outcome = match step {
             Step::Append { begin_at } => self.append_from_leader(&mut state, begin_at, from, now_ms),
             Step::Truncate { to, lost } => {
-                self.report_cut(to..known.end, lost);
                 let end = state.log.end_before(to).map_err(|e| e.to_string());
-                end.and_then(|end| self.cut(&mut state, end, |log| log.truncate_to(to)))
+                let cut = end.and_then(|end| self.cut(&mut state, end, |log| log.truncate_to(to)));
+                cut.map(|()| self.report_cut(to..known.end, lost))
             }
             Step::StartAnew { at, lost } => {
-                self.report_cut(at.max(known.start)..known.end, lost);
-                self.cut(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms))
+                let cut = self.cut(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms));
+                cut.map(|()| self.report_cut(at.max(known.start)..known.end, lost))
             }
             Step::Ignore => return Followed::AsksAnew,
             Step::Overlap { first } => {

@@ -313,7 +313,7 @@ fn a_partition_is_led_and_followed_in_turn_and_its_log_stays_open() {
 }
 
 /// Else a start after a crash would find fewer records than were durable once, and take those that lack for damage: the log would
-/// end behind records that it does not have, and the leader count them as held here.
+/// end behind records that it does not have, and the leader count them as held here. Nor where the first tries find no room.
 #[test]
 fn a_log_that_is_cut_is_not_missed_at_the_next_start() {
     let bench = Bench::new("sync");
@@ -323,7 +323,8 @@ fn a_log_that_is_cut_is_not_missed_at_the_next_start() {
         bench.syncs.run_one();
     }
     partition.checkpoint();
-    let recovery_point = || partition.checkpoints.get("t", 0).recovery_point;
+    partition.checkpoints.write().expect("there is room");
+    let recovery_point = || Checkpoints::open(partition.dir.clone()).expect("readable").get("t", 0).recovery_point;
     assert_eq!(recovery_point(), 3);
 
     partition.apply(1, &led_by(2, 1), 0);
@@ -331,8 +332,13 @@ fn a_log_that_is_cut_is_not_missed_at_the_next_start() {
     let answer = Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
     let from = FromLeader { answer, records: &[], offsets, log_end: -1, is_complete: true };
+    bench.disk.set_capacity(0);
+    assert_eq!(partition.follow_leader(&asked, &from, 0), Followed::BacksOff);
+    assert_eq!((partition.offsets().log_end, recovery_point()), (3, 3));
+    bench.disk.set_capacity(1 << 30);
     assert_eq!(partition.follow_leader(&asked, &from, 0), Followed::AsksAnew);
     assert_eq!((partition.offsets().log_end, recovery_point()), (1, 1));
+    assert_eq!(partition.metrics.truncated_records.get(), 2, "they are cut off once");
 }
 
 /// A leader tells of the high watermark once. In the answer that has the log cut off it does not count yet, and where nothing more is written
