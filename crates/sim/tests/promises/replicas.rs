@@ -55,7 +55,7 @@ fn a_request_waits_only_once_for_metadata_that_stand_still() {
 
 /// A follower that waits holds up every producer.
 #[test]
-fn quotas_of_all_clients_do_not_slow_followers() {
+fn the_bytes_that_all_consumers_may_fetch_are_no_limit_for_followers() {
     among_three(async |brokers, nodes| {
         let mut client = replicated(&brokers, &nodes).await;
         client.set_quota("consumer_byte_rate", 100.0).await;

@@ -72,7 +72,7 @@ fn too_few_acknowledge_nothing_and_who_was_in_sync_last_is_eligible() {
     let (_, said) = run(&nodes, 1, &["config", "set", "--broker", "1", "min.insync.replicas=1"], "");
     assert!(said.contains("not for one broker"), "{said}");
     nodes.pause(follower);
-    // Appended long before the follower is missed. As with Apache Kafka it waits on after that: nothing is committed by too few (KIP-966).
+    // Appended long before the follower is missed. As with Apache Kafka 4.3.1 it waits on after that: nothing is committed by too few (KIP-966).
     assert_eq!(produce(&nodes, leader, "waits", -1, 3_000), REQUEST_TIMED_OUT);
     becomes(&nodes, leader, (leader, vec![leader], vec![follower]));
     assert_eq!(produce(&nodes, leader, "refused", -1, 60_000), NOT_ENOUGH_REPLICAS);

@@ -9,6 +9,7 @@ mod consume;
 mod group_offsets;
 mod offsets;
 mod produce;
+mod quotas;
 mod rights;
 mod topics;
 mod versions;
