@@ -39,8 +39,8 @@ pub(crate) struct Maintained {
 pub(crate) fn watch_disk(broker: &Arc<Maintained>) {
     repeat(broker, Arc::default(), LOOK_EVERY, |broker| {
         broker.dir.check_in_place();
-        if broker.controller.log().met_full_disk() {
-            broker.dir.room().refused(&io::ErrorKind::StorageFull.into());
+        if let Some(free_bytes) = broker.controller.log().met_full_disk() {
+            broker.dir.room().refused(&io::ErrorKind::StorageFull.into(), || free_bytes);
         }
         broker.dir.check_space(broker.settings.config().min_free_bytes);
         if broker.controller.log().has_failed() {

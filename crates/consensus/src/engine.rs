@@ -1,5 +1,6 @@
 //! One member of the quorum.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
@@ -356,7 +357,7 @@ impl Engine {
     }
 
     /// For a leader that cannot write: hands the leadership to another voter, where those that live and have written more than this one are a
-    /// majority. They hear its heartbeats, and would not elect one of their own. Where all disks are as bad nothing happens.
+    /// majority. They hear its heartbeats, and would not elect one of their own. A transfer that is under way is left to go on.
     pub fn transfer_to_one_ahead(&mut self) {
         let progress = self.progress();
         let Some(own) = progress.iter().find(|one| one.member == self.options.id) else { return };
@@ -366,8 +367,9 @@ impl Engine {
             lives && one.log_end > own.log_end && members.conf().voters().contains(one.member)
         };
         let ahead = progress.iter().filter(is_ahead);
-        if members.has_quorum(&ahead.clone().map(|one| one.member).collect())
-            && let Some(furthest) = ahead.max_by_key(|one| one.log_end)
+        if self.node.raft.lead_transferee.is_none()
+            && members.has_quorum(&ahead.clone().map(|one| one.member).collect())
+            && let Some(furthest) = ahead.min_by_key(|one| Reverse(one.log_end))
         {
             self.transfer(furthest.member);
         }

@@ -176,8 +176,8 @@ pub trait MetadataLog: Send + Sync + 'static {
     /// Whether a write or a sync failed: nothing more is committed, and what the log holds past its last commit is in doubt.
     fn has_failed(&self) -> bool;
 
-    /// Whether an entry was refused because the disk is full, since this was last asked.
-    fn met_full_disk(&self) -> bool;
+    /// Where entries were refused because the disk is full, since this was last asked: the fewest bytes that were free then.
+    fn met_full_disk(&self) -> Option<u64>;
 
     /// Finishes what was proposed and closes the log; later proposals are refused.
     fn close(&self) -> BoxFuture<'static, ()>;

@@ -1,7 +1,7 @@
 //! What a metadata log shows of itself, whatever stands behind it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chronik_metadata::Image;
@@ -9,6 +9,7 @@ use chronik_metadata::image::Fingerprint;
 use chronik_storage::LogReader;
 use tokio::sync::watch;
 
+use crate::local::Place;
 use crate::log::{Leader, MemberProgress};
 use crate::metrics::QuorumMetrics;
 
@@ -24,7 +25,8 @@ pub(crate) struct Published {
     /// See [`crate::MetadataLog::fingerprint`].
     fingerprint: ArcSwapOption<Fingerprint>,
     failed: AtomicBool,
-    met_full_disk: AtomicBool,
+    /// See [`crate::MetadataLog::met_full_disk`]; `u64::MAX` = it has not.
+    met_full_disk: AtomicU64,
     reader: LogReader,
     metrics: QuorumMetrics,
 }
@@ -40,7 +42,7 @@ impl Published {
             progress: ArcSwap::default(),
             fingerprint: ArcSwapOption::empty(),
             failed: AtomicBool::new(false),
-            met_full_disk: AtomicBool::new(false),
+            met_full_disk: AtomicU64::new(u64::MAX),
             reader,
             metrics,
         }
@@ -119,12 +121,14 @@ impl Published {
         self.fingerprint.load().as_deref().copied()
     }
 
-    pub fn note_full_disk(&self) {
-        self.met_full_disk.store(true, Ordering::Relaxed);
+    /// Right after a write has found it so. Blocks.
+    pub fn note_full_disk(&self, place: &Place) {
+        let free_bytes = place.disk.space(&place.dir).map_or(0, |space| space.free_bytes);
+        self.met_full_disk.fetch_min(free_bytes, Ordering::Relaxed);
     }
 
-    /// Whether the disk was full since this was last asked.
-    pub fn met_full_disk(&self) -> bool {
-        self.met_full_disk.swap(false, Ordering::Relaxed)
+    /// See [`crate::MetadataLog::met_full_disk`].
+    pub fn met_full_disk(&self) -> Option<u64> {
+        Some(self.met_full_disk.swap(u64::MAX, Ordering::Relaxed)).filter(|free_bytes| *free_bytes != u64::MAX)
     }
 }

@@ -88,8 +88,8 @@ impl MetadataLog for Driven {
         false
     }
 
-    fn met_full_disk(&self) -> bool {
-        false
+    fn met_full_disk(&self) -> Option<u64> {
+        None
     }
 
     fn close(&self) -> BoxFuture<'static, ()> {

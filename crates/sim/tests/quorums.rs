@@ -52,7 +52,8 @@ fn no_record_goes_with_the_end_of_one_log() {
     none_breaks_a_promise(&seeds(ROTTEN, MOVING), chronik_sim::quorum::run_rot);
 }
 
-/// Seed 8 found a node that did not start, since the disk of the controller failed meanwhile.
+/// Seed 8 found a node that did not start, since the disk of the controller failed meanwhile; seed 10 one that stayed away for half a minute
+/// after its disk was full for a moment.
 #[test]
 fn no_record_goes_with_a_disk_that_fills_up_or_fails() {
     none_breaks_a_promise(&seeds(BAD_DISKS, 1), chronik_sim::quorum::run_bad_disks);

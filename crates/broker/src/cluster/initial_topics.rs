@@ -6,7 +6,7 @@ use chronik_config::InitialTopic;
 use chronik_metadata::error::CreateTopicError;
 use chronik_metadata::placement::PlacementError;
 use chronik_metadata::request::{CreateTopics, NewTopic};
-use chronik_quorum::{ControllerHandle, SubmitError};
+use chronik_quorum::ControllerHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::error::StartError;
@@ -33,11 +33,7 @@ pub(crate) async fn create_initial_topics(
         let request = CreateTopics { topics: missing, validate_only: false, defaults };
         let results = match controller.create_topics(request).await {
             Ok(results) => results,
-            Err(SubmitError::Busy | SubmitError::NotController | SubmitError::OutcomeUnknown)
-                if Instant::now() < give_up_at =>
-            {
-                Vec::new()
-            }
+            Err(e) if e.may_be_tried_again() && Instant::now() < give_up_at => Vec::new(),
             Err(e) => return Err(StartError::InitialTopic { name: first, reason: e.to_string() }),
         };
         for one in results {

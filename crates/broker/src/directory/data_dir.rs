@@ -252,6 +252,11 @@ impl DataDir {
         }
     }
 
+    /// A write has just failed for want of something. Blocks.
+    pub(crate) fn refused(&self, error: &io::Error) {
+        self.room.refused(error, || self.env.disk.space(&self.path).map_or(0, |space| space.free_bytes));
+    }
+
     /// What writes found that were tried.
     pub(crate) fn room(&self) -> &Room {
         &self.room

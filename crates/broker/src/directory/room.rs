@@ -17,15 +17,15 @@ pub(crate) struct Room(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Whether a write was refused since the last look.
-    refused: bool,
+    /// Where writes were refused since the last look: the fewest bytes that were free then. By the look there may be room again.
+    refused: Option<u64>,
     /// There as long as the disk is called full.
     last: Option<Refusal>,
 }
 
 /// What looks have found that found writes refused.
 struct Refusal {
-    /// The least of them. A write may be refused just before room is made, and seen just after.
+    /// The fewest that were free.
     free_bytes: u64,
     /// The last one.
     at_ms: u64,
@@ -33,22 +33,25 @@ struct Refusal {
 
 impl Room {
     /// A write failed for want of something. Whether that is room on the disk is seen here.
-    pub(crate) fn refused(&self, error: &io::Error) {
+    pub(crate) fn refused(&self, error: &io::Error, free_bytes: impl FnOnce() -> u64) {
         if is_full(error) {
-            self.0.lock().refused = true;
+            let free_bytes = free_bytes();
+            let mut state = self.0.lock();
+            state.refused = Some(free_bytes.min(state.refused.unwrap_or(u64::MAX)));
         }
     }
 
     /// Whether writes are refused because the disk is full, the larger ones at least.
     pub(crate) fn is_full(&self) -> bool {
         let state = self.0.lock();
-        state.refused || state.last.is_some()
+        state.refused.is_some() || state.last.is_some()
     }
 
     /// To be called every now and then, with the free space of now.
     pub(crate) fn look(&self, free_bytes: u64, now_ms: u64) {
         let mut state = self.0.lock();
-        if std::mem::take(&mut state.refused) {
+        if let Some(then) = state.refused.take() {
+            let free_bytes = free_bytes.min(then);
             let least = state.last.as_ref().map_or(free_bytes, |last| last.free_bytes.min(free_bytes));
             if state.last.replace(Refusal { free_bytes: least, at_ms: now_ms }).is_none() {
                 warn!(free_bytes, "the disk is full: writes are refused until there is room");
@@ -74,7 +77,7 @@ mod tests {
     /// A room that has refused a write with so many bytes free, at time 0.
     fn full(free_bytes: u64) -> Room {
         let room = Room::default();
-        room.refused(&io::ErrorKind::StorageFull.into());
+        room.refused(&io::ErrorKind::StorageFull.into(), || free_bytes);
         assert!(room.is_full(), "at once");
         room.look(free_bytes, 0);
         room
@@ -97,10 +100,20 @@ mod tests {
     #[test]
     fn a_write_that_was_refused_just_before_there_was_room_puts_off_nothing() {
         let room = full(0);
-        room.refused(&io::ErrorKind::StorageFull.into());
+        room.refused(&io::ErrorKind::StorageFull.into(), || 0);
         room.look(ROOM_BYTES, 1000);
         assert!(room.is_full());
         room.look(ROOM_BYTES, 2000);
+        assert!(!room.is_full());
+    }
+
+    /// It passed for one that lacks something else than bytes, and others served for half a minute.
+    #[test]
+    fn a_disk_that_was_full_only_between_two_looks_has_room_at_the_next() {
+        let room = Room::default();
+        room.refused(&io::ErrorKind::StorageFull.into(), || 0);
+        room.look(1 << 40, 0);
+        room.look(1 << 40, 1000);
         assert!(!room.is_full());
     }
 
@@ -108,7 +121,7 @@ mod tests {
     fn where_bytes_are_free_it_is_over_when_nothing_is_refused() {
         let room = full(1 << 40);
         room.look(1 << 40, QUIET_MS - 1);
-        room.refused(&io::ErrorKind::StorageFull.into());
+        room.refused(&io::ErrorKind::StorageFull.into(), || 1 << 40);
         room.look(1 << 40, QUIET_MS);
         room.look(1 << 40, 2 * QUIET_MS - 1);
         assert!(room.is_full());
@@ -121,9 +134,9 @@ mod tests {
         const EMFILE: i32 = 24;
         const EDQUOT: i32 = 122;
         let room = Room::default();
-        room.refused(&io::Error::from_raw_os_error(EMFILE));
+        room.refused(&io::Error::from_raw_os_error(EMFILE), || 0);
         assert!(!room.is_full());
-        room.refused(&io::Error::from_raw_os_error(EDQUOT));
+        room.refused(&io::Error::from_raw_os_error(EDQUOT), || 0);
         assert!(room.is_full());
     }
 }

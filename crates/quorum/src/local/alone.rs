@@ -172,18 +172,19 @@ impl Alone {
         };
         let (sender, written) = oneshot::channel();
         let (epoch, now_ms) = (self.epoch, self.env.clock.wall_ms());
+        let (place, published) = (self.place.clone(), Arc::clone(&self.published));
         self.env.tasks.run_sync(Box::new(move || {
             let mut log = log;
             let written = write(&mut log, epoch, now_ms, &proposal);
+            if written.met_full_disk {
+                published.note_full_disk(&place);
+            }
             // The writer waits for this as long as the control plane lives.
             let _ = sender.send((log, proposal, written));
         }));
         // Dropping the reply says that the outcome is not known.
         let Ok((log, proposal, written)) = written.await else { return self.fail(LOST.to_owned()) };
-        let Written { committed, bytes, error, met_full_disk, failure } = written;
-        if met_full_disk {
-            self.published.note_full_disk();
-        }
+        let Written { committed, bytes, error, failure, .. } = written;
         self.take_back(log, failure);
         self.publish(proposal, committed, bytes);
         // A proposer may have gone away; its entries are committed all the same.

@@ -270,7 +270,7 @@ impl MetadataLog for LocalLog {
         self.published.has_failed()
     }
 
-    fn met_full_disk(&self) -> bool {
+    fn met_full_disk(&self) -> Option<u64> {
         self.published.met_full_disk()
     }
 

@@ -446,7 +446,7 @@ impl Driver {
         let (sender, stored) = oneshot::channel();
         let (writes, place, now_ms) =
             (Vec::from(std::mem::take(&mut self.writes)), self.place.clone(), self.env.clock.wall_ms());
-        let to_cut = self.to_cut.take().or(self.retry_cut.take());
+        let (to_cut, published) = (self.to_cut.take().or(self.retry_cut.take()), Arc::clone(&self.published));
         self.env.tasks.run_sync(Box::new(move || {
             // First: it makes room.
             let cut = to_cut.map(|id| (id, snapshots::cut_log(&place, &mut log, id, now_ms)));
@@ -455,6 +455,9 @@ impl Driver {
                 id
             });
             let outcome = disk::store(&place, &mut log, &writes, now_ms);
+            if let Err(StoreError::NoRoom { is_full: true }) = outcome {
+                published.note_full_disk(&place);
+            }
             // The driver waits for this as long as the control plane lives.
             let _ = sender.send(Stored { log, writes, outcome, to_cut });
         }));
@@ -484,10 +487,9 @@ impl Driver {
             }
             Err(StoreError::NoRoom { is_full }) => {
                 if is_full {
-                    self.published.note_full_disk();
+                    // The image is no help in this: it stands still, and may not know of those that serve by now.
+                    self.engine.transfer_to_one_ahead();
                 }
-                // Not by the image, as when a broker goes: it stands still, and may not know of those that serve by now.
-                self.engine.transfer_to_one_ahead();
                 self.paused_until = self.tick + PAUSE_TICKS;
                 writes.into_iter().rev().for_each(|write| self.writes.push_front(write));
             }

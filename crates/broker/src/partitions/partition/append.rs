@@ -197,7 +197,7 @@ impl Partition {
         match self.dir.unclean().mark(self.key) {
             Ok(()) => state.marked = true,
             Err(e) if is_shortage(&e) => {
-                self.dir.room().refused(&e);
+                self.dir.refused(&e);
                 return Err(ProduceError::NoRoom);
             }
             Err(e) => {
@@ -213,7 +213,7 @@ impl Partition {
         match e {
             AppendError::LargerThanSegment { .. } => ProduceError::LargerThanSegment,
             AppendError::NoRoom(e) => {
-                self.dir.room().refused(&e);
+                self.dir.refused(&e);
                 // Every produce may meet it until there is room.
                 debug!(topic = %self.topic, partition = self.key.index, "refused: {e}");
                 ProduceError::NoRoom
