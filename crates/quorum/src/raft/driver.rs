@@ -319,6 +319,9 @@ impl Driver {
         };
         self.published.set_progress(self.env.clock.wall_ms(), self.engine.progress().into_iter().map(of));
         self.fingerprints.tick(self.tick, &*self.env.tasks, &self.published);
+        // Where the image stands still they would pile up, though nobody waits for them any more.
+        self.reads.retain(|_, read| !read.reply.is_closed());
+        self.served.retain(|(_, reply)| !reply.is_closed());
         let overdue: Vec<_> =
             self.reads.iter().filter(|(_, read)| read.asked + READ_TICKS <= self.tick).map(|(id, _)| *id).collect();
         for id in overdue {

@@ -4,12 +4,14 @@ use chronik_metadata::Image;
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::{DeleteRecordsRequest, MetadataRequest, ProduceRequest, TopicName};
+use chronik_sim::cluster::name;
 use chronik_sim::script::Brokers;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::client::{Client, produce_request};
 use crate::three::{among_three, init_producer_id, replicated, until};
 
+const OFFSET_OUT_OF_RANGE: i16 = 1;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const REQUEST_TIMED_OUT: i16 = 7;
@@ -83,5 +85,23 @@ fn a_former_leader_acknowledges_nothing_because_min_insync_replicas_was_lowered(
         brokers.change(move |cluster| cluster.resume(leader)).await;
         let answer = producer.receive::<ProduceRequest>(9).await.expect("an answer");
         assert_eq!(answer.responses[0].partition_responses[0].error_code, NOT_LEADER_OR_FOLLOWER);
+    });
+}
+
+/// The consumer would give up its position, and skip records or read all again.
+#[test]
+fn a_former_leader_calls_no_offset_out_of_range_that_its_successor_has() {
+    among_three(async |brokers, [controller, leader, follower]| {
+        let mut client = replicated(&brokers, &[leader, follower]).await;
+        assert_eq!(client.fetch("t", 2).await.0, OFFSET_OUT_OF_RANGE, "as long as it is so");
+        for other in [controller, follower] {
+            brokers.change(move |cluster| cluster.cut(&name(leader), &name(other))).await;
+        }
+        leads_alone(&brokers, follower, follower).await;
+        let mut client = Client::new(brokers.connect(follower).await);
+        assert_eq!(client.produce("t", -1, "second").await, (0, 1));
+        let mut client = Client::new(brokers.connect(leader).await);
+        assert_eq!(client.fetch("t", 2).await.0, NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(client.fetch("t", 0).await, (0, vec!["first".to_owned()]), "what it has is still to be had");
     });
 }

@@ -32,6 +32,7 @@ use crate::quotas::Use;
 use crate::topics;
 use crate::turn::Turn;
 
+mod beyond_end;
 mod wait;
 
 /// The first version that names topics by id.
@@ -103,6 +104,8 @@ struct Found<'a> {
     records: Gathered<'a>,
     /// An error, or a log that diverged: the client is told at once.
     urgent: bool,
+    /// Where among the answers a consumer is told that its offset is out of range, since the log here ends before it.
+    beyond_end: Vec<usize>,
     /// The turn of the metadata log, if it is among the partitions.
     meta: Option<u64>,
     /// When there may be more for a follower that is throttled.
@@ -112,7 +115,7 @@ struct Found<'a> {
 impl<'a> Found<'a> {
     fn nothing(cx: &'a Context<'a>, wanted: &Wanted) -> Self {
         let records = Gathered::none(&cx.broker.responses, wanted.max_bytes);
-        Found { answers: Vec::new(), records, urgent: false, meta: None, held_up_until: None }
+        Found { answers: Vec::new(), records, urgent: false, beyond_end: Vec::new(), meta: None, held_up_until: None }
     }
 }
 
@@ -191,6 +194,9 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
         Err(e) => return (FetchResponse::default().with_error_code(e.code()), none()),
     };
     let mut found = read_enough(cx, kind.targets(), &wanted).await;
+    if !found.beyond_end.is_empty() {
+        found = beyond_end::confirmed(cx, kind.targets(), &wanted, found).await;
+    }
     let is_throttled =
         wanted.follower.is_none() && cx.charge(Use::Fetch, found.records.bytes).max(cx.charge_time().into()) > 0;
     if is_throttled {
@@ -287,6 +293,10 @@ async fn read_due<'a>(cx: &'a Context<'a>, targets: &mut Targets, wanted: &Wante
                 found.held_up_until = found.held_up_until.into_iter().chain(held_up).min();
                 let (left, is_first) = if held_up.is_some() { (0, false) } else { (left, is_first) };
                 let answer = look.read(&partition, target, left, is_first, &mut thread).await;
+                let is_out_of_range = matches!(answer, Err(ErrorCode::OffsetOutOfRange)) && !wanted.of_replica;
+                if is_out_of_range && target.asked.fetch_offset >= partition.offsets().log_start {
+                    found.beyond_end.push(found.answers.len());
+                }
                 if let (Some(joining), Ok(answer)) = (joining, &answer) {
                     let bytes = answer.data.records.as_ref().map_or(0, Bytes::len);
                     cx.broker.throttle.count(joining, bytes, Instant::now());
