@@ -1,5 +1,6 @@
 //! What goes wrong with brokers that share their metadata, and when.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,7 @@ enum Fault {
     Wipe,
     /// Its disk says that it has synced records, until the power fails.
     Lie,
-    /// Its disk does not read records.
+    /// Its disk does not read records. Where an append needs some its process ends, and is started again once they can be read.
     Unreadable,
     /// Its disk takes so much longer for everything.
     Slow {
@@ -153,7 +154,7 @@ pub(super) fn plan_losses(brokers: usize, random: &Random) -> Vec<Planned> {
 pub(super) fn suffer(cluster: &mut Cluster, brokers: usize, faults: Vec<Planned>) -> Result<(), String> {
     let mut faults = faults.into_iter().peekable();
     let mut over: Vec<(u64, usize, Fault)> = Vec::new();
-    let mut healed = false;
+    let (mut healed, mut was_unreadable) = (false, BTreeSet::new());
     loop {
         let now = cluster.now_ms();
         while let Some(Planned { node, fault, for_ms, .. }) = faults.next_if(|planned| planned.at <= now) {
@@ -165,7 +166,15 @@ pub(super) fn suffer(cluster: &mut Cluster, brokers: usize, faults: Vec<Planned>
             }
         }
         let due: Vec<_> = over.extract_if(.., |(at, ..)| *at <= now || now >= FAULTS_MS).collect();
-        due.into_iter().for_each(|(_, node, fault)| end(cluster, node, fault));
+        for (_, node, fault) in due {
+            end(cluster, node, fault);
+            was_unreadable.extend(matches!(fault, Fault::Unreadable).then_some(node));
+        }
+        for node in &was_unreadable {
+            if cluster.has_stopped(*node) && over.iter().all(|(_, struck, _)| struck != node) {
+                end(cluster, *node, Fault::Stop);
+            }
+        }
         if now >= FAULTS_MS && !healed {
             healed = true;
             cluster.trace().note("healed");
