@@ -180,8 +180,15 @@ class Cluster(Nodes):
         return login
 
     def until_refused(self, login: dict) -> None:
+        def refuses(node) -> bool:
+            try:
+                return not node.admits(login)
+            except ConnectionError:
+                # It has ended between this login and its first request. Only the next login is told so.
+                return False
+
         for node in self:
-            until(f"node {node.number} refuses the credential", lambda: not node.admits(login))
+            until(f"node {node.number} refuses the credential", lambda: refuses(node))
 
     def set_password(self, user: str, mechanism: str, password: str) -> dict:
         kind = admin.ScramCredentialInfo(SCRAM[mechanism], 4096)
