@@ -1,6 +1,7 @@
-//! A limit on the memory that one input may make the process hold.
+//! Limits how much memory the process may allocate while it handles one input.
 //!
-//! Counts what goes through Rust's allocator; zstd's own C allocations are bounded by libFuzzer's limit on resident memory instead.
+//! Only Rust's global allocator is counted. zstd's C allocations are bounded by libFuzzer's resident memory limit
+//! instead.
 
 use std::alloc::System;
 use std::sync::Once;
@@ -10,48 +11,50 @@ use cap::Cap;
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
-/// Takes the limit away again, also while a panic unwinds.
-struct Unlimited;
+/// A guard that removes the memory limit when dropped, including during a panic.
+struct LimitGuard;
 
-impl Drop for Unlimited {
+impl Drop for LimitGuard {
     fn drop(&mut self) {
-        lift();
+        remove_limit();
     }
 }
 
-fn lift() {
-    ALLOCATOR.set_limit(usize::MAX).expect("no process holds as much as the address space");
+fn remove_limit() {
+    ALLOCATOR.set_limit(usize::MAX).expect("current usage is below usize::MAX");
 }
 
-/// A panic is reported without a limit: the report with its backtrace takes memory of its own.
-fn lift_before_reports() {
+/// Installs a panic hook that removes the limit first, because printing the panic message and backtrace allocates.
+fn install_panic_hook() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
-        let report = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            lift();
-            report(panic);
+            remove_limit();
+            previous_hook(panic);
         }));
     });
 }
 
-/// Runs `work` with at most `bytes` more live at any time than now. Past that an allocation fails and the process aborts with
-/// `memory allocation of N bytes failed`, which the engine records as a crash of the input.
-pub fn within<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
-    lift_before_reports();
+/// Runs `work` and allows heap usage to grow by at most `bytes`. If the limit is exceeded, the process aborts with
+/// `memory allocation of N bytes failed`, which the fuzzer records as a crash.
+pub fn with_limit<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    install_panic_hook();
     let limit = ALLOCATOR.allocated().saturating_add(bytes);
-    let _lifted_at_the_end = Unlimited;
-    // Refused only when another thread allocated the difference since; then this input goes unlimited.
+    let _guard = LimitGuard;
+    // This fails only if another thread has allocated more than `bytes` in the meantime. The input then runs without a
+    // limit.
     let _ = ALLOCATOR.set_limit(limit);
     work()
 }
 
-/// `fixed` bytes and `per_byte` more for each of `input` bytes.
+/// Runs `work` with a limit of `fixed + per_byte * input` bytes, with `input` being the input length. See
+/// [`with_limit`].
 pub fn proportional<T>(input: usize, per_byte: usize, fixed: usize, work: impl FnOnce() -> T) -> T {
-    within(fixed + per_byte * input, work)
+    with_limit(fixed + per_byte * input, work)
 }
 
-/// Bytes live now.
-pub fn live() -> usize {
+/// Returns the number of bytes currently allocated.
+pub fn allocated_bytes() -> usize {
     ALLOCATOR.allocated()
 }

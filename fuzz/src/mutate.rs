@@ -1,28 +1,31 @@
-//! A seeded mutator for runs without libFuzzer: equal seeds give equal inputs.
+//! A deterministic input mutator for runs without libFuzzer. The same RNG seed produces the same inputs.
 
+/// A deterministic, non-cryptographic random number generator.
 #[derive(Clone, Debug)]
-pub struct Dice(chronik_protocol::dice::Dice);
+pub struct Rng(chronik_protocol::rng::Rng);
 
-impl Dice {
+impl Rng {
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Self {
-        Dice(chronik_protocol::dice::Dice(seed))
+        Rng(chronik_protocol::rng::Rng(seed))
     }
 
-    pub fn roll(&mut self) -> u64 {
-        self.0.roll()
+    /// Returns the next random 64-bit value.
+    pub fn next_u64(&mut self) -> u64 {
+        self.0.next_u64()
     }
 
-    /// Below `bound`; 0 when `bound` is 0.
+    /// Returns a random value in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         match bound {
             0 => 0,
-            _ => (self.roll() % bound as u64) as usize,
+            _ => (self.next_u64() % bound as u64) as usize,
         }
     }
 }
 
-/// Numbers at which lengths, counts and offsets go wrong.
-const EDGES: &[i64] = &[
+/// Boundary values that often expose bugs in lengths, counts and offsets.
+const BOUNDARY_VALUES: &[i64] = &[
     0,
     1,
     -1,
@@ -42,39 +45,43 @@ const EDGES: &[i64] = &[
     i64::MIN,
 ];
 
-/// The most bytes an input grows to.
+/// Maximum length of a mutated input in bytes.
 const MAX_LEN: usize = 16 * 1024;
 
-/// One to eight changes to one of `seeds`, now and then with a piece of another. `seeds` is not empty.
-pub fn mutate(dice: &mut Dice, seeds: &[Vec<u8>]) -> Vec<u8> {
-    let mut input = seeds[dice.below(seeds.len())].clone();
-    for _ in 0..=dice.below(8) {
-        change(dice, &mut input, seeds);
+/// Returns a copy of a random seed input with one to eight mutations, which may splice in part of another seed.
+///
+/// # Panics
+///
+/// Panics if `seeds` is empty.
+pub fn mutate(rng: &mut Rng, seeds: &[Vec<u8>]) -> Vec<u8> {
+    let mut input = seeds[rng.below(seeds.len())].clone();
+    for _ in 0..=rng.below(8) {
+        apply_mutation(rng, &mut input, seeds);
     }
     input.truncate(MAX_LEN);
     input
 }
 
-fn change(dice: &mut Dice, input: &mut Vec<u8>, seeds: &[Vec<u8>]) {
-    let at = dice.below(input.len() + 1);
-    match dice.below(9) {
-        0 | 1 if at < input.len() => input[at] ^= 1 << dice.below(8),
-        2 if at < input.len() => input[at] = dice.roll() as u8,
-        3 => overwrite(dice, input, at),
+fn apply_mutation(rng: &mut Rng, input: &mut Vec<u8>, seeds: &[Vec<u8>]) {
+    let at = rng.below(input.len() + 1);
+    match rng.below(9) {
+        0 | 1 if at < input.len() => input[at] ^= 1 << rng.below(8),
+        2 if at < input.len() => input[at] = rng.next_u64() as u8,
+        3 => overwrite(rng, input, at),
         4 => input.truncate(at),
         5 => {
-            let bytes = dice.roll().to_le_bytes();
-            input.splice(at..at, bytes[..dice.below(9)].iter().copied());
+            let bytes = rng.next_u64().to_le_bytes();
+            input.splice(at..at, bytes[..rng.below(9)].iter().copied());
         }
-        6 => drop(input.drain(at..(at + dice.below(17)).min(input.len()))),
+        6 => drop(input.drain(at..(at + rng.below(17)).min(input.len()))),
         7 => {
-            let piece = input[at..(at + dice.below(65)).min(input.len())].to_vec();
-            let to = dice.below(input.len() + 1);
+            let piece = input[at..(at + rng.below(65)).min(input.len())].to_vec();
+            let to = rng.below(input.len() + 1);
             input.splice(to..to, piece);
         }
         8 => {
-            let other = &seeds[dice.below(seeds.len())];
-            let from = dice.below(other.len() + 1);
+            let other = &seeds[rng.below(seeds.len())];
+            let from = rng.below(other.len() + 1);
             input.truncate(at);
             input.extend_from_slice(&other[from..]);
         }
@@ -82,12 +89,12 @@ fn change(dice: &mut Dice, input: &mut Vec<u8>, seeds: &[Vec<u8>]) {
     }
 }
 
-/// Writes an edge as a big-endian number of 1, 2, 4 or 8 bytes.
-fn overwrite(dice: &mut Dice, input: &mut [u8], at: usize) {
-    let number = EDGES[dice.below(EDGES.len())].to_be_bytes();
-    let width = 1 << dice.below(4);
-    if let Some(place) = input.get_mut(at..at + width) {
-        place.copy_from_slice(&number[8 - width..]);
+/// Overwrites 1, 2, 4 or 8 bytes at `at` with a big-endian boundary value.
+fn overwrite(rng: &mut Rng, input: &mut [u8], at: usize) {
+    let number = BOUNDARY_VALUES[rng.below(BOUNDARY_VALUES.len())].to_be_bytes();
+    let width = 1 << rng.below(4);
+    if let Some(field) = input.get_mut(at..at + width) {
+        field.copy_from_slice(&number[8 - width..]);
     }
 }
 
@@ -96,11 +103,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_seeds_give_equal_inputs_and_others_differ() {
+    fn mutations_are_determined_by_the_rng_seed() {
         let seeds = [vec![7; 40], b"chronik".to_vec()];
         let inputs = |seed| {
-            let mut dice = Dice::new(seed);
-            (0..100).map(|_| mutate(&mut dice, &seeds)).collect::<Vec<_>>()
+            let mut rng = Rng::new(seed);
+            (0..100).map(|_| mutate(&mut rng, &seeds)).collect::<Vec<_>>()
         };
         assert_eq!(inputs(1), inputs(1));
         assert_ne!(inputs(1), inputs(2));

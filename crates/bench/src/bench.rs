@@ -1,16 +1,16 @@
-//! One whole run: which sections, in which order, and what becomes of a measurement that fails.
+//! Runs the selected benchmark sections in order and records their results and failures.
 
 use crate::broker::LaunchError;
 use crate::client::Client;
-use crate::figures::{Figures, Metric, Row};
 use crate::plan::{Plan, Section};
 use crate::process::ToolError;
+use crate::results::{Metric, Results, Row};
 use crate::section;
 use crate::subject::{Broker, Subject};
 use crate::tools::Tools;
 use crate::wire::WireError;
 
-/// Why a measurement gave no figure.
+/// The reason that a measurement produced no result.
 #[derive(Debug, thiserror::Error)]
 pub enum MeasureError {
     #[error(transparent)]
@@ -21,82 +21,83 @@ pub enum MeasureError {
     Wire(#[from] WireError),
     #[error("{failed} of {sent} messages were not acknowledged")]
     Undelivered { sent: u64, failed: u64 },
-    #[error("{acked} acknowledged ({bytes} bytes), but read back: {read}")]
-    NotReadBack { acked: u64, bytes: u64, read: String },
-    #[error("incomplete: {line}")]
+    #[error("read-back mismatch: {acked} records ({bytes} bytes) were acknowledged, but the consumer reported: {read}")]
+    ReadBackMismatch { acked: u64, bytes: u64, read: String },
+    #[error("measurement did not complete: {line}")]
     Incomplete { line: String },
-    #[error("the broker did not end when asked to")]
-    NotStopped,
+    #[error("the broker did not exit after SIGTERM and was killed")]
+    ShutdownTimeout,
 }
 
-/// Everything a section needs.
+/// The configuration and results of a benchmark run, shared by all sections.
 pub struct Bench {
     pub tools: Tools,
     pub client: Client,
     pub plan: Plan,
     pub brokers: Vec<Broker>,
     pub sections: Vec<Section>,
-    pub figures: Figures,
+    pub results: Results,
 }
 
 impl Bench {
     pub fn new(tools: Tools, plan: Plan, brokers: Vec<Broker>, sections: Vec<Section>) -> Self {
         let client = Client::new(&tools);
-        Self { tools, client, plan, brokers, sections, figures: Figures::default() }
+        Self { tools, client, plan, brokers, sections, results: Results::default() }
     }
 
-    pub fn wants(&self, section: Section) -> bool {
+    pub fn is_selected(&self, section: Section) -> bool {
         self.sections.contains(&section)
     }
 
-    /// Runs every section asked for. What fails is noted and the rest goes on.
+    /// Runs the selected sections. A failed measurement is recorded and does not stop the run.
     pub fn run(&mut self) {
         let load =
             [Section::Limits, Section::Produce, Section::Latency, Section::Window, Section::Commits, Section::Fetches];
-        if load.into_iter().any(|section| self.wants(section)) {
+        if load.into_iter().any(|section| self.is_selected(section)) {
             section::load::run(self);
         }
-        for (wanted, measure) in [
+        for (section, measure) in [
             (Section::Start, section::start::run as fn(&mut Self)),
             (Section::Partitions, section::partitions::run),
             (Section::Topics, section::topics::run),
             (Section::Many, section::topics::run_many),
             (Section::Cluster, section::cluster::run),
         ] {
-            if self.wants(wanted) {
+            if self.is_selected(section) {
                 measure(self);
             }
         }
     }
 
-    /// Runs `round` for every warm-up, of which only the faults are kept, and then `counted` times.
-    pub fn rounds(&mut self, counted: u32, mut round: impl FnMut(&mut Self, u32)) {
-        for index in 0..self.plan.warm_ups + counted {
-            let kept = std::mem::take(&mut self.figures);
+    /// Calls `round` once per warm-up round and then `measured_rounds` times. Samples from warm-up rounds are
+    /// discarded, but their failures are kept.
+    pub fn run_rounds(&mut self, measured_rounds: u32, mut round: impl FnMut(&mut Self, u32)) {
+        for index in 0..self.plan.warm_ups + measured_rounds {
+            let previous = std::mem::take(&mut self.results);
             round(self, index);
-            let mut taken = std::mem::replace(&mut self.figures, kept);
+            let mut current = std::mem::replace(&mut self.results, previous);
             if index < self.plan.warm_ups {
-                taken.forget_samples();
+                current.clear_samples();
             }
-            self.figures.merge(taken);
+            self.results.merge(current);
         }
     }
 
-    /// Keeps the figures of a measurement, or notes why there are none.
-    pub fn keep(&mut self, row: Row, subject: impl Into<Subject>, outcome: Result<Vec<(Metric, f64)>, MeasureError>) {
+    /// Records the samples of a successful measurement, or the error of a failed one.
+    pub fn record(&mut self, row: Row, subject: impl Into<Subject>, result: Result<Vec<(Metric, f64)>, MeasureError>) {
         let subject = subject.into();
-        match outcome {
+        match result {
             Ok(values) => {
                 for (metric, value) in values {
-                    self.figures.add(row, subject, metric, value);
+                    self.results.add(row, subject, metric, value);
                 }
             }
-            Err(why) => self.figures.fault(format!("{subject}, {row}: {why}")),
+            Err(error) => self.results.add_failure(format!("{subject}, {row}: {error}")),
         }
     }
 
-    /// The brokers asked for, beginning one further each round, so that none always follows the same other.
-    pub fn in_turn(&self, round: u32) -> Vec<Broker> {
+    /// Returns the selected brokers rotated by `round`, so that each round starts with a different broker.
+    pub fn broker_order(&self, round: u32) -> Vec<Broker> {
         let mut order = self.brokers.clone();
         let count = order.len().max(1);
         order.rotate_left(round as usize % count);

@@ -1,4 +1,4 @@
-//! One broker on its own data directory: how each kind is launched, when it is ready, how it ends.
+//! Starts and stops the brokers under test and manages their data directories and ports.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -8,76 +8,78 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::client::Client;
-use crate::process::{Scratch, Tied, ToolError, rss_bytes, run_tool, within};
+use crate::process::{ChildGuard, TempDir, ToolError, rss_bytes, run_tool, wait_until};
 use crate::subject::Broker;
 use crate::tools::Tools;
 
-/// A broker that has not acknowledged a produce, or not ended, by then counts as failed.
-pub const START_LIMIT: Duration = Duration::from_secs(120);
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+/// Maximum time for a broker to become ready after launch.
+pub const START_TIMEOUT: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a broker is not there.
+/// The reason that a broker could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
-    #[error("{broker}: no free port: {source}")]
+    #[error("{broker}: cannot allocate a port: {source}")]
     Ports { broker: Broker, source: std::io::Error },
     #[error("{broker}: {path}: {source}")]
     File { broker: Broker, path: PathBuf, source: std::io::Error },
     #[error("{broker}: {source}")]
     Tool { broker: Broker, source: ToolError },
-    #[error("{broker} was not ready within {START_LIMIT:?}; its log is {log}")]
+    #[error("{broker} was not ready within {START_TIMEOUT:?}; see its log at {log}")]
     NotReady { broker: Broker, log: PathBuf },
 }
 
-/// The ports of one process.
+/// The listener addresses of one broker process.
 #[derive(Clone, Copy)]
 struct Ports {
-    /// Where clients connect.
+    /// The client listener.
     address: SocketAddr,
-    /// Chronik's HTTP port, or Apache Kafka's controller port.
-    second: SocketAddr,
+    /// Chronik's HTTP listener, or Apache Kafka's controller listener.
+    secondary: SocketAddr,
 }
 
-/// A data directory and the ports that belong to it. It may be launched again and again; the directory goes with it.
-pub struct Seat {
+/// The data directory and ports of one broker node, which can be launched repeatedly. Dropping this value deletes the
+/// directory.
+pub struct NodeSetup {
     broker: Broker,
-    data: Scratch,
+    data: TempDir,
     address: SocketAddr,
-    second: SocketAddr,
-    /// From 1; the place in `nodes`.
+    secondary: SocketAddr,
+    /// The node ID, which is the 1-based index of this node in `nodes`.
     id: usize,
-    /// All nodes of the cluster, this one among them. There is one where the broker is alone.
+    /// The addresses of all nodes in the cluster, including this one. A standalone broker has one entry.
     nodes: Vec<Ports>,
     log: PathBuf,
 }
 
-impl Seat {
-    /// Makes an empty data directory for `broker`. Apache Kafka's is also formatted, which no figure includes.
+impl NodeSetup {
+    /// Creates an empty data directory for a standalone `broker`. For Apache Kafka it also formats the directory, so
+    /// formatting is excluded from the measured startup time.
     ///
     /// # Errors
-    /// The disk or the format tool failed.
+    /// Fails if no port is free, the directory cannot be created, or Kafka's storage tool fails.
     pub fn new(tools: &Tools, broker: Broker, name: &str) -> Result<Self, LaunchError> {
         let ports = free_ports(1).map_err(|source| LaunchError::Ports { broker, source })?;
-        Self::of_cluster(tools, broker, name, 1, ports)
+        Self::cluster_node(tools, broker, name, 1, ports)
     }
 
-    /// Seats whose brokers form one cluster, numbered from 1.
+    /// Creates the setups for a cluster of `count` nodes, with node IDs starting at 1.
     ///
     /// # Errors
-    /// As [`Seat::new`].
+    /// Returns the same errors as [`NodeSetup::new`].
     pub fn cluster(tools: &Tools, broker: Broker, name: &str, count: usize) -> Result<Vec<Self>, LaunchError> {
         let nodes = free_ports(count).map_err(|source| LaunchError::Ports { broker, source })?;
-        (1..=count).map(|id| Self::of_cluster(tools, broker, &format!("{name}-{id}"), id, nodes.clone())).collect()
+        (1..=count).map(|id| Self::cluster_node(tools, broker, &format!("{name}-{id}"), id, nodes.clone())).collect()
     }
 
-    fn of_cluster(
+    fn cluster_node(
         tools: &Tools,
         broker: Broker,
         name: &str,
         id: usize,
         nodes: Vec<Ports>,
     ) -> Result<Self, LaunchError> {
-        let Ports { address, second } = nodes[id - 1];
+        let Ports { address, secondary } = nodes[id - 1];
         let path = tools.root().join("data").join(format!("{broker}-{name}"));
         let logs = tools.root().join("logs");
         let file_error = |path: &Path| {
@@ -85,61 +87,67 @@ impl Seat {
             move |source| LaunchError::File { broker, path, source }
         };
         std::fs::create_dir_all(&logs).map_err(file_error(&logs))?;
-        let data = Scratch::fresh(path.clone()).map_err(file_error(&path))?;
+        let data = TempDir::create(path.clone()).map_err(file_error(&path))?;
         let log = logs.join(format!("{broker}-{name}.log"));
-        let seat = Self { broker, data, address, second, id, nodes, log };
+        let setup = Self { broker, data, address, secondary, id, nodes, log };
         if broker == Broker::Kafka {
-            let settings = seat.kafka_settings_file();
-            std::fs::write(&settings, seat.kafka_settings()).map_err(file_error(&settings))?;
-            seat.format_kafka(tools)?;
+            let settings = setup.kafka_settings_file();
+            std::fs::write(&settings, setup.kafka_settings()).map_err(file_error(&settings))?;
+            setup.format_kafka(tools)?;
         }
-        Ok(seat)
+        Ok(setup)
     }
 
     pub fn broker(&self) -> Broker {
         self.broker
     }
 
-    /// Where clients connect, launched or not.
+    /// Returns the client listener address, whether or not the broker is running.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The bootstrap address, as clients want it.
-    pub fn boot(&self) -> String {
+    /// Returns the `host:port` value for `bootstrap.servers`.
+    pub fn bootstrap(&self) -> String {
         self.address.to_string()
     }
 
-    /// The number of this node in its cluster.
+    /// Returns the node ID.
     pub fn id(&self) -> usize {
         self.id
     }
 
-    /// Starts the process and returns without waiting for anything.
+    /// Starts the broker process without waiting for it to become ready.
     ///
     /// # Errors
-    /// The program cannot be started.
-    pub fn launch(&self, tools: &Tools) -> Result<Running, LaunchError> {
+    /// Fails if the log file cannot be created or the process cannot be spawned.
+    pub fn launch(&self, tools: &Tools) -> Result<BrokerProcess, LaunchError> {
         let file_error = |source| LaunchError::File { broker: self.broker, path: self.log.clone(), source };
         let output = File::create(&self.log).map_err(file_error)?;
         let errors = output.try_clone().map_err(file_error)?;
         let mut command = self.command(tools);
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
-        let launched = Instant::now();
+        let launched_at = Instant::now();
         let child = command.spawn().map_err(file_error)?;
-        let http = self.broker.is_ours().then_some(self.second);
-        Ok(Running { broker: self.broker, process: Tied::new(child), address: self.address, http, launched })
+        let http = self.broker.is_chronik().then_some(self.secondary);
+        Ok(BrokerProcess {
+            broker: self.broker,
+            process: ChildGuard::new(child),
+            address: self.address,
+            http,
+            launched_at,
+        })
     }
 
-    /// Starts the process and waits for its first acknowledged produce, to a topic it creates by itself.
+    /// Starts the broker and waits until it acknowledges a record produced to `topic`, which the broker auto-creates.
     ///
     /// # Errors
-    /// It cannot be started, or acknowledges nothing in time.
-    pub fn launch_ready(&self, tools: &Tools, client: &Client, topic: &str) -> Result<Running, LaunchError> {
-        let running = self.launch(tools)?;
-        let answer = client.probe(&["ready", &running.boot(), topic], START_LIMIT);
-        match answer {
-            Ok(answer) if answer.complete => Ok(running),
+    /// Fails if the broker cannot be started or does not acknowledge the record within [`START_TIMEOUT`].
+    pub fn launch_ready(&self, tools: &Tools, client: &Client, topic: &str) -> Result<BrokerProcess, LaunchError> {
+        let process = self.launch(tools)?;
+        let output = client.probe(&["ready", &process.bootstrap(), topic], START_TIMEOUT);
+        match output {
+            Ok(output) if output.complete => Ok(process),
             _ => Err(self.not_ready()),
         }
     }
@@ -148,8 +156,8 @@ impl Seat {
         LaunchError::NotReady { broker: self.broker, log: self.log.clone() }
     }
 
-    /// `setpriv --pdeathsig` ends the broker even if this program is killed. It replaces itself by the broker, so the
-    /// process id is the broker's own.
+    /// Builds the broker's command line. `setpriv --pdeathsig` kills the broker if the benchmark process dies. Because
+    /// `setpriv` calls `exec`, the child's PID is the broker's PID.
     fn command(&self, tools: &Tools) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
@@ -164,11 +172,11 @@ impl Seat {
                 command.arg(self.kafka_settings_file());
             }
             Broker::ChronikSync | Broker::ChronikAsync => {
-                let (listen, http) = (self.address.to_string(), self.second.to_string());
+                let (listen, http) = (self.address.to_string(), self.secondary.to_string());
                 command.arg(tools.chronik()).arg("start").arg("--data-dir").arg(self.data.path());
                 command.args(["--listen", &listen, "--http", &http]);
-                if !self.alone() {
-                    let join = self.joined(|node| node.address.to_string());
+                if !self.is_standalone() {
+                    let join = self.join_nodes(|node| node.address.to_string());
                     command.args(["--node-id", &self.id.to_string(), "--join", &join]);
                 }
                 if self.broker == Broker::ChronikAsync {
@@ -183,17 +191,18 @@ impl Seat {
         self.data.path().join("server.properties")
     }
 
-    /// Only what Apache Kafka cannot start without; everything else is its own default.
+    /// Returns the contents of `server.properties`: the minimum that Apache Kafka needs to run. All other settings keep
+    /// their defaults.
     fn kafka_settings(&self) -> String {
-        let Self { address, second: controller, id, .. } = self;
-        let controllers = self.joined(|node| node.second.to_string());
+        let Self { address, secondary: controller, id, .. } = self;
+        let controllers = self.join_nodes(|node| node.secondary.to_string());
         let mut settings = format!(
             "process.roles=broker,controller\nnode.id={id}\ncontroller.listener.names=CONTROLLER\n\
              listeners=PLAINTEXT://{address},CONTROLLER://{controller}\n\
              controller.quorum.bootstrap.servers={controllers}\nlog.dirs={}\n",
             self.data.path().join("logs").display()
         );
-        if self.alone() {
+        if self.is_standalone() {
             settings += "offsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\n\
                          transaction.state.log.min.isr=1\nshare.coordinator.state.topic.replication.factor=1\n\
                          share.coordinator.state.topic.min.isr=1\n";
@@ -204,34 +213,34 @@ impl Seat {
     fn format_kafka(&self, tools: &Tools) -> Result<(), LaunchError> {
         let mut format = Command::new("java");
         format.args(["-cp", &tools.kafka_class_path(), "kafka.tools.StorageTool", "format"]);
-        if self.alone() {
+        if self.is_standalone() {
             format.arg("--standalone");
         } else {
-            let voters = (1..).zip(&self.nodes).map(|(id, node)| kafka_voter(id, node.second));
+            let voters = (1..).zip(&self.nodes).map(|(id, node)| kafka_voter(id, node.secondary));
             format.arg("--initial-controllers").arg(voters.collect::<Vec<_>>().join(","));
         }
         format.args(["--cluster-id", "Q2hyb25pa0JlbmNoUnVuMQ", "--config"]).arg(self.kafka_settings_file());
-        let run = run_tool(&mut format, START_LIMIT, &self.log).and_then(crate::process::ToolRun::succeeded);
+        let run = run_tool(&mut format, START_TIMEOUT, &self.log).and_then(crate::process::ToolRun::ensure_success);
         run.map(drop).map_err(|source| LaunchError::Tool { broker: self.broker, source })
     }
 
-    fn alone(&self) -> bool {
+    fn is_standalone(&self) -> bool {
         self.nodes.len() == 1
     }
 
-    /// One word about each node, separated by commas.
-    fn joined(&self, word: impl Fn(&Ports) -> String) -> String {
-        self.nodes.iter().map(word).collect::<Vec<_>>().join(",")
+    /// Formats each node with `format_node` and joins the results with commas.
+    fn join_nodes(&self, format_node: impl Fn(&Ports) -> String) -> String {
+        self.nodes.iter().map(format_node).collect::<Vec<_>>().join(",")
     }
 }
 
-/// A controller as Apache Kafka's format tool takes it: its number, its address and the id of its directory, which is 16
-/// bytes in base64, so that the last digit stands for two bits.
+/// Formats one `--initial-controllers` entry for Kafka's storage tool: `id@host:port:directory-id`. The directory ID is
+/// 16 bytes in base64, so its last character encodes only two bits and has four valid values.
 fn kafka_voter(id: usize, controller: SocketAddr) -> String {
     format!("{id}@{controller}:Q2hyb25pa0JlbmNoRGlyM{}", ["A", "Q", "g", "w"][id % 4])
 }
 
-/// The heap and collector flags of Apache Kafka's own start script.
+/// The heap and garbage collector flags that `kafka-server-start.sh` uses.
 const KAFKA_JVM_FLAGS: [&str; 9] = [
     "-Xmx1G",
     "-Xms1G",
@@ -244,88 +253,89 @@ const KAFKA_JVM_FLAGS: [&str; 9] = [
     "-Djava.awt.headless=true",
 ];
 
-/// A broker process. It dies with this value.
-pub struct Running {
+/// A running broker process. Dropping this value kills the process.
+pub struct BrokerProcess {
     broker: Broker,
-    process: Tied,
+    process: ChildGuard,
     address: SocketAddr,
     http: Option<SocketAddr>,
-    launched: Instant,
+    launched_at: Instant,
 }
 
-impl Running {
+impl BrokerProcess {
     pub fn broker(&self) -> Broker {
         self.broker
     }
 
-    /// The bootstrap address, as clients want it.
-    pub fn boot(&self) -> String {
+    /// Returns the `host:port` value for `bootstrap.servers`.
+    pub fn bootstrap(&self) -> String {
         self.address.to_string()
     }
 
-    pub fn id(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// This broker as what a row is sent to.
+    /// Returns this broker as a benchmark target.
     pub fn target(&self) -> Target {
-        Target { boot: self.boot(), processes: vec![self.id()] }
+        Target { bootstrap: self.bootstrap(), pids: vec![self.pid()] }
     }
 
-    /// When the process was started.
-    pub fn launched(&self) -> Instant {
-        self.launched
+    /// Returns the time at which the process was spawned.
+    pub fn launched_at(&self) -> Instant {
+        self.launched_at
     }
 
-    pub fn alive(&mut self) -> bool {
-        self.process.alive()
+    pub fn is_alive(&mut self) -> bool {
+        self.process.is_alive()
     }
 
-    /// Resident memory in bytes, 0 once the process is gone.
+    /// Returns the resident set size in bytes, or 0 if the process has exited.
     pub fn rss_bytes(&self) -> f64 {
         rss_bytes(self.process.id()).unwrap_or(0.0)
     }
 
-    /// Waits until `GET /readyz` answers 200; false if it does not in time. Only for Chronik.
-    pub fn http_ready(&mut self) -> bool {
+    /// Waits until `GET /readyz` returns 200. Returns false on timeout, if the process exits, or if the broker is not
+    /// Chronik.
+    pub fn wait_for_readyz(&mut self) -> bool {
         let Some(http) = self.http else { return false };
-        within(START_LIMIT, || !self.process.alive() || says_ready(http)) && self.process.alive()
+        wait_until(START_TIMEOUT, || !self.process.is_alive() || is_ready(http)) && self.process.is_alive()
     }
 
-    /// A clean stop; false when the process had to be killed.
+    /// Shuts the broker down with SIGTERM. Returns false if it timed out and had to be killed.
     pub fn stop(self) -> bool {
-        self.process.stop(STOP_LIMIT)
+        self.process.stop(STOP_TIMEOUT)
     }
 
-    /// An unclean stop (SIGKILL).
+    /// Kills the broker with SIGKILL, causing an unclean shutdown.
     pub fn kill(self) {
         self.process.kill();
     }
 }
 
-/// What a row is sent to, and whose processor time and memory it costs: a broker, or all nodes of a cluster.
+/// The broker or cluster that a benchmark runs against. CPU time and memory are summed over its processes.
 pub struct Target {
-    pub boot: String,
-    pub processes: Vec<u32>,
+    pub bootstrap: String,
+    pub pids: Vec<u32>,
 }
 
 impl Target {
-    /// Processor time used so far, in microseconds.
+    /// Returns the total CPU time that the broker processes have used, in microseconds.
     ///
     /// # Errors
-    /// A process is gone.
+    /// Fails if one of the processes no longer exists.
     pub fn cpu_us(&self, client: &Client) -> Result<f64, ToolError> {
-        self.processes.iter().map(|id| client.cpu_us(*id)).sum()
+        self.pids.iter().map(|id| client.cpu_us(*id)).sum()
     }
 
-    /// Resident memory in bytes; a process that is gone has none.
+    /// Returns the total resident set size in bytes. A process that has exited counts as 0.
     pub fn rss_bytes(&self) -> f64 {
-        self.processes.iter().filter_map(|id| rss_bytes(*id)).sum()
+        self.pids.iter().filter_map(|id| rss_bytes(*id)).sum()
     }
 }
 
-fn says_ready(http: SocketAddr) -> bool {
-    let ask = || -> std::io::Result<bool> {
+fn is_ready(http: SocketAddr) -> bool {
+    let request = || -> std::io::Result<bool> {
         let mut stream = TcpStream::connect_timeout(&http, Duration::from_millis(200))?;
         stream.set_read_timeout(Some(Duration::from_secs(2)))?;
         stream.write_all(b"GET /readyz HTTP/1.1\r\nhost: bench\r\nconnection: close\r\n\r\n")?;
@@ -333,16 +343,17 @@ fn says_ready(http: SocketAddr) -> bool {
         stream.read_exact(&mut status)?;
         Ok(status.ends_with(b" 200"))
     };
-    ask().unwrap_or(false)
+    request().unwrap_or(false)
 }
 
-/// Loopback ports that nobody listens on at this moment, for so many processes.
+/// Returns currently unused loopback ports for `count` broker processes.
 fn free_ports(count: usize) -> std::io::Result<Vec<Ports>> {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    // All are held until the last is found, so that none is found twice.
-    let held = (0..count).map(|_| Ok((bind()?, bind()?))).collect::<std::io::Result<Vec<_>>>()?;
-    held.iter()
-        .map(|(first, second)| Ok(Ports { address: first.local_addr()?, second: second.local_addr()? }))
+    // All sockets stay open until the last one is bound, so the kernel cannot assign a port twice.
+    let listeners = (0..count).map(|_| Ok((bind()?, bind()?))).collect::<std::io::Result<Vec<_>>>()?;
+    listeners
+        .iter()
+        .map(|(first, second)| Ok(Ports { address: first.local_addr()?, secondary: second.local_addr()? }))
         .collect()
 }
 
@@ -350,23 +361,23 @@ fn free_ports(count: usize) -> std::io::Result<Vec<Ports>> {
 mod tests {
     use super::*;
 
-    fn answer_once(status: &'static str) -> SocketAddr {
+    fn respond_once(status: &'static str) -> SocketAddr {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has a free port");
         let address = listener.local_addr().expect("a bound socket has an address");
         std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("the test connects");
+            let (mut stream, _) = listener.accept().expect("the client connects");
             let mut request = [0; 512];
-            let _ = stream.read(&mut request).expect("the test asks");
-            stream.write_all(status.as_bytes()).expect("the test still reads");
+            let _ = stream.read(&mut request).expect("the client sends a request");
+            stream.write_all(status.as_bytes()).expect("the client is still connected");
         });
         address
     }
 
     #[test]
     fn only_status_200_is_ready() {
-        assert!(says_ready(answer_once("HTTP/1.1 200 OK\r\n\r\n")));
-        assert!(!says_ready(answer_once("HTTP/1.1 503 Service Unavailable\r\n\r\n")));
-        let nobody = free_ports(1).expect("loopback has free ports")[0].address;
-        assert!(!says_ready(nobody));
+        assert!(is_ready(respond_once("HTTP/1.1 200 OK\r\n\r\n")));
+        assert!(!is_ready(respond_once("HTTP/1.1 503 Service Unavailable\r\n\r\n")));
+        let unused_address = free_ports(1).expect("loopback has free ports")[0].address;
+        assert!(!is_ready(unused_address));
     }
 }

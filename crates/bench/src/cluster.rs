@@ -1,43 +1,45 @@
-//! Three nodes of one broker as a cluster: launched together, and one of them lost and launched again.
+//! Runs a three-node cluster of one broker implementation, and kills and restarts individual nodes.
 
 use std::net::SocketAddr;
 
 use crate::bench::{Bench, MeasureError};
-use crate::broker::{LaunchError, Running, START_LIMIT, Seat, Target};
-use crate::process::within;
+use crate::broker::{BrokerProcess, LaunchError, NodeSetup, START_TIMEOUT, Target};
+use crate::process::wait_until;
 use crate::subject::Broker;
 use crate::wire::{Connection, WireError};
 
-/// Controller and broker in each.
+/// Number of nodes in a cluster. Each node is both a controller and a broker.
 pub const NODES: u8 = 3;
 
-/// The nodes, by their place among the seats. They are killed at the end, before their directories go: the last of Apache
-/// Kafka's nodes waits for minutes for a majority that would let it stop.
+/// A running cluster. `nodes` and `setups` have the same order.
+///
+/// Dropping the cluster kills the nodes and then deletes their directories. It skips a graceful shutdown because the
+/// last Apache Kafka node would wait for minutes for a controller majority.
 pub struct Cluster {
     broker: Broker,
-    nodes: Vec<Running>,
-    seats: Vec<Seat>,
+    nodes: Vec<BrokerProcess>,
+    setups: Vec<NodeSetup>,
 }
 
 impl Cluster {
-    /// Launches all nodes on empty directories and waits until each knows all others.
+    /// Starts all nodes with empty data directories and waits until each node reports the full cluster.
     ///
     /// # Errors
-    /// A node cannot be started, or they do not find together in time.
+    /// Fails if a node cannot be started or the cluster does not form in time.
     pub fn launch(bench: &Bench, broker: Broker, name: &str) -> Result<Self, MeasureError> {
-        let seats = Seat::cluster(&bench.tools, broker, name, NODES.into())?;
-        let nodes = seats.iter().map(|seat| seat.launch(&bench.tools)).collect::<Result<_, _>>()?;
-        let cluster = Self { broker, nodes, seats };
-        cluster.await_whole()?;
+        let setups = NodeSetup::cluster(&bench.tools, broker, name, NODES.into())?;
+        let nodes = setups.iter().map(|setup| setup.launch(&bench.tools)).collect::<Result<_, _>>()?;
+        let cluster = Self { broker, nodes, setups };
+        cluster.wait_for_all_nodes()?;
         Ok(cluster)
     }
 
-    /// Any node serves a client to start from; the cost is that of all.
+    /// Returns a target that bootstraps from the first node and measures the resource usage of all nodes.
     pub fn target(&self) -> Target {
-        Target { boot: self.seats[0].boot(), processes: self.nodes.iter().map(Running::id).collect() }
+        Target { bootstrap: self.setups[0].bootstrap(), pids: self.nodes.iter().map(BrokerProcess::pid).collect() }
     }
 
-    pub fn nodes(&self) -> &[Running] {
+    pub fn nodes(&self) -> &[BrokerProcess] {
         &self.nodes
     }
 
@@ -45,54 +47,56 @@ impl Cluster {
         self.broker
     }
 
-    /// A connection to the node at a place.
+    /// Connects to the node at `index`.
     ///
     /// # Errors
-    /// It does not listen.
-    pub fn connect_to(&self, place: usize) -> Result<Connection, WireError> {
-        Connection::open(self.seats[place].address())
+    /// Fails if the node does not accept the connection.
+    pub fn connect_to(&self, index: usize) -> Result<Connection, WireError> {
+        Connection::open(self.setups[index].address())
     }
 
-    /// A connection to each node.
+    /// Opens one connection to each node.
     ///
     /// # Errors
-    /// One does not listen.
+    /// Fails if any node does not accept the connection.
     pub fn connect(&self) -> Result<Vec<Connection>, WireError> {
-        (0..self.seats.len()).map(|place| self.connect_to(place)).collect()
+        (0..self.setups.len()).map(|index| self.connect_to(index)).collect()
     }
 
-    /// The place of the controller.
+    /// Returns the index of the active controller.
     ///
     /// # Errors
-    /// The cluster does not say who that is.
+    /// Fails if the `DescribeQuorum` request fails or the reported leader is not one of the nodes.
     pub fn controller(&self) -> Result<usize, MeasureError> {
         let leader = self.connect_to(0)?.quorum()?.leader;
-        let place = self.seats.iter().position(|seat| i32::try_from(seat.id()) == Ok(leader));
-        place.ok_or_else(|| MeasureError::Incomplete { line: format!("the controller is said to be node {leader}") })
+        let index = self.setups.iter().position(|setup| i32::try_from(setup.id()) == Ok(leader));
+        index.ok_or_else(|| MeasureError::Incomplete {
+            line: format!("the reported controller ID {leader} is not a node of this cluster"),
+        })
     }
 
-    /// Ends a node with `kill -9`. Returns where the others are.
-    pub fn kill(&mut self, place: usize) -> Vec<SocketAddr> {
-        self.nodes.remove(place).kill();
-        let seats = self.seats.iter().enumerate().filter(|(other, _)| *other != place);
-        seats.map(|(_, seat)| seat.address()).collect()
+    /// Kills the node at `index` with SIGKILL and returns the addresses of the remaining nodes.
+    pub fn kill(&mut self, index: usize) -> Vec<SocketAddr> {
+        self.nodes.remove(index).kill();
+        let setups = self.setups.iter().enumerate().filter(|(other, _)| *other != index);
+        setups.map(|(_, setup)| setup.address()).collect()
     }
 
-    /// Launches a killed node again and waits until the cluster is whole.
+    /// Restarts a killed node and waits until each node reports the full cluster.
     ///
     /// # Errors
-    /// As [`Cluster::launch`].
-    pub fn launch_again(&mut self, bench: &Bench, place: usize) -> Result<(), MeasureError> {
-        self.nodes.insert(place, self.seats[place].launch(&bench.tools)?);
-        Ok(self.await_whole()?)
+    /// Returns the same errors as [`Cluster::launch`].
+    pub fn restart(&mut self, bench: &Bench, index: usize) -> Result<(), MeasureError> {
+        self.nodes.insert(index, self.setups[index].launch(&bench.tools)?);
+        Ok(self.wait_for_all_nodes()?)
     }
 
-    fn await_whole(&self) -> Result<(), LaunchError> {
-        let sees_all = |seat: &Seat| -> Result<bool, WireError> {
-            let mut node = Connection::open(seat.address())?;
-            Ok(node.metadata(Some("none"))?.brokers == NODES.into() && node.quorum()?.voters == NODES)
+    fn wait_for_all_nodes(&self) -> Result<(), LaunchError> {
+        let sees_all = |setup: &NodeSetup| -> Result<bool, WireError> {
+            let mut node = Connection::open(setup.address())?;
+            Ok(node.metadata(Some("none"))?.brokers == i32::from(NODES) && node.quorum()?.voters == NODES)
         };
-        let late = self.seats.iter().find(|seat| !within(START_LIMIT, || sees_all(seat).unwrap_or(false)));
-        late.map_or(Ok(()), |seat| Err(seat.not_ready()))
+        let unready = self.setups.iter().find(|setup| !wait_until(START_TIMEOUT, || sees_all(setup).unwrap_or(false)));
+        unready.map_or(Ok(()), |setup| Err(setup.not_ready()))
     }
 }

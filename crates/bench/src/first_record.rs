@@ -1,7 +1,9 @@
-//! From the start of a broker's process to the first record that a client reads through a group, client by client.
+//! Measures, for each client library, the time from broker start until the client reads its first record through a
+//! consumer group.
 //!
-//! A client program has loaded its libraries and waits when the broker is launched; it goes on as soon as the broker takes
-//! connections. It then makes a topic by producing one record, and reads that through a new group, with its own defaults.
+//! The client program starts first and loads its libraries, so its own startup is not measured. As soon as the broker
+//! accepts connections, the client produces one record to an auto-created topic and consumes it with a new group, using
+//! its default settings.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -10,61 +12,63 @@ use std::str::FromStr;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use crate::broker::{LaunchError, Running, Seat};
-use crate::figures::summary;
-use crate::process::{Tied, within};
+use crate::broker::{BrokerProcess, LaunchError, NodeSetup};
+use crate::data::DataFile;
+use crate::process::{ChildGuard, wait_until};
+use crate::results::summary;
 use crate::subject::Broker;
 use crate::tools::Tools;
 
-/// A client program, or a broker's first answer, takes no longer.
-const READY_LIMIT: Duration = Duration::from_secs(60);
-const RECORD_LIMIT: Duration = Duration::from_secs(90);
+/// Maximum time for a client program to initialize, or for a broker to accept a connection.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// `NAME=PROGRAM ARGUMENT...`, the words parted by spaces.
+/// A named client command, parsed from `NAME=PROGRAM ARGUMENT...`. Arguments are separated by whitespace.
 #[derive(Clone, Debug)]
 pub struct ClientProgram {
     name: String,
-    words: Vec<String>,
+    argv: Vec<String>,
 }
 
 impl FromStr for ClientProgram {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (name, command) = text.split_once('=').ok_or("a client is NAME=PROGRAM ARGUMENT...")?;
-        let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-        if words.is_empty() {
-            return Err(format!("client {name} has no program"));
+        let (name, command) = text.split_once('=').ok_or("expected NAME=PROGRAM ARGUMENT...")?;
+        let argv: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
+        if argv.is_empty() {
+            return Err(format!("no program is specified for client {name}"));
         }
-        Ok(ClientProgram { name: name.to_owned(), words })
+        Ok(ClientProgram { name: name.to_owned(), argv })
     }
 }
 
-/// Why there is no figure.
+/// The reason that a first-record measurement failed.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum FirstRecordError {
     #[error(transparent)]
     Launch(#[from] LaunchError),
-    #[error("the client program: {0}")]
+    #[error("I/O error while running the client program: {0}")]
     Client(#[from] std::io::Error),
-    #[error("the client was not ready within {READY_LIMIT:?}")]
+    #[error("the client was not ready within {READY_TIMEOUT:?}")]
     ClientNotReady,
-    #[error("the broker took no connection within {READY_LIMIT:?}")]
+    #[error("the broker did not accept a connection within {READY_TIMEOUT:?}")]
     NotListening,
-    #[error("no record within {RECORD_LIMIT:?}")]
+    #[error("the client did not receive a record within {RECORD_TIMEOUT:?}")]
     NoRecord,
-    #[error("the client ended without a record")]
-    ClientEnded,
+    #[error("the client exited before it received a record")]
+    ClientExited,
 }
 
-/// Milliseconds since the launch of the broker.
-struct Taken {
+/// Times from broker launch until the first accepted connection and the first consumed record, in milliseconds.
+struct Timings {
     listening: f64,
     record: f64,
 }
 
-/// Measures each client on each broker, brokers in turn within a round. The table as markdown.
-pub fn run(tools: &Tools, brokers: &[Broker], clients: &[ClientProgram], rounds: u32) -> String {
+/// Measures each client against each broker `rounds` times. Adds the results to `data` and also returns
+/// them as a Markdown table.
+pub fn run(tools: &Tools, brokers: &[Broker], clients: &[ClientProgram], rounds: u32, data: &mut DataFile) -> String {
     let mut listening = vec![Vec::new(); brokers.len()];
     let mut records = vec![vec![Vec::new(); brokers.len()]; clients.len()];
     let mut failures = Vec::new();
@@ -73,77 +77,82 @@ pub fn run(tools: &Tools, brokers: &[Broker], clients: &[ClientProgram], rounds:
             eprintln!("bench: round {round}, {}", client.name);
             for (b, broker) in brokers.iter().enumerate() {
                 match measure(tools, *broker, client) {
-                    Ok(taken) => {
-                        listening[b].push(taken.listening);
-                        records[c][b].push(taken.record);
+                    Ok(timings) => {
+                        listening[b].push(timings.listening);
+                        records[c][b].push(timings.record);
                     }
-                    Err(why) => failures.push(format!("- {broker}, {}: {why}", client.name)),
+                    Err(error) => failures.push(format!("{broker}, {}: {error}", client.name)),
                 }
             }
         }
     }
-    let row = |name: &str, cells: &[Vec<f64>]| {
+    failures.iter().for_each(|failure| data.add_failure(failure));
+    let mut row = |name: &str, cells: &[Vec<f64>]| {
+        for (broker, stats) in brokers.iter().zip(cells).filter_map(|(broker, values)| Some((broker, summary(values)?)))
+        {
+            data.add_measurement(name, (*broker).into(), "ms", stats);
+        }
         let cells: Vec<String> = cells.iter().map(|values| cell(values)).collect();
         format!("| {name} | {} |\n", cells.join(" | "))
     };
     let names: Vec<String> = brokers.iter().map(ToString::to_string).collect();
     let mut text = format!("| ms | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(brokers.len()));
-    text += &row("takes connections", &listening);
+    text += &row("accepts connections", &listening);
     for (client, cells) in clients.iter().zip(&records) {
         text += &row(&client.name, cells);
     }
     if !failures.is_empty() {
-        text += &format!("\nWithout a figure:\n\n{}\n", failures.join("\n"));
+        text += &format!("\nFailed measurements:\n\n- {}\n", failures.join("\n- "));
     }
     text
 }
 
 fn cell(values: &[f64]) -> String {
     match summary(values) {
-        Some(found) => format!("{:.0} ({:.0}..{:.0})", found.median, found.least, found.most),
+        Some(stats) => format!("{:.0} ({:.0}..{:.0})", stats.median, stats.min, stats.max),
         None => "none".to_owned(),
     }
 }
 
-fn measure(tools: &Tools, broker: Broker, client: &ClientProgram) -> Result<Taken, Failure> {
-    let seat = Seat::new(tools, broker, "first-record")?;
-    let mut child = start(client, &seat.boot())?;
-    let lines = lines_of(&mut child);
+fn measure(tools: &Tools, broker: Broker, client: &ClientProgram) -> Result<Timings, FirstRecordError> {
+    let setup = NodeSetup::new(tools, broker, "first-record")?;
+    let mut child = start(client, &setup.bootstrap())?;
+    let lines = read_lines(&mut child);
     let input = child.stdin.take();
-    // It ends with this value.
-    let _client = Tied::new(child);
-    wait_for("ready", &lines, READY_LIMIT, Failure::ClientNotReady)?;
-    let running = seat.launch(tools)?;
-    let taken = first_record(&seat, &running, input, &lines);
-    running.kill();
-    taken
+    // The guard kills the client process when this function returns.
+    let _client = ChildGuard::new(child);
+    wait_for("ready", &lines, READY_TIMEOUT, FirstRecordError::ClientNotReady)?;
+    let process = setup.launch(tools)?;
+    let timings = first_record(&setup, &process, input, &lines);
+    process.kill();
+    timings
 }
 
 fn first_record(
-    seat: &Seat,
-    running: &Running,
+    setup: &NodeSetup,
+    process: &BrokerProcess,
     input: Option<ChildStdin>,
     lines: &Receiver<(String, Instant)>,
-) -> Result<Taken, Failure> {
-    let since = |at: Instant| at.duration_since(running.launched()).as_secs_f64() * 1e3;
-    if !within(READY_LIMIT, || TcpStream::connect(seat.boot()).is_ok()) {
-        return Err(Failure::NotListening);
+) -> Result<Timings, FirstRecordError> {
+    let since = |at: Instant| at.duration_since(process.launched_at()).as_secs_f64() * 1e3;
+    if !wait_until(READY_TIMEOUT, || TcpStream::connect(setup.bootstrap()).is_ok()) {
+        return Err(FirstRecordError::NotListening);
     }
     let listening = since(Instant::now());
-    input.ok_or(Failure::ClientEnded)?.write_all(b"go\n")?;
-    let at = wait_for("record", lines, RECORD_LIMIT, Failure::NoRecord)?;
-    Ok(Taken { listening, record: since(at) })
+    input.ok_or(FirstRecordError::ClientExited)?.write_all(b"go\n")?;
+    let at = wait_for("record", lines, RECORD_TIMEOUT, FirstRecordError::NoRecord)?;
+    Ok(Timings { listening, record: since(at) })
 }
 
-fn start(client: &ClientProgram, boot: &str) -> std::io::Result<Child> {
+fn start(client: &ClientProgram, bootstrap: &str) -> std::io::Result<Child> {
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "--"]).args(&client.words);
-    command.args(["--bootstrap", boot, "--first-record", "first-record"]);
+    command.args(["--pdeathsig", "KILL", "--"]).args(&client.argv);
+    command.args(["--bootstrap", bootstrap, "--first-record", "first-record"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn()
 }
 
-/// The lines of a child's standard output, each with the time it came.
-fn lines_of(child: &mut Child) -> Receiver<(String, Instant)> {
+/// Returns a channel of the child's stdout lines, each with the time at which it was read.
+fn read_lines(child: &mut Child) -> Receiver<(String, Instant)> {
     let (send, receive) = channel();
     if let Some(output) = child.stdout.take() {
         std::thread::spawn(move || {
@@ -158,18 +167,18 @@ fn lines_of(child: &mut Child) -> Receiver<(String, Instant)> {
 }
 
 fn wait_for(
-    word: &str,
+    expected: &str,
     lines: &Receiver<(String, Instant)>,
-    limit: Duration,
-    otherwise: Failure,
-) -> Result<Instant, Failure> {
-    let deadline = Instant::now() + limit;
+    timeout: Duration,
+    timeout_error: FirstRecordError,
+) -> Result<Instant, FirstRecordError> {
+    let deadline = Instant::now() + timeout;
     loop {
         match lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok((line, at)) if line == word => return Ok(at),
+            Ok((line, at)) if line == expected => return Ok(at),
             Ok(_) => {}
-            Err(RecvTimeoutError::Timeout) => return Err(otherwise),
-            Err(RecvTimeoutError::Disconnected) => return Err(Failure::ClientEnded),
+            Err(RecvTimeoutError::Timeout) => return Err(timeout_error),
+            Err(RecvTimeoutError::Disconnected) => return Err(FirstRecordError::ClientExited),
         }
     }
 }
@@ -179,15 +188,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_a_name_and_a_command() {
-        let client: ClientProgram = "java=java -cp a:b Main".parse().expect("well formed");
-        assert_eq!((client.name.as_str(), client.words.len()), ("java", 4));
+    fn parses_client_name_and_command() {
+        let client: ClientProgram = "java=java -cp a:b Main".parse().expect("the argument is valid");
+        assert_eq!((client.name.as_str(), client.argv.len()), ("java", 4));
         assert!("java".parse::<ClientProgram>().is_err());
         assert!("java= ".parse::<ClientProgram>().is_err());
     }
 
     #[test]
-    fn a_cell_has_the_median_and_the_range() {
+    fn cell_shows_median_and_range() {
         assert_eq!(cell(&[30.0, 10.0, 20.4]), "20 (10..30)");
         assert_eq!(cell(&[]), "none");
     }

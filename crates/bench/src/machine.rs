@@ -1,9 +1,9 @@
-//! Where and when a run took place.
+//! Collects the date, commit and hardware details for the report header.
 
 use std::path::Path;
 use std::process::Command;
 
-/// What a reader needs to judge the figures.
+/// A description of the environment in which the benchmarks ran.
 pub struct Machine {
     pub date: String,
     pub commit: String,
@@ -13,11 +13,13 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Looks at the machine before anything is measured. `directory` is where data will be written.
-    pub fn look(directory: &Path) -> Self {
-        let command: Vec<String> = std::env::args().skip(1).collect();
+    /// Inspects the machine. Call this before the benchmarks start. `directory` is the location of the broker data; its
+    /// file system type is reported.
+    pub fn detect(directory: &Path) -> Self {
+        // xtask appends the `--client` arguments, which contain local paths.
+        let command: Vec<String> = std::env::args().skip(1).take_while(|arg| arg != "--client").collect();
         Self {
-            date: said("date", &["-u", "+%Y-%m-%d %H:%M UTC"]),
+            date: command_output("date", &["-u", "+%Y-%m-%d %H:%M UTC"]),
             commit: commit(),
             hardware: hardware(directory),
             load: first_words(&read("/proc/loadavg"), 3),
@@ -27,24 +29,24 @@ impl Machine {
 }
 
 fn commit() -> String {
-    let commit = said("git", &["rev-parse", "--short=12", "HEAD"]);
-    let changed = said("git", &["status", "--porcelain", "--untracked-files=no"]);
+    let commit = command_output("git", &["rev-parse", "--short=12", "HEAD"]);
+    let changed = command_output("git", &["status", "--porcelain", "--untracked-files=no"]);
     if changed.is_empty() { commit } else { format!("{commit} with uncommitted changes") }
 }
 
 fn hardware(directory: &Path) -> String {
     let cpu_info = read("/proc/cpuinfo");
-    let model = cpu_info.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("unknown processor");
+    let model = cpu_info.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or("unknown CPU");
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let memory = read("/proc/meminfo");
     let kib: f64 = memory.split_ascii_whitespace().nth(1).and_then(|word| word.parse().ok()).unwrap_or(0.0);
     let directory = directory.to_string_lossy();
-    let file_system = said("stat", &["-f", "-c", "%T", &directory]);
+    let file_system = command_output("stat", &["-f", "-c", "%T", &directory]);
     format!(
         "{}, {cores} cores, {:.0} GiB, Linux {}, {file_system}",
         model.trim_start_matches([' ', '\t', ':']),
         kib / 1024.0 / 1024.0,
-        said("uname", &["-r"])
+        command_output("uname", &["-r"])
     )
 }
 
@@ -56,8 +58,8 @@ fn first_words(text: &str, count: usize) -> String {
     text.split_ascii_whitespace().take(count).collect::<Vec<_>>().join(" ")
 }
 
-/// A program's output on one line, or nothing if it cannot be had.
-fn said(program: &str, arguments: &[&str]) -> String {
+/// Runs `program` and returns its stdout joined into one line, or an empty string if it cannot be run.
+fn command_output(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     text.split_ascii_whitespace().collect::<Vec<_>>().join(" ")

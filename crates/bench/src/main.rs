@@ -1,21 +1,24 @@
-//! Benchmarks of brokers side by side: Chronik, Tansu and Apache Kafka, on one machine, in one run.
+//! Benchmarks Chronik, Tansu and Apache Kafka side by side on one machine.
 //!
-//! This crate starts the brokers, drives them with librdkafka's own benchmark program and a small probe in C over the
-//! same library, reads back and counts what was acknowledged, and prints medians, ratios and the goals they are held
-//! against. It links nothing of Chronik: brokers are processes behind a loopback port, ours like the others.
-//! It takes time, files and processes from the machine directly; nothing of it ships.
+//! This crate starts the brokers and generates load with `rdkafka_performance` and a small C client (the probe), both
+//! built on librdkafka. It verifies acknowledged records by reading them back, and prints the medians and how they
+//! compare with the performance goals.
+//!
+//! The crate does not link any Chronik code: every broker runs as a separate process on a loopback port. It is a
+//! development tool and is not released, so it uses the system clock, files and processes directly.
 
 mod bench;
 mod broker;
 mod client;
 mod cluster;
-mod figures;
+mod data;
 mod first_record;
 mod goals;
 mod machine;
 mod plan;
 mod process;
 mod report;
+mod results;
 mod scripts;
 mod section;
 mod subject;
@@ -28,6 +31,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 
 use crate::bench::Bench;
+use crate::data::DataFile;
 use crate::first_record::ClientProgram;
 use crate::plan::{Plan, Section};
 use crate::report::Part;
@@ -39,33 +43,34 @@ use crate::tools::Tools;
 #[command(version, args_conflicts_with_subcommands = true)]
 struct Cli {
     #[command(subcommand)]
-    call: Option<Call>,
-    /// Without a subcommand: `run`.
+    call: Option<BenchCommand>,
+    /// Arguments for `run`, the default subcommand.
     #[command(flatten)]
     run: RunArgs,
 }
 
 #[derive(Subcommand)]
-enum Call {
-    /// Fetch and build the client programs and the peers; the other calls do so by themselves.
-    Prepare(Shared),
-    /// Measure, and print the tables as markdown.
+enum BenchCommand {
+    /// Download and build the benchmark clients and the brokers to compare against. The other subcommands do this
+    /// automatically.
+    Prepare(CommonArgs),
+    /// Run the benchmarks and print the results as Markdown tables.
     Run(RunArgs),
-    /// From the start of a broker to the first record read through a group, with given client programs.
+    /// Measure the time from broker start until each given client reads its first record through a consumer group.
     FirstRecord(FirstRecordArgs),
-    /// Run another set of benchmark scripts (kbench.c and produce.sh in one directory) against each broker.
+    /// Run external benchmark scripts (kbench.c and produce.sh in one directory) against each broker.
     Scripts(ScriptsArgs),
 }
 
 #[derive(Args)]
-struct Shared {
-    /// Everything fetched, built and written goes below this directory.
+struct CommonArgs {
+    /// Directory for downloads, build output, broker data and logs.
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
-    /// Chronik's binary.
+    /// Path to the Chronik binary.
     #[arg(long, default_value = "target/release/chronik")]
     chronik: PathBuf,
-    /// The brokers, by name.
+    /// Comma-separated names of the brokers to benchmark.
     #[arg(long, value_delimiter = ',', default_values_t = Broker::ALL)]
     brokers: Vec<Broker>,
 }
@@ -73,74 +78,74 @@ struct Shared {
 #[derive(Args)]
 struct RunArgs {
     #[command(flatten)]
-    shared: Shared,
-    /// The sections, by name.
+    shared: CommonArgs,
+    /// Comma-separated names of the benchmark sections to run.
     #[arg(long, value_delimiter = ',', default_values_t = Section::ALL)]
     sections: Vec<Section>,
-    /// Small sizes and one round: shows that all works, proves no figure.
+    /// Run one round with small workloads. Use this as a smoke test; the results are not meaningful.
     #[arg(long)]
     quick: bool,
-    /// Rounds that count.
+    /// Number of measured rounds, excluding warm-up.
     #[arg(long)]
     rounds: Option<u32>,
-    /// Partitions of a cluster that loses its controller.
+    /// Number of partitions in the controller failover benchmark.
     #[arg(long)]
     failover_partitions: Option<u32>,
-    /// Also write the tables to this file: each part between its marker lines if it has them, else as the whole file.
-    #[arg(long)]
+    /// Store the raw data in this directory, replacing that of the previous run. The results page reads docs/data.
+    #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct FirstRecordArgs {
     #[command(flatten)]
-    shared: Shared,
-    /// A client as NAME=PROGRAM ARGUMENT...; once for each.
+    shared: CommonArgs,
+    /// Client program to measure, as NAME=PROGRAM ARGUMENT... Repeat the option for each client.
     #[arg(long = "client", required = true)]
     clients: Vec<ClientProgram>,
-    /// Starts of each broker with each client.
+    /// Number of times to start each broker with each client.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// Also write the table to this file, between its first-record marker lines if it has them.
-    #[arg(long)]
+    /// Store the raw data in this directory, replacing that of the previous run. The results page reads docs/data.
+    #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct ScriptsArgs {
     #[command(flatten)]
-    shared: Shared,
-    /// The directory that holds the scripts.
+    shared: CommonArgs,
+    /// Directory that contains kbench.c and produce.sh.
     #[arg(long)]
     scripts: PathBuf,
-    /// Runs of each script.
+    /// Number of times to run each script.
     #[arg(long, default_value_t = 1)]
     rounds: u32,
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let outcome = match cli.call {
+    let result = match cli.call {
         None => run(&cli.run),
-        Some(Call::Run(args)) => run(&args),
-        Some(Call::Prepare(shared)) => prepare(&shared).map(|_| ()),
-        Some(Call::FirstRecord(args)) => first_record(&args),
-        Some(Call::Scripts(args)) => prepare(&args.shared)
+        Some(BenchCommand::Run(args)) => run(&args),
+        Some(BenchCommand::Prepare(shared)) => prepare(&shared).map(|_| ()),
+        Some(BenchCommand::FirstRecord(args)) => first_record(&args),
+        Some(BenchCommand::Scripts(args)) => prepare(&args.shared)
             .and_then(|tools| scripts::run(&tools, &args.shared.brokers, &args.scripts, args.rounds)),
     };
-    match outcome {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("bench: {why}");
+        Err(error) => {
+            eprintln!("bench: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Any failure that ends the program with one line.
-type Fatal = Box<dyn std::error::Error>;
+/// An error that is printed as a single line before the process exits.
+type FatalError = Box<dyn std::error::Error>;
 
-fn prepare(shared: &Shared) -> Result<Tools, Fatal> {
+fn prepare(shared: &CommonArgs) -> Result<Tools, FatalError> {
     let tools = Tools::new(absolute(&shared.dir)?, absolute(&shared.chronik)?);
     tools.prepare(&shared.brokers)?;
     Ok(tools)
@@ -150,7 +155,7 @@ fn absolute(path: &std::path::Path) -> std::io::Result<PathBuf> {
     std::path::absolute(path)
 }
 
-fn run(args: &RunArgs) -> Result<(), Fatal> {
+fn run(args: &RunArgs) -> Result<(), FatalError> {
     let tools = prepare(&args.shared)?;
     let mut plan = if args.quick { Plan::quick() } else { Plan::full() };
     if let Some(rounds) = args.rounds {
@@ -159,33 +164,26 @@ fn run(args: &RunArgs) -> Result<(), Fatal> {
     if let Some(partitions) = args.failover_partitions {
         plan.failover_partitions = partitions.max(1);
     }
-    let (of_clusters, others) = args.sections.iter().partition(|section| **section == Section::Cluster);
-    let parts: [(Part, Vec<Section>); 2] = [(Part::Benchmarks, others), (Part::Cluster, of_clusters)];
-    let mut texts = Vec::new();
+    let (cluster_sections, standalone_sections) =
+        args.sections.iter().partition(|section| **section == Section::Cluster);
+    let parts: [(Part, Vec<Section>); 2] = [(Part::SingleNode, standalone_sections), (Part::Cluster, cluster_sections)];
     for (part, sections) in parts.into_iter().filter(|(_, sections)| !sections.is_empty()) {
-        let machine = machine::Machine::look(tools.root());
+        let machine = machine::Machine::detect(tools.root());
         let mut bench = Bench::new(tools.clone(), plan.clone(), args.shared.brokers.clone(), sections);
         bench.run();
-        texts.push((part, report::markdown(&bench, &machine, part)));
-    }
-    publish(&texts, args.out.as_deref())
-}
-
-fn first_record(args: &FirstRecordArgs) -> Result<(), Fatal> {
-    let tools = prepare(&args.shared)?;
-    let machine = machine::Machine::look(tools.root());
-    let table = first_record::run(&tools, &args.shared.brokers, &args.clients, args.rounds);
-    let head = report::first_record_head(&machine, args.rounds);
-    publish(&[(Part::FirstRecord, format!("{head}\n{table}"))], args.out.as_deref())
-}
-
-fn publish(texts: &[(Part, String)], out: Option<&std::path::Path>) -> Result<(), Fatal> {
-    let all: Vec<&str> = texts.iter().map(|(_, text)| text.as_str()).collect();
-    println!("{}", all.join("\n"));
-    if let Some(out) = out {
-        let page = std::fs::read_to_string(out).unwrap_or_default();
-        let placed = texts.iter().try_fold(page, |page, (part, text)| report::placed(&page, *part, text));
-        std::fs::write(out, placed.unwrap_or_else(|| all.join("\n")))?;
+        println!("{}", report::markdown(&bench, &machine, part));
+        let mut data = DataFile::new(&machine, plan.rounds, &tools.versions(&bench.brokers));
+        data.add_results(&bench.results);
+        args.out.as_ref().map_or(Ok(()), |dir| data.write(dir, part))?;
     }
     Ok(())
+}
+
+fn first_record(args: &FirstRecordArgs) -> Result<(), FatalError> {
+    let tools = prepare(&args.shared)?;
+    let machine = machine::Machine::detect(tools.root());
+    let mut data = DataFile::new(&machine, args.rounds, &tools.versions(&args.shared.brokers));
+    let table = first_record::run(&tools, &args.shared.brokers, &args.clients, args.rounds, &mut data);
+    println!("{}\n{table}", report::first_record_header(&machine, args.rounds));
+    Ok(args.out.as_ref().map_or(Ok(()), |dir| data.write(dir, Part::FirstRecord))?)
 }

@@ -1,20 +1,21 @@
-//! What is measured, and how much of it. The row names below are the ones of the tables and of the goals.
+//! Defines the benchmarks and their workload sizes. The result tables and the goals refer to benchmarks by these row
+//! names.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::figures::Row;
+use crate::results::Row;
 
-/// A produce row: one run of the client, then everything it had acknowledged is read back.
+/// A produce benchmark: one producer run, after which all acknowledged records are read back.
 pub struct ProduceRow {
     pub name: Row,
-    /// The consume row that reading this back fills, where it does.
+    /// The row under which the read-back is reported as a consume benchmark, if any.
     pub consume: Option<Row>,
-    /// Bytes a message.
+    /// Message size in bytes.
     pub size: u32,
     pub partitions: u32,
-    /// 1, or -1 for all.
+    /// The producer's `acks` setting: 1 or -1 (all).
     pub acks: i8,
     pub idempotent: bool,
     pub lz4: bool,
@@ -33,16 +34,16 @@ pub const LATENCY_ALL: Row = "1,000 msg/s, 100 B, acks=all";
 pub const CLOSED_100B: Row = "1 in flight, 100 B, acks=1";
 pub const CLOSED_1K: Row = "1 in flight, 1 KiB, acks=all";
 pub const WINDOW_1K: Row = "64 in flight, 1 KiB, acks=all";
-pub const START_EMPTY: Row = "empty";
-pub const START_TOPICS: Row = "with topics";
-pub const START_CLEAN: Row = "many partitions, after a clean stop";
-pub const START_KILLED: Row = "many partitions, after kill -9";
-pub const IDLE: Row = "idle after the produce rows";
-pub const CREATE_SINGLE: Row = "create topics, one a request";
-pub const CREATE_BATCH: Row = "create topics, 100 a request";
+pub const START_EMPTY: Row = "start with an empty data directory";
+pub const START_TOPICS: Row = "start with existing topics";
+pub const START_CLEAN: Row = "start with many partitions after a clean shutdown";
+pub const START_KILLED: Row = "start with many partitions after kill -9";
+pub const IDLE: Row = "idle after the produce benchmarks";
+pub const CREATE_SINGLE: Row = "create topics, 1 per request";
+pub const CREATE_BATCH: Row = "create topics, 100 per request";
 pub const METADATA: Row = "metadata of all topics";
-pub const MANY_CREATE_FEW: Row = "create topics, one a request, few exist";
-pub const MANY_CREATE: Row = "create topics, one a request, many exist";
+pub const MANY_CREATE_FEW: Row = "create topics, 1 per request, few exist";
+pub const MANY_CREATE: Row = "create topics, 1 per request, many exist";
 pub const MANY_METADATA: Row = "metadata of many topics";
 pub const SYNC_RATE: Row = "append 4 KiB and fdatasync, 1 in flight";
 pub const PING_PONG: Row = "ping-pong of 128 B on loopback";
@@ -70,7 +71,8 @@ pub const PRODUCE: [ProduceRow; 11] = [
 
 pub const CONSUME: [Row; 4] = [CONSUME_100B, CONSUME_100B_6P, CONSUME_1K, CONSUME_1K_6P];
 
-/// A closed-loop row: `in_flight` single-record requests outstanding, the next sent when one is answered.
+/// A closed-loop benchmark that keeps `in_flight` single-record produce requests outstanding, sending a new one after
+/// each response.
 pub struct WindowRow {
     pub name: Row,
     pub size: u32,
@@ -84,53 +86,53 @@ pub const WINDOWS: [WindowRow; 3] = [
     WindowRow { name: WINDOW_1K, size: 1024, acks: -1, in_flight: 64 },
 ];
 
-/// An offset-commit row: `groups` groups commit at once, each waiting for its answer, or with so many in flight on a
-/// connection of its own.
+/// An offset commit benchmark in which `groups` consumer groups commit concurrently.
 pub struct CommitRow {
     pub name: Row,
     pub groups: u32,
-    /// Bare requests; `None` is through librdkafka.
+    /// Number of raw `OffsetCommit` requests in flight on each group's connection. `None` commits synchronously through
+    /// librdkafka.
     pub in_flight: Option<u32>,
 }
 
-pub const COMMITS_RAW: Row = "commits, 1 group, bare, 64 in flight";
+pub const COMMITS_RAW: Row = "commits, 1 group, raw requests, 64 in flight";
 
 pub const COMMITS: [CommitRow; 4] = [
     CommitRow { name: "commits, 1 group, librdkafka", groups: 1, in_flight: None },
     CommitRow { name: "commits, 8 groups, librdkafka", groups: 8, in_flight: None },
     CommitRow { name: COMMITS_RAW, groups: 1, in_flight: Some(64) },
-    CommitRow { name: "commits, 8 groups, bare, 64 in flight each", groups: 8, in_flight: Some(64) },
+    CommitRow { name: "commits, 8 groups, raw requests, 64 in flight each", groups: 8, in_flight: Some(64) },
 ];
 
-/// A fetch session of so many partitions, one of which changes.
+/// A fetch session benchmark with `partitions` partitions, only one of which receives records.
 pub struct FetchRow {
-    /// Fetches that find nothing new.
+    /// The row for fetches that return no new records.
     pub idle: Row,
-    /// Records that a fetch waits for, and that fetch.
-    pub awaited: Row,
+    /// The row for the combined cost of producing one record and completing the fetch that waits for it.
+    pub waiting: Row,
     pub partitions: u32,
 }
 
-pub const AWAITED_FEW: Row = "a record that a fetch of 1 partition waits for";
-pub const AWAITED_MANY: Row = "a record that a fetch of 10,000 partitions waits for";
+pub const WAITING_FETCH_FEW: Row = "waiting fetch of 1 partition, 1 new record";
+pub const WAITING_FETCH_MANY: Row = "waiting fetch of 10,000 partitions, 1 new record";
 
 pub const FETCHES: [FetchRow; 2] = [
-    FetchRow { idle: "a fetch of 1 partition, nothing new", awaited: AWAITED_FEW, partitions: 1 },
-    FetchRow { idle: "a fetch of 10,000 partitions, nothing new", awaited: AWAITED_MANY, partitions: 10_000 },
+    FetchRow { idle: "fetch of 1 partition, no new records", waiting: WAITING_FETCH_FEW, partitions: 1 },
+    FetchRow { idle: "fetch of 10,000 partitions, no new records", waiting: WAITING_FETCH_MANY, partitions: 10_000 },
 ];
 
 pub const CLUSTER_CREATE: Row = "3 nodes: create a topic through the controller";
 pub const CLUSTER_CREATE_FORWARDED: Row = "3 nodes: create a topic through another node";
 pub const CLUSTER_METADATA: Row = "3 nodes: metadata of all topics";
 pub const CLUSTER_METADATA_ONE: Row = "3 nodes: metadata of one topic of many";
-pub const CLUSTER_COMMITS_RAW: Row = "3 nodes: commits, 24 groups, bare, 16 in flight each";
+pub const CLUSTER_COMMITS_RAW: Row = "3 nodes: commits, 24 groups, raw requests, 16 in flight each";
 pub const CLUSTER_FAILOVER: Row = "3 nodes: kill -9 of the controller, until a topic is created";
-pub const CLUSTER_RECORDS: Row = "3 nodes: kill -9 of the controller, until partitions take records";
+pub const CLUSTER_WRITE_FAILOVER: Row = "3 nodes: kill -9 of the controller, until partitions accept writes";
 pub const CLUSTER_LATENCY: Row = "3 replicas: 1,000 msg/s, 100 B, acks=all";
-/// Of each partition with records.
+/// Replication factor of the topics that the cluster benchmarks produce to.
 pub const REPLICAS: u32 = 3;
-pub const CLUSTER_IDLE: Row = "3 nodes: each, idle";
-pub const CLUSTER_USED: Row = "3 nodes: each, after all rows with many topics";
+pub const CLUSTER_IDLE: Row = "3 nodes: per node, idle";
+pub const CLUSTER_USED: Row = "3 nodes: per node, after all benchmarks, many topics";
 pub const CLUSTER_CONSUME: [Row; 2] = ["3 replicas: consume 100 B, 6 p", "3 replicas: consume 1 KiB, 6 p"];
 
 pub const CLUSTER_COMMITS: [CommitRow; 2] = [
@@ -147,7 +149,7 @@ pub const CLUSTER_PRODUCE: [ProduceRow; 3] = [
     row(CLUSTER_PRODUCE_1K, Some(CLUSTER_CONSUME[1]), 1024, 6, -1),
 ];
 
-/// A part of a run that can be asked for alone.
+/// A group of benchmarks that can be selected with `--sections`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
     Limits,
@@ -201,11 +203,11 @@ impl fmt::Display for Section {
     }
 }
 
-/// A name that is none of [`Section::ALL`].
+/// The error for a name that is not in [`Section::ALL`].
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "unknown section {0:?}: one of limits, produce, latency, window, commits, fetches, start, partitions, topics, many, \
-     cluster"
+    "unknown section {0:?}: expected one of limits, produce, latency, window, commits, fetches, start, partitions, \
+     topics, many, cluster"
 )]
 pub struct UnknownSection(String);
 
@@ -218,56 +220,61 @@ impl FromStr for Section {
     }
 }
 
-/// How much of everything.
+/// The workload sizes of a benchmark run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Rounds that count. Medians are over rounds.
+    /// Number of measured rounds. Reported medians are taken over these rounds.
     pub rounds: u32,
-    /// Rounds before those whose figures are thrown away: peers on a virtual machine of their own compile meanwhile.
+    /// Number of initial rounds whose samples are discarded, so that the JVM's JIT compiler can warm up.
     pub warm_ups: u32,
-    /// Messages a produce run, by message size.
+    /// Number of messages per produce benchmark with 100-byte messages. `messages_1k` applies to 1 KiB messages.
     pub messages_100b: u64,
     pub messages_1k: u64,
-    pub latency: Duration,
-    /// Requests a closed-loop run with one in flight, and with more.
-    pub closed: u32,
-    pub window: u32,
-    /// How long each commit row runs.
-    pub commits: Duration,
-    /// Fetches of a session, of each kind.
+    pub latency_duration: Duration,
+    /// Number of requests per closed-loop benchmark with one request in flight. `pipelined_requests` applies with more
+    /// in flight.
+    pub serial_requests: u32,
+    pub pipelined_requests: u32,
+    /// Duration of each offset commit benchmark.
+    pub commit_duration: Duration,
+    /// Number of requests in each fetch session benchmark.
     pub fetches: u32,
-    /// Topics of the `topics` and `start` sections: half created one a request, half 100 a request.
+    /// Number of topics in the `topics` and `start` sections. The `topics` section creates half of them one per request
+    /// and half 100 per request.
     pub topics: u32,
-    /// Topics of the `many` section, and of the `cluster` section where metadata is read.
+    /// Number of topics in the `many` section and in the cluster metadata benchmarks.
     pub many_topics: u32,
-    /// Topics of the `partitions` section, and partitions of each, all with one record on disk.
+    /// Number of topics in the `partitions` section. Each has `partitions_per_topic` partitions that contain one record
+    /// each.
     pub partition_topics: u32,
-    pub partitions_each: u32,
-    /// Topics created through each node of a cluster, one a request, and requests for metadata to each, of each kind.
+    pub partitions_per_topic: u32,
+    /// Number of topics created through each cluster node, one per request. `cluster_reads` is the number of metadata
+    /// requests sent to each node per benchmark.
     pub cluster_topics: u32,
     pub cluster_reads: u32,
-    /// How often a cluster loses its controller for each row, and partitions it has meanwhile.
+    /// Number of controller kills per failover benchmark. `failover_partitions` is the number of partitions in that
+    /// cluster.
     pub failovers: u32,
     pub failover_partitions: u32,
 }
 
 impl Plan {
-    /// Three counted rounds of the sizes the goals were set with.
+    /// Returns the default plan: three measured rounds with the workload sizes for which the goals were set.
     pub fn full() -> Self {
         Self {
             rounds: 3,
             warm_ups: 1,
             messages_100b: 1_000_000,
             messages_1k: 300_000,
-            latency: Duration::from_secs(5),
-            closed: 2_000,
-            window: 20_000,
-            commits: Duration::from_secs(4),
+            latency_duration: Duration::from_secs(5),
+            serial_requests: 2_000,
+            pipelined_requests: 20_000,
+            commit_duration: Duration::from_secs(4),
             fetches: 1_000,
             topics: 1_000,
             many_topics: 10_000,
             partition_topics: 1_000,
-            partitions_each: 100,
+            partitions_per_topic: 100,
             cluster_topics: 100,
             cluster_reads: 100,
             failovers: 3,
@@ -275,22 +282,22 @@ impl Plan {
         }
     }
 
-    /// One round of everything in a minute or two: shows that all works, proves no figure.
+    /// Returns a smoke test plan: one small round that takes a minute or two. Its results are not meaningful.
     pub fn quick() -> Self {
         Self {
             rounds: 1,
             warm_ups: 0,
             messages_100b: 50_000,
             messages_1k: 20_000,
-            latency: Duration::from_secs(1),
-            closed: 200,
-            window: 1_000,
-            commits: Duration::from_secs(1),
+            latency_duration: Duration::from_secs(1),
+            serial_requests: 200,
+            pipelined_requests: 1_000,
+            commit_duration: Duration::from_secs(1),
             fetches: 50,
             topics: 100,
             many_topics: 500,
             partition_topics: 20,
-            partitions_each: 50,
+            partitions_per_topic: 50,
             cluster_topics: 10,
             cluster_reads: 10,
             failovers: 1,
@@ -308,11 +315,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_section_is_found_by_its_name() {
+    fn section_names_round_trip() {
         for section in Section::ALL {
-            assert_eq!(section.name().parse::<Section>().expect("its own name"), section);
+            assert_eq!(section.name().parse::<Section>().expect("the name is valid"), section);
         }
-        let error = "speed".parse::<Section>().expect_err("no section");
+        let error = "speed".parse::<Section>().expect_err("the name is unknown");
         assert!(Section::ALL.iter().all(|section| error.to_string().contains(section.name())));
     }
 }

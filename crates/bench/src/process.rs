@@ -1,4 +1,5 @@
-//! Child processes: started, measured through `/proc`, ended by their own id and never left behind.
+//! Runs child processes, reads their resource usage from `/proc`, and ensures that they are killed by PID when no
+//! longer needed.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -9,26 +10,26 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// How often a wait looks again. It bounds the error of the start figures.
-const LOOK: Duration = Duration::from_millis(1);
-/// Bytes of a tool's output that are read: tools print a few lines.
-const MOST_OUTPUT: u64 = 1 << 20;
+/// Interval between checks of a wait condition. It limits the precision of the startup times.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Maximum number of bytes read from a tool's output. Tools normally print only a few lines.
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
-/// Why a tool gave no result.
+/// A failure to run an external tool or to parse its output.
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
-    #[error("{program} cannot be run: {source}")]
+    #[error("cannot run {program}: {source}")]
     Spawn { program: String, source: std::io::Error },
-    #[error("{program} did not end within {limit:?}")]
-    Deadline { program: String, limit: Duration },
+    #[error("{program} did not exit within {timeout:?} and was killed")]
+    Timeout { program: String, timeout: Duration },
     #[error("{program} failed: {output}")]
     Failed { program: String, output: String },
-    #[error("{program} gave no {field}: {output}")]
+    #[error("{program} printed no numeric `{field}` field: {output}")]
     Missing { program: String, field: String, output: String },
 }
 
-/// What a tool did: standard output and error in one text, exit status 0 or not, processor time in microseconds
-/// (ticks of 10 ms).
+/// The result of running a tool: its combined stdout and stderr, whether it exited with status 0, and its CPU time in
+/// microseconds (10 ms resolution).
 #[derive(Debug)]
 pub struct ToolRun {
     pub program: String,
@@ -38,8 +39,8 @@ pub struct ToolRun {
 }
 
 impl ToolRun {
-    /// Turns an exit status other than 0 into an error.
-    pub fn succeeded(self) -> Result<Self, ToolError> {
+    /// Returns an error if the tool exited with a non-zero status.
+    pub fn ensure_success(self) -> Result<Self, ToolError> {
         if self.success {
             return Ok(self);
         }
@@ -47,29 +48,29 @@ impl ToolRun {
     }
 }
 
-/// The last line that says something, for one-line messages.
+/// Returns the last non-blank line of `text`, for use in single-line error messages.
 pub fn last_line(text: &str) -> String {
     text.lines().map(str::trim).rfind(|line| !line.is_empty()).unwrap_or("no output").to_owned()
 }
 
-/// Runs `command` to its end or to `limit`, after which it is killed. Its output goes through `scratch`, a file this
-/// call overwrites, so that no pipe can fill up.
+/// Runs `command` until it exits, and kills it after `timeout`. Output is redirected to `output_file`, which is
+/// overwritten, because a full pipe would block the tool.
 ///
 /// # Errors
-/// The program cannot be started, or is not done in time. A bad exit status is no error here.
-pub fn run_tool(command: &mut Command, limit: Duration, scratch: &Path) -> Result<ToolRun, ToolError> {
+/// Fails if the tool cannot be started or times out. A non-zero exit status is not an error.
+pub fn run_tool(command: &mut Command, timeout: Duration, output_file: &Path) -> Result<ToolRun, ToolError> {
     let program = name_of(command.get_program());
     let spawn_error = |source| ToolError::Spawn { program: program.clone(), source };
-    let output = File::create(scratch).map_err(spawn_error)?;
+    let output = File::create(output_file).map_err(spawn_error)?;
     let errors = output.try_clone().map_err(spawn_error)?;
     let child = command.stdin(Stdio::null()).stdout(output).stderr(errors).spawn().map_err(spawn_error)?;
-    let mut child = Tied::new(child);
-    if !child.exits_within(limit) {
-        return Err(ToolError::Deadline { program, limit });
+    let mut child = ChildGuard::new(child);
+    if !child.exits_within(timeout) {
+        return Err(ToolError::Timeout { program, timeout });
     }
     let cpu_us = ticks_us(child.id()).unwrap_or(0.0);
     let success = child.reap();
-    Ok(ToolRun { output: read_bounded(scratch), program, success, cpu_us })
+    Ok(ToolRun { output: read_bounded(output_file), program, success, cpu_us })
 }
 
 fn name_of(program: &OsStr) -> String {
@@ -80,17 +81,17 @@ fn name_of(program: &OsStr) -> String {
 fn read_bounded(path: &Path) -> String {
     let mut bytes = Vec::new();
     if let Ok(file) = File::open(path) {
-        let _ = file.take(MOST_OUTPUT).read_to_end(&mut bytes);
+        let _ = file.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// A child that dies with this value.
-pub struct Tied {
+/// A child process that is killed when this value is dropped.
+pub struct ChildGuard {
     child: Child,
 }
 
-impl Tied {
+impl ChildGuard {
     pub fn new(child: Child) -> Self {
         Self { child }
     }
@@ -99,40 +100,40 @@ impl Tied {
         self.child.id()
     }
 
-    /// Whether the process still runs.
-    pub fn alive(&mut self) -> bool {
+    /// Returns true if the process is still running.
+    pub fn is_alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits for the end without reaping, so that its `/proc` entry can still be read.
-    fn exits_within(&self, limit: Duration) -> bool {
+    /// Waits up to `timeout` for the process to exit. The process is not reaped, so its `/proc` entry remains readable.
+    fn exits_within(&self, timeout: Duration) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
         let Some(pid) = pid(self.id()) else { return false };
-        within(limit, || !matches!(waitid(WaitId::Pid(pid), options), Ok(None)))
+        wait_until(timeout, || !matches!(waitid(WaitId::Pid(pid), options), Ok(None)))
     }
 
     fn reap(&mut self) -> bool {
         self.child.wait().is_ok_and(|status| status.success())
     }
 
-    /// Asks the process to end (SIGTERM) and waits up to `limit`; false when it had to be killed.
-    pub fn stop(mut self, limit: Duration) -> bool {
-        if self.alive() {
+    /// Sends SIGTERM and waits up to `timeout` for the process to exit. Returns false if it had to be killed.
+    pub fn stop(mut self, timeout: Duration) -> bool {
+        if self.is_alive() {
             if let Some(pid) = pid(self.id()) {
                 let _ = kill_process(pid, Signal::TERM);
             }
-            return within(limit, || !self.alive());
+            return wait_until(timeout, || !self.is_alive());
         }
         true
     }
 
-    /// Ends the process at once (SIGKILL): the unclean stop.
+    /// Kills the process with SIGKILL by dropping the guard.
     pub fn kill(self) {}
 }
 
-impl Drop for Tied {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
-        if self.alive() {
+        if self.is_alive() {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -143,28 +144,28 @@ fn pid(id: u32) -> Option<Pid> {
     Pid::from_raw(i32::try_from(id).ok()?)
 }
 
-/// Looks again and again until `done` holds; false if it does not within `limit`.
-pub fn within(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
-    let begun = Instant::now();
+/// Polls until `done` returns true. Returns false if `timeout` expires first.
+pub fn wait_until(timeout: Duration, mut done: impl FnMut() -> bool) -> bool {
+    let start = Instant::now();
     loop {
         if done() {
             return true;
         }
-        if begun.elapsed() >= limit {
+        if start.elapsed() >= timeout {
             return false;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// User and system time of a process, running or ended but not reaped, in microseconds (ticks of 10 ms).
+/// Returns the user plus system CPU time of a running or unreaped process, in microseconds (10 ms resolution).
 fn ticks_us(id: u32) -> Option<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     let ticks = stat_ticks(&stat)?;
     Some(ticks as f64 * 1e6 / rustix::param::clock_ticks_per_second() as f64)
 }
 
-/// `utime + stime` of a `/proc/PID/stat` line. The command name, in parentheses, may itself hold spaces.
+/// Returns `utime + stime` from a `/proc/PID/stat` line. The parenthesized command name can contain spaces.
 fn stat_ticks(stat: &str) -> Option<u64> {
     let after_name = &stat[stat.rfind(')')? + 1..];
     let mut fields = after_name.split_ascii_whitespace().skip(11);
@@ -173,7 +174,7 @@ fn stat_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// Resident memory of a process in bytes.
+/// Returns the resident set size of a process in bytes.
 pub fn rss_bytes(id: u32) -> Option<f64> {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -181,14 +182,14 @@ pub fn rss_bytes(id: u32) -> Option<f64> {
     Some(kib * 1024.0)
 }
 
-/// A directory that is removed, with all it holds, when this value goes.
-pub struct Scratch {
+/// A directory that is deleted recursively when this value is dropped.
+pub struct TempDir {
     path: PathBuf,
 }
 
-impl Scratch {
-    /// Makes `path` an empty directory.
-    pub fn fresh(path: PathBuf) -> std::io::Result<Self> {
+impl TempDir {
+    /// Creates an empty directory at `path`, deleting any existing one.
+    pub fn create(path: PathBuf) -> std::io::Result<Self> {
         if path.exists() {
             std::fs::remove_dir_all(&path)?;
         }
@@ -201,10 +202,10 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for TempDir {
     fn drop(&mut self) {
-        if let Err(why) = std::fs::remove_dir_all(&self.path) {
-            eprintln!("bench: {} is left behind: {why}", self.path.display());
+        if let Err(error) = std::fs::remove_dir_all(&self.path) {
+            eprintln!("bench: cannot delete {}: {error}", self.path.display());
         }
     }
 }
@@ -213,52 +214,52 @@ impl Drop for Scratch {
 mod tests {
     use super::*;
 
-    fn scratch(name: &str) -> PathBuf {
+    fn temp_path(name: &str) -> PathBuf {
         std::env::temp_dir().join(format!("chronik-bench-{}-{name}", std::process::id()))
     }
 
     #[test]
-    fn ticks_are_found_behind_a_name_with_spaces_and_parentheses() {
+    fn parses_ticks_when_command_name_has_spaces_and_parentheses() {
         let stat = "42 (a b) c) S 1 2 3 4 5 6 7 8 9 10 70 30 0 0 20 0 1";
         assert_eq!(stat_ticks(stat), Some(100));
-        assert_eq!(stat_ticks("42 (cut off"), None);
+        assert_eq!(stat_ticks("42 (truncated"), None);
     }
 
     #[test]
-    fn a_tool_past_its_deadline_is_killed() {
-        let path = scratch("deadline");
+    fn tool_is_killed_on_timeout() {
+        let path = temp_path("deadline");
         let mut command = Command::new("sleep");
         command.arg("600");
-        let outcome = run_tool(&mut command, Duration::from_millis(20), &path);
-        assert!(matches!(outcome, Err(ToolError::Deadline { .. })), "{outcome:?}");
+        let result = run_tool(&mut command, Duration::from_millis(20), &path);
+        assert!(matches!(result, Err(ToolError::Timeout { .. })), "{result:?}");
         std::fs::remove_file(path).expect("the tool's output file exists");
     }
 
     #[test]
-    fn output_and_status_are_handed_over() {
-        let path = scratch("status");
+    fn captures_output_and_exit_status() {
+        let path = temp_path("status");
         let mut command = Command::new("sh");
         command.args(["-c", "echo said; echo warned >&2; exit 3"]);
         let run = run_tool(&mut command, Duration::from_secs(20), &path).expect("sh runs");
         assert_eq!(run.output, "said\nwarned\n");
-        let error = run.succeeded().expect_err("status 3 is a failure");
+        let error = run.ensure_success().expect_err("status 3 is a failure");
         assert_eq!(error.to_string(), "sh failed: warned");
         std::fs::remove_file(path).expect("the tool's output file exists");
     }
 
     #[test]
-    fn stopping_ends_the_process_and_dropping_removes_the_directory() {
+    fn stop_terminates_process_and_drop_deletes_directory() {
         let child = Command::new("sleep").arg("600").spawn().expect("sleep runs");
-        let tied = Tied::new(child);
-        let id = tied.id();
+        let guard = ChildGuard::new(child);
+        let id = guard.id();
         assert!(rss_bytes(id).is_some());
-        assert!(tied.stop(Duration::from_secs(20)));
+        assert!(guard.stop(Duration::from_secs(20)));
         assert!(!Path::new(&format!("/proc/{id}")).exists());
 
-        let path = scratch("directory");
-        let kept = Scratch::fresh(path.clone()).expect("the temporary directory is writable");
-        std::fs::write(kept.path().join("file"), b"x").expect("the directory exists");
-        drop(kept);
+        let path = temp_path("directory");
+        let directory = TempDir::create(path.clone()).expect("the temporary directory is writable");
+        std::fs::write(directory.path().join("file"), b"x").expect("the directory exists");
+        drop(directory);
         assert!(!path.exists());
     }
 }

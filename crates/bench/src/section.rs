@@ -1,4 +1,5 @@
-//! The measurements, a module a section. Each adds its figures to the run and ends every process it started.
+//! The benchmark sections, one per module. Each section adds its results to the run and stops every process that it
+//! started.
 
 pub mod cluster;
 pub mod commits;

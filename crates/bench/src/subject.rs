@@ -1,35 +1,35 @@
-//! Who is measured.
+//! Defines the brokers and configurations that are benchmarked.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A broker in one configuration: a process of its own.
+/// A broker implementation and configuration that runs as a separate process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broker {
-    /// Chronik as it comes: an acknowledgement means synced to disk.
+    /// Chronik with default settings, which acknowledges writes after fsync.
     ChronikSync,
-    /// Chronik with `flush.mode=async`: an acknowledgement means in the page cache.
+    /// Chronik with `flush.mode=async`, which acknowledges writes once they are in the page cache.
     ChronikAsync,
-    /// Tansu with its memory storage engine.
+    /// Tansu with its in-memory storage engine.
     Tansu,
-    /// Apache Kafka with its default settings: an acknowledgement means in the page cache.
+    /// Apache Kafka with default settings, which acknowledges writes once they are in the page cache.
     Kafka,
 }
 
 impl Broker {
     pub const ALL: [Self; 4] = [Self::ChronikSync, Self::ChronikAsync, Self::Tansu, Self::Kafka];
 
-    pub fn is_ours(self) -> bool {
+    pub fn is_chronik(self) -> bool {
         matches!(self, Self::ChronikSync | Self::ChronikAsync)
     }
 
-    /// Whether several processes can be one cluster.
-    pub fn forms_clusters(self) -> bool {
+    /// Returns true if this broker can run as a multi-node cluster.
+    pub fn supports_clustering(self) -> bool {
         self != Self::Tansu
     }
 
-    /// Whether data outlives the process.
-    pub fn keeps_data(self) -> bool {
+    /// Returns true if this broker's data survives a restart.
+    pub fn is_persistent(self) -> bool {
         self != Self::Tansu
     }
 }
@@ -40,39 +40,39 @@ impl fmt::Display for Broker {
     }
 }
 
-/// A name that is none of [`Broker::ALL`].
+/// The error for a name that is not in [`Broker::ALL`].
 #[derive(Debug, thiserror::Error)]
-#[error("unknown broker {0:?}: one of chronik-sync, chronik-async, tansu, kafka")]
+#[error("unknown broker {0:?}: expected one of chronik-sync, chronik-async, tansu, kafka")]
 pub struct UnknownBroker(String);
 
 impl FromStr for Broker {
     type Err = UnknownBroker;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = Self::ALL.into_iter().find(|broker| broker.to_string() == text);
-        found.ok_or_else(|| UnknownBroker(text.to_owned()))
+        let parsed = Self::ALL.into_iter().find(|broker| broker.to_string() == text);
+        parsed.ok_or_else(|| UnknownBroker(text.to_owned()))
     }
 }
 
-/// Whose a figure is: a broker's, or something else's that no process of its own stands for.
+/// The system that a result is attributed to: a broker configuration or the hardware baseline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     ChronikSync,
     ChronikAsync,
     Tansu,
     Kafka,
-    /// The Apache Kafka process, on topics with `flush.messages=1`: an acknowledgement means synced to disk.
+    /// Apache Kafka on topics with `flush.messages=1`, which acknowledges writes after fsync.
     KafkaFlush,
-    /// The machine and the client without a broker.
+    /// The hardware or the client, measured without a broker.
     Machine,
 }
 
 impl Subject {
-    /// In the order of the tables.
+    /// All subjects, in the order in which tables list them.
     pub const ALL: [Self; 6] =
         [Self::ChronikSync, Self::ChronikAsync, Self::Tansu, Self::Kafka, Self::KafkaFlush, Self::Machine];
-    /// The configurations of ours that the goals are held against.
-    pub const OURS: [Self; 2] = [Self::ChronikSync, Self::ChronikAsync];
+    /// The Chronik configurations, for which the goals are evaluated.
+    pub const CHRONIK: [Self; 2] = [Self::ChronikSync, Self::ChronikAsync];
 }
 
 impl From<Broker> for Subject {
@@ -104,12 +104,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_broker_is_found_by_its_name_and_nothing_else_is() {
+    fn broker_names_round_trip_and_unknown_names_are_rejected() {
         for broker in Broker::ALL {
-            assert_eq!(broker.to_string().parse::<Broker>().expect("its own name"), broker);
+            assert_eq!(broker.to_string().parse::<Broker>().expect("the name is valid"), broker);
         }
         for other in ["machine", "kafka-flush", "Kafka", ""] {
-            let error = other.parse::<Broker>().expect_err("no broker");
+            let error = other.parse::<Broker>().expect_err("the name is unknown");
             assert!(Broker::ALL.iter().all(|broker| error.to_string().contains(&broker.to_string())));
         }
     }

@@ -1,24 +1,24 @@
-//! Bare requests of the Kafka protocol, one at a time, for figures that must not hold a client library's own waits.
+//! A minimal synchronous Kafka protocol client, for measurements that must exclude a client library's internal delays.
 
 use std::io::{Error, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// A broker that says nothing for so long will not answer.
-const SILENCE: Duration = Duration::from_secs(30);
-/// The metadata of 10,000 topics is below one megabyte.
-const MOST_BYTES: usize = 64 << 20;
+/// Timeout for connecting and for each socket read.
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum response size. The metadata of 10,000 topics is less than 1 MB.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const METADATA_LOG: &str = "__cluster_metadata";
 
-/// Why a request gave no answer, or a bad one.
+/// A failed request or an invalid response.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     #[error("{address}: {source}")]
     Io { address: SocketAddr, source: Error },
-    #[error("{address} answered with error {code}")]
-    Refused { address: SocketAddr, code: i16 },
-    #[error("{address} sent an answer that ends early")]
-    CutOff { address: SocketAddr },
+    #[error("{address} returned error code {code}")]
+    ErrorResponse { address: SocketAddr, code: i16 },
+    #[error("{address} sent a truncated response")]
+    Truncated { address: SocketAddr },
 }
 
 /// A connection to one broker.
@@ -27,186 +27,192 @@ pub struct Connection {
     stream: TcpStream,
 }
 
-/// What a broker says of the cluster.
+/// A summary of a `Metadata` response.
 #[derive(Debug, PartialEq)]
 pub struct Metadata {
     pub brokers: i32,
     pub topics: i32,
-    /// Of the first topic.
+    /// The error code of the first topic.
     pub error: i16,
-    /// The least that a partition of the first topic has in sync.
-    pub in_sync: i32,
+    /// The smallest ISR size among the partitions of the first topic.
+    pub min_isr_size: i32,
 }
 
-/// Who keeps the metadata log.
+/// A summary of a `DescribeQuorum` response.
 #[derive(Debug, PartialEq)]
 pub struct Quorum {
-    /// Its leader, the controller.
+    /// The node ID of the quorum leader, which is the active controller.
     pub leader: i32,
     pub voters: u8,
 }
 
 impl Connection {
+    /// Connects to the broker at `address`.
+    ///
     /// # Errors
-    /// Nobody listens.
+    /// Fails if the connection cannot be established.
     pub fn open(address: SocketAddr) -> Result<Self, WireError> {
         let open = || {
-            let stream = TcpStream::connect_timeout(&address, SILENCE)?;
+            let stream = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(SILENCE))?;
+            stream.set_read_timeout(Some(IO_TIMEOUT))?;
             Ok(stream)
         };
         open().map(|stream| Self { address, stream }).map_err(|source| WireError::Io { address, source })
     }
 
-    /// Creates a topic of one partition with one replica.
+    /// Creates a topic with one partition and replication factor 1.
     ///
     /// # Errors
-    /// It was not created, or nobody said so.
+    /// Fails if the request fails or the broker returns an error code.
     pub fn create_topic(&mut self, name: &str) -> Result<(), WireError> {
-        let request = Request::new(19, 4).i32(1).text(name).i32(1).i16(1).i32(0).i32(0).i32(30_000).i8(0);
-        let answer = self.ask(request)?;
-        let code = self.read(&answer, |fields| {
+        let request = Request::new(19, 4).i32(1).string(name).i32(1).i16(1).i32(0).i32(0).i32(30_000).i8(0);
+        let response = self.send(request)?;
+        let code = self.read(&response, |fields| {
             fields.skip(4 + 4)?;
-            fields.text()?;
+            fields.skip_string()?;
             fields.i16()
         })?;
-        self.accepted(code)
+        self.check_error_code(code)
     }
 
-    /// Asks for one topic, which the question does not create, or for all.
+    /// Requests metadata for `topic`, or for all topics if it is `None`. Topic auto-creation is disabled.
     ///
     /// # Errors
-    /// There was no answer.
+    /// Fails if no complete response arrives.
     pub fn metadata(&mut self, topic: Option<&str>) -> Result<Metadata, WireError> {
         let request = Request::new(3, 4);
         let request = match topic {
-            Some(name) => request.i32(1).text(name),
+            Some(name) => request.i32(1).string(name),
             None => request.i32(-1),
         };
-        let answer = self.ask(request.i8(0))?;
-        self.read(&answer, |fields| {
+        let response = self.send(request.i8(0))?;
+        self.read(&response, |fields| {
             fields.skip(4)?;
             let brokers = fields.i32()?;
             for _ in 0..brokers {
                 fields.skip(4)?;
-                fields.text()?;
+                fields.skip_string()?;
                 fields.skip(4)?;
-                fields.text()?;
+                fields.skip_string()?;
             }
-            fields.text()?;
+            fields.skip_string()?;
             fields.skip(4)?;
             let topics = fields.i32()?;
-            let (mut error, mut in_sync) = (0, 0);
+            let (mut error, mut min_isr_size) = (0, 0);
             if topics > 0 {
                 error = fields.i16()?;
-                fields.text()?;
+                fields.skip_string()?;
                 fields.skip(1)?;
                 let partitions = fields.i32()?;
-                let counts = (0..partitions).map(|_| fields.in_sync()).collect::<Option<Vec<_>>>()?;
-                in_sync = counts.into_iter().min().unwrap_or(0);
+                let counts = (0..partitions).map(|_| fields.read_isr_size()).collect::<Option<Vec<_>>>()?;
+                min_isr_size = counts.into_iter().min().unwrap_or(0);
             }
-            Some(Metadata { brokers, topics, error, in_sync })
+            Some(Metadata { brokers, topics, error, min_isr_size })
         })
     }
 
-    /// Asks who keeps the metadata log.
+    /// Returns the leader and the number of voters of the metadata quorum.
     ///
     /// # Errors
-    /// There was no answer, or the broker does not know.
+    /// Fails if the request fails or the broker returns an error code.
     pub fn quorum(&mut self) -> Result<Quorum, WireError> {
-        // The one request here of the flexible kind: lengths are one more than they are, and tags follow, of which
-        // there are none.
-        let request = Request::new(55, 0).i8(0).i8(2).short_text(METADATA_LOG).i8(2).i32(0).i8(0).i8(0).i8(0);
-        let answer = self.ask(request)?;
-        let (code, quorum) = self.read(&answer, |fields| {
+        // DescribeQuorum is the only request here that uses the flexible encoding (KIP-482): lengths are encoded as
+        // length + 1, and each structure ends with an empty tagged field section.
+        let request = Request::new(55, 0).i8(0).i8(2).compact_string(METADATA_LOG).i8(2).i32(0).i8(0).i8(0).i8(0);
+        let response = self.send(request)?;
+        let (code, quorum) = self.read(&response, |fields| {
             fields.skip(1 + 2 + 1 + 1 + METADATA_LOG.len() + 1 + 4)?;
             let (code, leader) = (fields.i16()?, fields.i32()?);
             fields.skip(4 + 8)?;
             let [voters] = fields.bytes()?;
             Some((code, Quorum { leader, voters: voters.saturating_sub(1) }))
         })?;
-        self.accepted(code).map(|()| quorum)
+        self.check_error_code(code).map(|()| quorum)
     }
 
-    /// Sets a topic's setting, or takes it back.
+    /// Sets a topic config with `IncrementalAlterConfigs`, or deletes it if `value` is `None`.
     ///
     /// # Errors
-    /// The broker refused it.
-    pub fn set_topic(&mut self, topic: &str, key: &str, value: Option<&str>) -> Result<(), WireError> {
+    /// Fails if the request fails or the broker returns an error code.
+    pub fn alter_topic_config(&mut self, topic: &str, key: &str, value: Option<&str>) -> Result<(), WireError> {
         const TOPIC: i8 = 2;
-        let request = Request::new(44, 0).i32(1).i8(TOPIC).text(topic).i32(1).text(key);
+        let request = Request::new(44, 0).i32(1).i8(TOPIC).string(topic).i32(1).string(key);
         let request = match value {
-            Some(value) => request.i8(0).text(value),
+            Some(value) => request.i8(0).string(value),
             None => request.i8(1).i16(-1),
         };
-        let answer = self.ask(request.i8(0))?;
-        let code = self.read(&answer, |fields| {
+        let response = self.send(request.i8(0))?;
+        let code = self.read(&response, |fields| {
             fields.skip(4 + 4)?;
             fields.i16()
         })?;
-        self.accepted(code)
+        self.check_error_code(code)
     }
 
-    /// Sends a request and waits for its answer, without the correlation id.
-    fn ask(&mut self, request: Request) -> Result<Vec<u8>, WireError> {
+    /// Sends a request and returns the response without its length prefix.
+    fn send(&mut self, request: Request) -> Result<Vec<u8>, WireError> {
         let request = request.framed();
         let mut exchange = || {
             self.stream.write_all(&request)?;
             let mut length = [0; 4];
             self.stream.read_exact(&mut length)?;
             let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
-            if length > MOST_BYTES {
+            if length > MAX_RESPONSE_BYTES {
                 return Err(Error::from(ErrorKind::InvalidData));
             }
-            let mut answer = vec![0; length];
-            self.stream.read_exact(&mut answer)?;
-            Ok(answer)
+            let mut response = vec![0; length];
+            self.stream.read_exact(&mut response)?;
+            Ok(response)
         };
         exchange().map_err(|source| WireError::Io { address: self.address, source })
     }
 
-    fn read<T>(&self, answer: &[u8], fields: impl FnOnce(&mut Fields<'_>) -> Option<T>) -> Result<T, WireError> {
-        let mut all = Fields(answer);
-        all.skip(4).and_then(|()| fields(&mut all)).ok_or(WireError::CutOff { address: self.address })
+    fn read<T>(
+        &self,
+        response: &[u8],
+        fields: impl FnOnce(&mut ResponseReader<'_>) -> Option<T>,
+    ) -> Result<T, WireError> {
+        let mut all = ResponseReader(response);
+        all.skip(4).and_then(|()| fields(&mut all)).ok_or(WireError::Truncated { address: self.address })
     }
 
-    fn accepted(&self, code: i16) -> Result<(), WireError> {
-        if code == 0 { Ok(()) } else { Err(WireError::Refused { address: self.address, code }) }
+    fn check_error_code(&self, code: i16) -> Result<(), WireError> {
+        if code == 0 { Ok(()) } else { Err(WireError::ErrorResponse { address: self.address, code }) }
     }
 }
 
-/// A request as it grows, behind room for its length.
+/// A request builder. The first four bytes are reserved for the length prefix.
 struct Request(Vec<u8>);
 
 impl Request {
     fn new(key: i16, version: i16) -> Self {
-        Self(vec![0; 4]).i16(key).i16(version).i32(0).text("bench")
+        Self(vec![0; 4]).i16(key).i16(version).i32(0).string("bench")
     }
 
     fn i8(self, value: i8) -> Self {
-        self.then(&value.to_be_bytes())
+        self.append(&value.to_be_bytes())
     }
 
     fn i16(self, value: i16) -> Self {
-        self.then(&value.to_be_bytes())
+        self.append(&value.to_be_bytes())
     }
 
     fn i32(self, value: i32) -> Self {
-        self.then(&value.to_be_bytes())
+        self.append(&value.to_be_bytes())
     }
 
-    /// Names here are far shorter than what the length can say.
-    fn text(self, text: &str) -> Self {
-        self.i16(text.len() as i16).then(text.as_bytes())
+    /// Appends a string with a 16-bit length prefix. The length is not checked because all names used here are short.
+    fn string(self, string: &str) -> Self {
+        self.i16(string.len() as i16).append(string.as_bytes())
     }
 
-    /// The flexible kind, of less than 127 bytes.
-    fn short_text(self, text: &str) -> Self {
-        self.i8(text.len() as i8 + 1).then(text.as_bytes())
+    /// Appends a compact string (KIP-482) of fewer than 127 bytes.
+    fn compact_string(self, text: &str) -> Self {
+        self.i8(text.len() as i8 + 1).append(text.as_bytes())
     }
 
-    fn then(mut self, bytes: &[u8]) -> Self {
+    fn append(mut self, bytes: &[u8]) -> Self {
         self.0.extend_from_slice(bytes);
         self
     }
@@ -218,10 +224,10 @@ impl Request {
     }
 }
 
-/// What is left of an answer.
-struct Fields<'a>(&'a [u8]);
+/// A cursor over the unread bytes of a response.
+struct ResponseReader<'a>(&'a [u8]);
 
-impl Fields<'_> {
+impl ResponseReader<'_> {
     fn skip(&mut self, count: usize) -> Option<()> {
         self.0 = self.0.get(count..)?;
         Some(())
@@ -241,19 +247,19 @@ impl Fields<'_> {
         self.bytes().map(i32::from_be_bytes)
     }
 
-    /// Passes over a partition, and says how many replicas are in sync.
-    fn in_sync(&mut self) -> Option<i32> {
-        const NUMBER: usize = 4;
-        self.skip(2 + 2 * NUMBER)?;
+    /// Reads one partition entry of a `Metadata` response and returns its ISR size.
+    fn read_isr_size(&mut self) -> Option<i32> {
+        const INT32_SIZE: usize = 4;
+        self.skip(2 + 2 * INT32_SIZE)?;
         let replicas = self.i32()?;
-        self.skip(NUMBER * usize::try_from(replicas).ok()?)?;
-        let in_sync = self.i32()?;
-        self.skip(NUMBER * usize::try_from(in_sync).ok()?)?;
-        Some(in_sync)
+        self.skip(INT32_SIZE * usize::try_from(replicas).ok()?)?;
+        let isr_size = self.i32()?;
+        self.skip(INT32_SIZE * usize::try_from(isr_size).ok()?)?;
+        Some(isr_size)
     }
 
-    /// Passes over a text, which may be null.
-    fn text(&mut self) -> Option<()> {
+    /// Skips a nullable string.
+    fn skip_string(&mut self) -> Option<()> {
         let length = self.i16()?;
         self.skip(usize::try_from(length).unwrap_or(0))
     }
@@ -265,39 +271,40 @@ mod tests {
 
     use super::*;
 
-    /// A connection on which any request has this answer, behind its length and correlation id.
-    fn answered_with(answer: &[u8]) -> Connection {
+    /// Returns a connection to a fake broker that replies to one request with `response`, preceded by a length and
+    /// correlation ID.
+    fn connection_returning(response: &[u8]) -> Connection {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback has a free port");
         let address = listener.local_addr().expect("a bound socket has an address");
-        let mut frame = (answer.len() as i32 + 4).to_be_bytes().to_vec();
+        let mut frame = (response.len() as i32 + 4).to_be_bytes().to_vec();
         frame.extend_from_slice(&[0; 4]);
-        frame.extend_from_slice(answer);
+        frame.extend_from_slice(response);
         std::thread::spawn(move || {
-            let (mut stream, _) = listener.accept().expect("the test connects");
+            let (mut stream, _) = listener.accept().expect("the client connects");
             let mut length = [0; 4];
-            stream.read_exact(&mut length).expect("the test asks");
+            stream.read_exact(&mut length).expect("the client sends a request");
             let mut request = vec![0; i32::from_be_bytes(length) as usize];
-            stream.read_exact(&mut request).expect("a request is as long as it says");
-            stream.write_all(&frame).expect("the test still reads");
+            stream.read_exact(&mut request).expect("the request matches its length prefix");
+            stream.write_all(&frame).expect("the client is still connected");
         });
-        Connection::open(address).expect("somebody listens")
+        Connection::open(address).expect("the fake broker is listening")
     }
 
     #[test]
-    fn metadata_is_read_past_brokers_and_their_texts() {
-        let mut answer = vec![0; 4];
-        answer.extend([0, 0, 0, 1, 0, 0, 0, 7, 0, 1, b'h', 0, 0, 0x23, 0x84, 0xff, 0xff]);
-        answer.extend([0, 2, b'i', b'd', 0, 0, 0, 7, 0, 0, 0, 2, 0, 3, 0, 1, b't', 0, 0, 0, 0, 1]);
-        answer.extend([0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0, 7, 0, 0, 0, 8, 0, 0, 0, 1, 0, 0, 0, 7]);
-        let read = answered_with(&answer).metadata(None).expect("a whole answer");
-        assert_eq!(read, Metadata { brokers: 1, topics: 2, error: 3, in_sync: 1 });
-        let cut_off = answered_with(&answer[..answer.len() - 1]).metadata(None);
-        assert!(matches!(cut_off, Err(WireError::CutOff { .. })), "{cut_off:?}");
+    fn parses_metadata_response_and_detects_truncation() {
+        let mut response = vec![0; 4];
+        response.extend([0, 0, 0, 1, 0, 0, 0, 7, 0, 1, b'h', 0, 0, 0x23, 0x84, 0xff, 0xff]);
+        response.extend([0, 2, b'i', b'd', 0, 0, 0, 7, 0, 0, 0, 2, 0, 3, 0, 1, b't', 0, 0, 0, 0, 1]);
+        response.extend([0, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0, 7, 0, 0, 0, 8, 0, 0, 0, 1, 0, 0, 0, 7]);
+        let metadata = connection_returning(&response).metadata(None).expect("the response is complete");
+        assert_eq!(metadata, Metadata { brokers: 1, topics: 2, error: 3, min_isr_size: 1 });
+        let truncated = connection_returning(&response[..response.len() - 1]).metadata(None);
+        assert!(matches!(truncated, Err(WireError::Truncated { .. })), "{truncated:?}");
     }
 
     #[test]
-    fn a_refusal_is_an_error_with_its_code() {
-        let refused = answered_with(&[0, 0, 0, 0, 0, 0, 0, 1, 0, 1, b't', 0, 36, 0xff, 0xff]).create_topic("t");
-        assert!(matches!(refused, Err(WireError::Refused { code: 36, .. })), "{refused:?}");
+    fn error_code_in_response_is_returned_as_error() {
+        let result = connection_returning(&[0, 0, 0, 0, 0, 0, 0, 1, 0, 1, b't', 0, 36, 0xff, 0xff]).create_topic("t");
+        assert!(matches!(result, Err(WireError::ErrorResponse { code: 36, .. })), "{result:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! What the principal of a request may do.
+//! Per-request authorization: checks a principal's operations against the ACLs, decides whether a connection may act as
+//! a cluster node, and reports denials and administrative changes to the audit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,75 +19,90 @@ use crate::audit::{Actor, Audit};
 use crate::origin::Origin;
 use crate::topics;
 
-/// Whether whoever speaks as a node of the cluster by `listener` may do so. No ACL makes anybody one: nodes have none before they have spoken to
-/// each other, and could not get them back.
+/// Returns whether the connection `origin` may send inter-node requests, which nodes normally send to `listener`.
+///
+/// ACLs can exclude a principal but never grant node status. Nodes receive the ACLs by replicating the metadata log, so
+/// a node that needed an ACL to connect could never obtain it.
 pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListener, origin: &Origin) -> bool {
     if origin.is_delegated {
         return false;
     }
-    // Where the nodes know each other nobody else is one of them; nor is a client that had to say who it is.
-    let is_open =
-        !listener.authenticates && config.listeners.get(origin.listener).is_some_and(|own| !own.authenticates());
+    // Any connection may act as a node only if neither the inter-node listener nor the connection's own listener
+    // requires authentication.
+    let is_open = !listener.authenticates
+        && config.listeners.get(origin.listener).is_some_and(|listener_config| !listener_config.authenticates());
     if let Some(rules) = &config.authorizer {
         if rules.super_users.contains(&origin.principal) {
-            // What nodes ask is in no audit log, so the password of an administrator does not do where they have a way of their own.
+            // Inter-node requests are not audited, so even a super user must send them through an inter-node listener
+            // unless authentication is off.
             let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
             return is_open || [brokers.index, controllers.index].contains(&origin.listener);
         }
-        if !rules.allow_everyone_if_no_acl_found || is_told_apart(rules, image, origin) {
+        if !rules.allow_everyone_if_no_acl_found || is_excluded_by_acls(rules, image, origin) {
             return false;
         }
     }
-    is_open || comes_as_nodes_do(config, listener, origin)
+    is_open || uses_node_login(config, listener, origin)
 }
 
-/// Of those whose certificates one authority vouches for only ACLs tell who is no node, as with Kafka. But for those that would keep this very
-/// node out, wherever it is: whoever wrote them has not thought of nodes.
-fn is_told_apart(rules: &AuthorizerRules, image: &Image, origin: &Origin) -> bool {
-    let Some(own) = &origin.own_principal else { return false };
+/// Returns whether the ClusterAction ACLs exclude a certificate-authenticated principal from acting as a node.
+///
+/// As in Kafka, only ACLs distinguish nodes from clients when one certificate authority (CA) signs for both. ACLs that
+/// would also exclude this node's own principal from every host are ignored, because they were evidently not written
+/// with nodes in mind.
+fn is_excluded_by_acls(rules: &AuthorizerRules, image: &Image, origin: &Origin) -> bool {
+    let Some(own_principal) = &origin.own_principal else { return false };
     let (acls, operation, cluster) = (image.acls(), Operation::ClusterAction, ResourceType::Cluster);
-    let acts =
+    let has_cluster_action =
         |principal| acls.allows(rules, Requester { principal, host: &host(origin) }, operation, cluster, CLUSTER_NAME);
-    // While this node starts it does not know what ACLs there are.
+    // The ACLs are not loaded yet during startup. If this node is a super user, assume that all nodes are and exclude
+    // other principals.
     if image.offset() < 0 {
-        return rules.super_users.contains(own);
+        return rules.super_users.contains(own_principal);
     }
     let everyone = Principal::user(WILDCARD);
-    let names = |principal, permission| acls.names(principal, permission, operation, cluster, CLUSTER_NAME);
-    let is_own_denied = || names(own, PermissionType::Deny) || names(&everyone, PermissionType::Deny);
-    let is_thought_of =
-        || acts(own) || *own != origin.principal && names(own, PermissionType::Allow) && !is_own_denied();
-    let is_shut_out = || names(&origin.principal, PermissionType::Deny) && !names(own, PermissionType::Deny);
-    !acts(&origin.principal) && (is_thought_of() || is_shut_out())
+    let has_entry = |principal, permission| acls.has_entry(principal, permission, operation, cluster, CLUSTER_NAME);
+    let is_own_denied = || has_entry(own_principal, PermissionType::Deny) || has_entry(&everyone, PermissionType::Deny);
+    let acls_cover_nodes = || {
+        has_cluster_action(own_principal)
+            || *own_principal != origin.principal && has_entry(own_principal, PermissionType::Allow) && !is_own_denied()
+    };
+    let is_explicitly_denied =
+        || has_entry(&origin.principal, PermissionType::Deny) && !has_entry(own_principal, PermissionType::Deny);
+    !has_cluster_action(&origin.principal) && (acls_cover_nodes() || is_explicitly_denied())
 }
 
-/// As ACLs name it.
+/// Returns the client's IP address in the form that ACL hosts use.
 fn host(origin: &Origin) -> String {
     origin.peer.ip().to_canonical().to_string()
 }
 
-fn comes_as_nodes_do(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
-    let is_their_user = match &listener.login {
+/// Returns whether `origin` connected to the inter-node `listener` and, if that listener uses SASL, authenticated as
+/// the inter-node user.
+fn uses_node_login(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
+    let is_node_user = match &listener.login {
         Some(login) => origin.principal.name == login.user,
-        // A node that is alone needs none.
-        None => config.listeners.get(listener.index).is_some_and(|own| own.sasl.is_none()),
+        // A standalone node needs no inter-node login, so a SASL listener may have none. In that case no user counts as
+        // a node.
+        None => config.listeners.get(listener.index).is_some_and(|listener_config| listener_config.sasl.is_none()),
     };
-    origin.listener == listener.index && is_their_user
+    origin.listener == listener.index && is_node_user
 }
 
-/// By the ACLs of the moment in which a request began. There is none without an authorizer: then everybody may do everything.
+/// The authorization context of one request, based on the ACLs in effect when the request started.
 ///
-/// What is denied goes to the audit log, but for what nobody asked for: see [`Access::has`].
+/// It exists only if an authorizer is configured; otherwise every operation is allowed. Denials are written to the
+/// audit log, except for those of [`Access::is_allowed`].
 pub(crate) struct Access {
     origin: Origin,
     host: Arc<str>,
     config: Arc<BrokerConfig>,
     image: Arc<Image>,
     audit: Arc<Audit>,
-    /// Of the request.
+    /// The name of the request's API, for audit events.
     api: &'static str,
     pub(crate) version: i16,
-    /// See [`Access::may_read`].
+    /// Cached Read decisions by topic name. See [`Access::authorize_read`].
     readable: Mutex<BTreeMap<String, bool>>,
 }
 
@@ -104,8 +120,8 @@ impl Access {
         Some(Arc::new(Access { origin, host, config, image, audit, api, version, readable }))
     }
 
-    /// By the ACLs of another moment: a request may wait for long.
-    pub(crate) fn at(&self, image: Arc<Image>) -> Arc<Self> {
+    /// Returns a copy that uses the ACLs in `image`, so that a long-running request can be authorized again.
+    pub(crate) fn with_image(&self, image: Arc<Image>) -> Arc<Self> {
         let (origin, host, config) = (self.origin.clone(), self.host.clone(), self.config.clone());
         Arc::new(Access { origin, host, config, image, audit: self.audit.clone(), readable: Mutex::default(), ..*self })
     }
@@ -114,12 +130,12 @@ impl Access {
         &self.origin.principal
     }
 
-    /// Whether there is nothing that it may not do.
-    pub(crate) fn is_unlimited(&self) -> bool {
+    /// Returns whether the principal is listed in `super.users`.
+    pub(crate) fn is_super_user(&self) -> bool {
         self.config.authorizer.as_ref().is_some_and(|rules| rules.super_users.contains(self.principal()))
     }
 
-    fn who(&self) -> Requester<'_> {
+    fn requester(&self) -> Requester<'_> {
         Requester { principal: self.principal(), host: &self.host }
     }
 
@@ -127,187 +143,208 @@ impl Access {
         Actor { principal: Some(self.origin.principal.clone()), host: self.origin.peer.ip() }
     }
 
-    /// Whether it has a right, where to lack it is no refusal: a list is shorter for it, or another right does as well.
-    pub(crate) fn has(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+    /// Returns whether the principal may perform the operation, without auditing a denial. Use it to filter listings,
+    /// or when another permission would also be sufficient.
+    pub(crate) fn is_allowed(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         match (resource_type, name, operation) {
             (ResourceType::Topic, AUDIT_TOPIC, Operation::Write) if !self.is_another_node() => false,
-            // A short retention would delete it, and ACLs for all topics are common.
-            (ResourceType::Topic, AUDIT_TOPIC, Operation::Alter | Operation::AlterConfigs) => self.is_unlimited(),
+            // Only super users may alter the audit topic: wildcard topic ACLs are common, and a short retention would
+            // erase the audit log.
+            (ResourceType::Topic, AUDIT_TOPIC, Operation::Alter | Operation::AlterConfigs) => self.is_super_user(),
             _ => {
                 let rules = self.config.authorizer.as_ref();
-                rules.is_none_or(|rules| self.image.acls().allows(rules, self.who(), operation, resource_type, name))
+                rules.is_none_or(|rules| {
+                    self.image.acls().allows(rules, self.requester(), operation, resource_type, name)
+                })
             }
         }
     }
 
-    /// And no administrator, as far as the two can be told apart.
+    /// Returns whether the request comes from another broker rather than an administrator, as far as the listener and
+    /// principal distinguish the two.
     fn is_another_node(&self) -> bool {
-        let by = &self.config.inter_broker.brokers;
-        let has_others = self.image.brokers().nth(1).is_some();
-        has_others
-            && comes_as_nodes_do(&self.config, by, &self.origin)
-            && is_node(&self.config, &self.image, by, &self.origin)
+        let listener = &self.config.inter_broker.brokers;
+        let has_other_brokers = self.image.brokers().nth(1).is_some();
+        has_other_brokers
+            && uses_node_login(&self.config, listener, &self.origin)
+            && is_node(&self.config, &self.image, listener, &self.origin)
     }
 
-    /// Whether it may do what it asks for.
-    pub(crate) fn may(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        let is_allowed = self.has(operation, resource_type, name);
-        if !is_allowed {
-            self.audit.refused("denied", &self.actor(), || {
+    /// Returns whether the principal may perform the operation, and writes an audit event if it is denied.
+    pub(crate) fn authorize(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        let allowed = self.is_allowed(operation, resource_type, name);
+        if !allowed {
+            self.audit.log_rejection("denied", &self.actor(), || {
                 let resource = format!("{}:{name}", resource_type.name());
                 json!({ "api": self.api, "resource": resource, "operation": operation.name() })
             });
         }
-        is_allowed
+        allowed
     }
 
-    /// Tells the audit log that it has asked as a node does, and is none.
-    pub(crate) fn has_posed_as_node(&self) {
-        self.audit.posed_as_node(&self.origin);
+    /// Writes an audit event for a principal that sent an inter-node request without being a node.
+    pub(crate) fn audit_node_impersonation(&self) {
+        self.audit.log_node_impersonation(&self.origin);
     }
 
-    /// See [`Access::has`].
-    pub(crate) fn has_on_cluster(&self, operation: Operation) -> bool {
-        self.has(operation, ResourceType::Cluster, CLUSTER_NAME)
+    /// Calls [`Access::is_allowed`] for the cluster resource. A denial is not audited.
+    pub(crate) fn is_allowed_on_cluster(&self, operation: Operation) -> bool {
+        self.is_allowed(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether lists have this topic.
-    pub(crate) fn sees_topic(&self, name: &str) -> bool {
-        self.has(Operation::Describe, ResourceType::Topic, name)
+    /// Returns whether the topic appears in listings for this principal, which requires Describe permission.
+    pub(crate) fn can_describe_topic(&self, name: &str) -> bool {
+        self.is_allowed(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// Whether lists have a delegation token of somebody else, and with it its HMAC.
-    pub(crate) fn sees_token(&self, token_id: &str, owner: &str) -> bool {
-        self.has(Operation::Describe, ResourceType::DelegationToken, token_id)
-            || self.has(Operation::DescribeTokens, ResourceType::User, owner)
+    /// Returns whether the principal may see another owner's delegation token, including its HMAC.
+    pub(crate) fn can_describe_token(&self, token_id: &str, owner: &str) -> bool {
+        self.is_allowed(Operation::Describe, ResourceType::DelegationToken, token_id)
+            || self.is_allowed(Operation::DescribeTokens, ResourceType::User, owner)
     }
 
     pub(crate) fn token_id(&self, hmac: &[u8]) -> Option<&str> {
         Some(&self.image.delegation_token_by_digest(&TokenHmac(hmac.to_vec()).digest())?.token_id)
     }
 
-    pub(crate) fn on_cluster(&self, operation: Operation) -> bool {
-        self.may(operation, ResourceType::Cluster, CLUSTER_NAME)
+    pub(crate) fn authorize_cluster(&self, operation: Operation) -> bool {
+        self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    pub(crate) fn on_topic(&self, operation: Operation, name: &str) -> bool {
-        self.may(operation, ResourceType::Topic, name)
+    pub(crate) fn authorize_topic(&self, operation: Operation, name: &str) -> bool {
+        self.authorize(operation, ResourceType::Topic, name)
     }
 
-    /// Whether a topic may be read. Each is asked for once: a fetch may have thousands of partitions of the same.
-    pub(crate) fn may_read(&self, name: &str) -> bool {
+    /// Authorizes Read on a topic. The decision is cached because a Fetch request may name thousands of partitions of
+    /// one topic.
+    pub(crate) fn authorize_read(&self, name: &str) -> bool {
         let mut readable = self.readable.lock();
-        if let Some(known) = readable.get(name) {
-            return *known;
+        if let Some(cached) = readable.get(name) {
+            return *cached;
         }
-        let may_read = self.on_topic(Operation::Read, name);
+        let may_read = self.authorize_topic(Operation::Read, name);
         readable.insert(name.to_owned(), may_read);
         may_read
     }
 
-    /// # Errors
-    /// Also of a topic that is not known under this id, though others may have heard of it meanwhile: nobody can say who may do what to it.
-    pub(crate) fn on_topic_id(&self, operation: Operation, id: TopicId) -> Result<(), ErrorCode> {
-        let name = self.name_of(id).ok_or(ErrorCode::UnknownTopicId)?;
-        if self.on_topic(operation, &name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
-    }
-
-    /// A topic by its id or, where it has none, by its name.
+    /// Authorizes an operation on the topic with this ID.
     ///
     /// # Errors
-    /// See [`Access::on_topic_id`].
-    pub(crate) fn on_named(&self, operation: Operation, name: &str, id: TopicId) -> Result<(), ErrorCode> {
+    ///
+    /// Returns `UnknownTopicId` if the ID is not in this request's metadata image, even if the topic has been created
+    /// since, because ACLs match by name. Returns `TopicAuthorizationFailed` if the operation is denied.
+    pub(crate) fn authorize_topic_id(&self, operation: Operation, id: TopicId) -> Result<(), ErrorCode> {
+        let name = self.topic_name(id).ok_or(ErrorCode::UnknownTopicId)?;
+        if self.authorize_topic(operation, &name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
+    }
+
+    /// Authorizes an operation on a topic identified by `id`, or by `name` if `id` is nil.
+    ///
+    /// # Errors
+    ///
+    /// See [`Access::authorize_topic_id`].
+    pub(crate) fn authorize_topic_by_name_or_id(
+        &self,
+        operation: Operation,
+        name: &str,
+        id: TopicId,
+    ) -> Result<(), ErrorCode> {
         match id.is_nil() {
-            false => self.on_topic_id(operation, id),
-            true if self.on_topic(operation, name) => Ok(()),
+            false => self.authorize_topic_id(operation, id),
+            true if self.authorize_topic(operation, name) => Ok(()),
             true => Err(ErrorCode::TopicAuthorizationFailed),
         }
     }
 
-    pub(crate) fn on_group(&self, operation: Operation, name: &str) -> bool {
-        self.may(operation, ResourceType::Group, name)
+    pub(crate) fn authorize_group(&self, operation: Operation, name: &str) -> bool {
+        self.authorize(operation, ResourceType::Group, name)
     }
 
-    pub(crate) fn on_transactional_id(&self, operation: Operation, name: &str) -> bool {
-        self.may(operation, ResourceType::TransactionalId, name)
+    pub(crate) fn authorize_transactional_id(&self, operation: Operation, name: &str) -> bool {
+        self.authorize(operation, ResourceType::TransactionalId, name)
     }
 
-    /// Whether there may be a topic to which this can be done.
-    pub(crate) fn on_any_topic(&self, operation: Operation) -> bool {
+    /// Returns whether the principal may perform the operation on at least one topic name, existing or not (KIP-679).
+    pub(crate) fn is_allowed_on_any_topic(&self, operation: Operation) -> bool {
         let rules = self.config.authorizer.as_ref();
-        rules.is_none_or(|rules| self.image.acls().allows_any(rules, self.who(), operation, ResourceType::Topic))
+        rules.is_none_or(|rules| self.image.acls().allows_any(rules, self.requester(), operation, ResourceType::Topic))
     }
 
-    /// Whether a topic of this name would be made for whoever asks for it.
-    pub(crate) fn would_make(&self, name: &str) -> bool {
+    /// Returns whether the topic does not exist and `auto.create.topics.enable` is on.
+    pub(crate) fn would_auto_create(&self, name: &str) -> bool {
         self.config.auto_create_topics_enable && topics::find_by_name(&self.image, name).is_err()
     }
 
-    pub(crate) fn name_of(&self, id: TopicId) -> Option<String> {
-        topics::find_by_id(&self.image, id).ok().map(|found| found.name().to_owned())
+    pub(crate) fn topic_name(&self, id: TopicId) -> Option<String> {
+        topics::find_by_id(&self.image, id).ok().map(|topic| topic.name().to_owned())
     }
 
-    /// Of operations as bits by their numbers, those that are allowed on a resource. What nobody asked for stays so.
-    pub(crate) fn limit(&self, operations: i32, resource_type: ResourceType, name: &str) -> i32 {
-        const NONE_ASKED: i32 = i32::MIN;
-        if operations == NONE_ASKED {
-            return NONE_ASKED;
+    /// Clears the operations that the principal may not perform from an authorized-operations bit field (KIP-430).
+    /// `i32::MIN` means "not requested" and is returned unchanged.
+    pub(crate) fn authorized_operations(&self, operations: i32, resource_type: ResourceType, name: &str) -> i32 {
+        const NOT_REQUESTED: i32 = i32::MIN;
+        if operations == NOT_REQUESTED {
+            return NOT_REQUESTED;
         }
-        let is_allowed = |operation: &&Operation| {
-            operations & 1 << operation.number() != 0 && self.has(**operation, resource_type, name)
+        let is_permitted = |operation: &&Operation| {
+            operations & 1 << operation.number() != 0 && self.is_allowed(**operation, resource_type, name)
         };
-        Operation::ALL_KNOWN.iter().filter(is_allowed).fold(0, |bits, operation| bits | 1 << operation.number())
+        Operation::ALL_KNOWN.iter().filter(is_permitted).fold(0, |bits, operation| bits | 1 << operation.number())
     }
 
-    /// As [`Access::limit`], on the cluster.
-    pub(crate) fn limit_on_cluster(&self, operations: i32) -> i32 {
-        self.limit(operations, ResourceType::Cluster, CLUSTER_NAME)
+    /// Calls [`Access::authorized_operations`] for the cluster resource.
+    pub(crate) fn authorized_cluster_operations(&self, operations: i32) -> i32 {
+        self.authorized_operations(operations, ResourceType::Cluster, CLUSTER_NAME)
     }
 }
 
-/// Changes under way, which the audit log is told of when this is dropped: also where their client does not wait for the answer.
-pub(crate) struct Changes {
+/// The changes that an in-flight administrative request makes. They are written to the audit log on drop, so they are
+/// recorded even if the client disconnects before the response.
+pub(crate) struct AuditedChanges {
     access: Arc<Access>,
-    asked: Vec<(String, Value)>,
-    outcomes: BTreeMap<String, i16>,
+    requested: Vec<(String, Value)>,
+    error_codes: BTreeMap<String, i16>,
 }
 
-impl Changes {
-    /// In place of a resource: all that have no outcome of their own.
+impl AuditedChanges {
+    /// The resource key whose error code applies to every resource that has no error code of its own.
     pub(crate) const ALL: String = String::new();
 
-    /// `asked`: resources, each with what is to become of it.
-    pub(crate) fn new(access: &Arc<Access>, asked: Vec<(String, Value)>) -> Self {
-        Changes { access: access.clone(), asked, outcomes: BTreeMap::new() }
+    /// Starts tracking a request. `requested` pairs each resource with a JSON description of its change.
+    pub(crate) fn new(access: &Arc<Access>, requested: Vec<(String, Value)>) -> Self {
+        AuditedChanges { access: access.clone(), requested, error_codes: BTreeMap::new() }
     }
 
-    pub(crate) fn asked(&self) -> &[(String, Value)] {
-        &self.asked
+    pub(crate) fn requested(&self) -> &[(String, Value)] {
+        &self.requested
     }
 
-    /// Takes the error codes of resources.
-    pub(crate) fn settle(&mut self, outcomes: impl IntoIterator<Item = (String, i16)>) {
-        for (resource, code) in outcomes {
-            // Nobody hides a change behind a second one that fails.
-            if self.outcomes.get(&resource) != Some(&ErrorCode::None.code()) {
-                self.outcomes.insert(resource, code);
+    /// Records the error code of each resource's change.
+    pub(crate) fn record_results(&mut self, error_codes: impl IntoIterator<Item = (String, i16)>) {
+        for (resource, code) in error_codes {
+            // A success is never overwritten, so a client cannot hide a change behind a second, failing change to the
+            // same resource.
+            if self.error_codes.get(&resource) != Some(&ErrorCode::None.code()) {
+                self.error_codes.insert(resource, code);
             }
         }
     }
 }
 
-impl Drop for Changes {
+impl Drop for AuditedChanges {
     fn drop(&mut self) {
         let (Access { audit, api, .. }, actor) = (&*self.access, self.access.actor());
-        let mut told = BTreeSet::new();
-        // Nobody fills the log by saying the same again and again.
-        for (resource, change) in self.asked.iter().filter(|(of, change)| told.insert((of, change.to_string()))) {
+        let mut logged = BTreeSet::new();
+        // Duplicates are logged once, so a client cannot flood the audit log by repeating a change within a request.
+        for (resource, change) in
+            self.requested.iter().filter(|(target, change)| logged.insert((target, change.to_string())))
+        {
             let details = |outcome| json!({ "api": api, "resource": resource, "change": change, "outcome": outcome });
-            let code = self.outcomes.get(resource).or(self.outcomes.get(&Changes::ALL));
+            let code = self.error_codes.get(resource).or(self.error_codes.get(&AuditedChanges::ALL));
             match code.copied().and_then(ErrorCode::from_code) {
-                Some(ErrorCode::None) => audit.changed(&actor, details("OK")),
-                None | Some(ErrorCode::RequestTimedOut) => audit.changed(&actor, details("UNKNOWN")),
-                Some(error) => audit.refused("request.failed", &actor, || details(error.name())),
+                Some(ErrorCode::None) => audit.log_change(&actor, details("OK")),
+                None | Some(ErrorCode::RequestTimedOut) => audit.log_change(&actor, details("UNKNOWN")),
+                Some(error) => audit.log_rejection("request.failed", &actor, || details(error.name())),
             }
         }
     }

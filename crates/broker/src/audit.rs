@@ -1,7 +1,10 @@
-//! The audit log: who changed what, and who was refused. Each event is a line of the log at once, and waits here to become a record of the
-//! topic `__audit` (`cluster/audit_topic.rs`).
+//! The audit log of administrative changes, denied operations and failed authentications.
 //!
-//! Anybody can be refused as often as they like. So of refusals the same is told once in a window, and no address fills that window.
+//! Each event is written to the broker log immediately. If the audit topic is enabled, the event is also queued here
+//! until `cluster/audit_topic.rs` appends it to `__audit`.
+//!
+//! A client can trigger any number of rejections, so they are rate-limited: identical events are logged once per
+//! 10-second window, and no single principal and address can use up a window's budget.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -21,18 +24,20 @@ use crate::origin::Origin;
 use crate::settings::LiveSettings;
 
 const WINDOW_MS: u64 = 10_000;
-/// Refusals that are told in a window: of one principal at one address, and of all. The others are counted.
-const MAX_REFUSALS_OF_ONE: usize = 100;
-const MAX_REFUSALS: usize = 1_000;
-/// Of events that wait for the topic. Those beyond it are in the log alone, and leave a gap in `sequence`.
-const MAX_WAITING_BYTES: usize = 16 << 20;
-/// Of each text in an event: clients choose them.
+/// The maximum number of rejections logged per window for one principal and address. Further rejections are only
+/// counted.
+const MAX_REJECTIONS_PER_ACTOR: usize = 100;
+const MAX_REJECTIONS: usize = 1_000;
+/// The maximum total size of the events queued for the audit topic. Events beyond it appear only in the broker log and
+/// leave a gap in the topic's `sequence` numbers.
+const MAX_QUEUED_BYTES: usize = 16 << 20;
+/// The length at which each string in an event is truncated, because clients control these strings.
 const MAX_CHARS: usize = 1_024;
 
-/// Whom an event is about.
+/// The principal and IP address that caused an audit event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Actor {
-    /// `None`: nobody has authenticated.
+    /// The authenticated principal, or `None` if the client has not authenticated.
     pub(crate) principal: Option<Arc<Principal>>,
     pub(crate) host: IpAddr,
 }
@@ -40,82 +45,86 @@ pub(crate) struct Actor {
 pub(crate) struct Audit {
     clock: Arc<dyn Clock>,
     settings: Arc<LiveSettings>,
-    /// Of strangers and of principals: a flood of the former hides nothing that the latter try.
-    windows: [Mutex<Window>; 2],
-    waiting: watch::Sender<Waiting>,
+    /// The rate-limit windows for unauthenticated (index 0) and authenticated (index 1) clients. They are separate so
+    /// that a flood of unauthenticated connections cannot suppress the denials of authenticated principals.
+    windows: [Mutex<RejectionWindow>; 2],
+    queue: watch::Sender<EventQueue>,
 }
 
 #[derive(Default)]
-struct Window {
-    since_ms: u64,
-    by_actor: BTreeMap<Actor, Refusals>,
-    told: usize,
-    /// Of those who are not in `by_actor`.
+struct RejectionWindow {
+    start_ms: u64,
+    by_actor: BTreeMap<Actor, ActorRejections>,
+    logged: usize,
+    /// The number of suppressed rejections whose actor has no entry in `by_actor`.
     suppressed: u64,
 }
 
 #[derive(Default)]
-struct Refusals {
-    told: BTreeSet<String>,
+struct ActorRejections {
+    logged: BTreeSet<String>,
     suppressed: u64,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct EventQueue {
     events: VecDeque<Bytes>,
     bytes: usize,
-    /// Of the next event of this process.
+    /// The sequence number of the next event. It restarts at 0 with the process.
     sequence: u64,
-    /// The hash of the last one.
+    /// The Base64 SHA-256 hash of the previous event, which links the events into a hash chain.
     previous: Option<String>,
 }
 
 impl Audit {
     pub(crate) fn new(clock: Arc<dyn Clock>, settings: Arc<LiveSettings>) -> Self {
-        Audit { clock, settings, windows: Default::default(), waiting: watch::Sender::default() }
+        Audit { clock, settings, windows: Default::default(), queue: watch::Sender::default() }
     }
 
-    /// Something was changed, or may have been. `details` is an object.
-    pub(crate) fn changed(&self, actor: &Actor, details: Value) {
+    /// Logs a change that succeeded or whose outcome is unknown. `details` must be a JSON object.
+    pub(crate) fn log_change(&self, actor: &Actor, details: Value) {
         let line = self.record(event("request", Some(actor), details));
         info!("{line}");
     }
 
-    /// Somebody did not get what they asked for. `details` gives an object.
-    pub(crate) fn refused(&self, kind: &str, actor: &Actor, details: impl FnOnce() -> Value) {
+    /// Logs a denied or failed request or connection, subject to the rate limit. `details` must return a JSON object.
+    pub(crate) fn log_rejection(&self, kind: &str, actor: &Actor, details: impl FnOnce() -> Value) {
         let window = &self.windows[usize::from(actor.principal.is_some())];
-        let told = window.lock().admit(actor, || event(kind, Some(actor), details()));
-        told.into_iter().for_each(|event| self.warn(event));
+        let admitted = window.lock().admit(actor, || event(kind, Some(actor), details()));
+        admitted.into_iter().for_each(|event| self.warn(event));
     }
 
-    /// Somebody is not let in. `claimed`: who it said that it is.
-    pub(crate) fn not_authenticated(&self, host: IpAddr, claimed: Option<&Principal>, reason: &str) {
+    /// Logs a failed authentication. `claimed` is the principal that the client tried to authenticate as, if known.
+    pub(crate) fn log_authentication_failure(&self, host: IpAddr, claimed: Option<&Principal>, reason: &str) {
         let details = || json!({ "principal": claimed.map(Principal::to_string), "reason": reason });
-        self.refused("authentication.failed", &Actor { principal: None, host }, details);
+        self.log_rejection("authentication.failed", &Actor { principal: None, host }, details);
     }
 
-    /// Somebody speaks as a node of the cluster, and is none. That in words.
-    pub(crate) fn posed_as_node(&self, origin: &Origin) -> String {
-        let reason = format!("{} speaks as a node of the cluster, and is none", origin.principal);
+    /// Logs an inter-node request from a principal that is not a cluster node, and returns the logged reason.
+    pub(crate) fn log_node_impersonation(&self, origin: &Origin) -> String {
+        let reason = format!("{} sent an inter-node request but is not authorized as a cluster node", origin.principal);
         let actor = Actor { principal: Some(origin.principal.clone()), host: origin.peer.ip() };
-        self.refused("denied", &actor, || json!({ "reason": reason }));
+        self.log_rejection("denied", &actor, || json!({ "reason": reason }));
         reason
     }
 
-    /// Where a window is over, says how many refusals were not told.
-    pub(crate) fn turn_windows(&self) {
+    /// Replaces each expired rate-limit window and logs how many rejections it suppressed.
+    pub(crate) fn rotate_windows(&self) {
         let now_ms = self.clock.monotonic_ms();
-        for window in self.windows.iter().filter(|window| window.lock().since_ms + WINDOW_MS <= now_ms) {
-            let over = std::mem::replace(&mut *window.lock(), Window { since_ms: now_ms, ..Window::default() });
-            let counts = over.by_actor.iter().map(|(actor, refusals)| (Some(actor), refusals.suppressed));
-            for (actor, count) in counts.chain([(None, over.suppressed)]).filter(|(_, count)| *count > 0) {
+        for window in self.windows.iter().filter(|window| window.lock().start_ms + WINDOW_MS <= now_ms) {
+            let expired = std::mem::replace(
+                &mut *window.lock(),
+                RejectionWindow { start_ms: now_ms, ..RejectionWindow::default() },
+            );
+            let counts = expired.by_actor.iter().map(|(actor, rejections)| (Some(actor), rejections.suppressed));
+            for (actor, count) in counts.chain([(None, expired.suppressed)]).filter(|(_, count)| *count > 0) {
                 self.warn(event("suppressed", actor, json!({ "count": count })));
             }
         }
     }
 
     fn warn(&self, event: Value) {
-        // Outside of the macro, which does nothing where the logger is off.
+        // `warn!` does not evaluate its arguments if the logger is off, so the event is recorded outside the macro.
         let line = self.record(event);
         warn!("{line}");
     }
@@ -126,63 +135,65 @@ impl Audit {
         }
         (event["node"], event["time_ms"]) = (self.settings.node_id().into(), self.clock.wall_ms().into());
         let mut line = String::new();
-        self.waiting.send_modify(|waiting| {
-            (event["sequence"], event["previous"]) = (waiting.sequence.into(), waiting.previous.take().into());
+        self.queue.send_modify(|queue| {
+            (event["sequence"], event["previous"]) = (queue.sequence.into(), queue.previous.take().into());
             line = event.to_string();
-            waiting.sequence += 1;
-            waiting.previous = Some(base64::encode(&Sha256::digest(&line)));
-            // Refusals leave room for changes.
-            let most = if event["event"] == "request" { MAX_WAITING_BYTES } else { MAX_WAITING_BYTES / 2 };
-            if waiting.bytes + line.len() <= most {
-                waiting.bytes += line.len();
-                waiting.events.push_back(line.clone().into());
+            queue.sequence += 1;
+            queue.previous = Some(base64::encode(&Sha256::digest(&line)));
+            // Rejections may fill only half of the queue, so that changes can still be queued during a flood.
+            let limit = if event["event"] == "request" { MAX_QUEUED_BYTES } else { MAX_QUEUED_BYTES / 2 };
+            if queue.bytes + line.len() <= limit {
+                queue.bytes += line.len();
+                queue.events.push_back(line.clone().into());
             }
         });
         line
     }
 
-    /// The oldest events, at least one and about `max_bytes`. They wait until they are [`Audit::stored`].
-    pub(crate) async fn oldest(&self, max_bytes: usize) -> Vec<Bytes> {
-        self.until(|waiting| !waiting.events.is_empty()).await;
+    /// Waits until the queue is not empty and returns the oldest events, totaling about `max_bytes`. They stay queued
+    /// until [`Audit::mark_stored`] is called.
+    pub(crate) async fn peek_batch(&self, max_bytes: usize) -> Vec<Bytes> {
+        self.wait_until(|queue| !queue.events.is_empty()).await;
         let mut bytes = 0;
         let fits = |event: &&Bytes| {
             bytes += event.len();
             bytes - event.len() < max_bytes
         };
-        self.waiting.borrow().events.iter().take_while(fits).cloned().collect()
+        self.queue.borrow().events.iter().take_while(fits).cloned().collect()
     }
 
-    /// So many of the oldest are in the topic.
-    pub(crate) fn stored(&self, count: usize) {
-        self.waiting.send_modify(|waiting| {
-            waiting.bytes -= waiting.events.drain(..count).map(|event| event.len()).sum::<usize>();
+    /// Removes the `count` oldest events from the queue after they have been appended to the audit topic.
+    pub(crate) fn mark_stored(&self, count: usize) {
+        self.queue.send_modify(|queue| {
+            queue.bytes -= queue.events.drain(..count).map(|event| event.len()).sum::<usize>();
         });
     }
 
-    pub(crate) async fn all_stored(&self) {
-        self.until(|waiting| waiting.events.is_empty()).await;
+    pub(crate) async fn wait_until_stored(&self) {
+        self.wait_until(|queue| queue.events.is_empty()).await;
     }
 
-    async fn until(&self, is_so: fn(&Waiting) -> bool) {
-        // The sender is here, so there is no error.
-        let _ = self.waiting.subscribe().wait_for(is_so).await;
+    async fn wait_until(&self, condition: fn(&EventQueue) -> bool) {
+        // `wait_for` fails only if the sender is dropped, and `self` owns the sender.
+        let _ = self.queue.subscribe().wait_for(condition).await;
     }
 }
 
-impl Window {
-    /// The event, if it is to be told.
+impl RejectionWindow {
+    /// Returns the event if it should be logged. Returns `None` and counts it as suppressed if it is a duplicate or a
+    /// limit is reached.
     fn admit(&mut self, actor: &Actor, event: impl FnOnce() -> Value) -> Option<Value> {
-        let is_full = self.told >= MAX_REFUSALS;
+        let is_full = self.logged >= MAX_REJECTIONS;
         if is_full && !self.by_actor.contains_key(actor) {
             self.suppressed += 1;
             return None;
         }
-        let refusals = self.by_actor.entry(actor.clone()).or_default();
-        let event = (!is_full && refusals.told.len() < MAX_REFUSALS_OF_ONE).then(event);
-        let event = event.filter(|event| refusals.told.insert(event.to_string()));
+        let rejections = self.by_actor.entry(actor.clone()).or_default();
+        let event = (!is_full && rejections.logged.len() < MAX_REJECTIONS_PER_ACTOR).then(event);
+        let event = event.filter(|event| rejections.logged.insert(event.to_string()));
         match event {
-            Some(_) => self.told += 1,
-            None => refusals.suppressed += 1,
+            Some(_) => self.logged += 1,
+            None => rejections.suppressed += 1,
         }
         event
     }
@@ -195,18 +206,18 @@ fn event(kind: &str, actor: Option<&Actor>, details: Value) -> Value {
     if let (Value::Object(event), Value::Object(details)) = (&mut event, details) {
         event.extend(details);
     }
-    clip(&mut event);
+    truncate_strings(&mut event);
     event
 }
 
-fn clip(value: &mut Value) {
+fn truncate_strings(value: &mut Value) {
     match value {
         Value::String(text) => {
             if let Some((end, _)) = text.char_indices().nth(MAX_CHARS) {
                 text.replace_range(end.., "...");
             }
         }
-        Value::Object(fields) => fields.values_mut().for_each(clip),
+        Value::Object(fields) => fields.values_mut().for_each(truncate_strings),
         _ => {}
     }
 }
@@ -215,24 +226,29 @@ fn clip(value: &mut Value) {
 mod tests {
     use super::*;
 
-    fn at(host: u8) -> Actor {
+    fn actor_at(host: u8) -> Actor {
         Actor { principal: None, host: [10, 0, 0, host].into() }
     }
 
     #[test]
-    fn the_same_is_told_once_and_no_address_fills_the_window() {
-        let mut window = Window::default();
-        let mut told = |host, count| (0..count).filter_map(|what: u32| window.admit(&at(host), || what.into())).count();
-        assert_eq!((told(0, 1), told(0, 1)), (1, 0));
-        assert_eq!(told(1, 5_000), MAX_REFUSALS_OF_ONE);
-        assert_eq!((2..=200).map(|host| told(host, 10)).sum::<usize>(), MAX_REFUSALS - MAX_REFUSALS_OF_ONE - 1);
-        let counted = window.suppressed + window.by_actor.values().map(|refusals| refusals.suppressed).sum::<u64>();
-        assert_eq!(counted + MAX_REFUSALS as u64, 2 + 5_000 + 1_990);
+    fn rejections_are_deduplicated_and_limited_per_address() {
+        let mut window = RejectionWindow::default();
+        let mut count_logged =
+            |host, count| (0..count).filter_map(|index: u32| window.admit(&actor_at(host), || index.into())).count();
+        assert_eq!((count_logged(0, 1), count_logged(0, 1)), (1, 0));
+        assert_eq!(count_logged(1, 5_000), MAX_REJECTIONS_PER_ACTOR);
+        assert_eq!(
+            (2..=200).map(|host| count_logged(host, 10)).sum::<usize>(),
+            MAX_REJECTIONS - MAX_REJECTIONS_PER_ACTOR - 1
+        );
+        let suppressed =
+            window.suppressed + window.by_actor.values().map(|rejections| rejections.suppressed).sum::<u64>();
+        assert_eq!(suppressed + MAX_REJECTIONS as u64, 2 + 5_000 + 1_990);
     }
 
     #[test]
-    fn what_a_client_says_is_one_short_line() {
-        let line = event("denied", Some(&at(1)), json!({ "resource": "ä\n".repeat(50_000) })).to_string();
+    fn client_supplied_text_is_truncated_to_one_line() {
+        let line = event("denied", Some(&actor_at(1)), json!({ "resource": "ä\n".repeat(50_000) })).to_string();
         assert!(line.starts_with(r#"{"event":"denied","principal":null,"host":"10.0.0.1","resource":"ä\nä"#), "{line}");
         assert!(line.len() < 3 * MAX_CHARS && !line.contains('\n'));
     }

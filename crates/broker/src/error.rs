@@ -1,4 +1,4 @@
-//! Why a broker did not start.
+//! Errors that prevent a broker from starting.
 
 use chronik_protocol::types::Offset;
 use chronik_quorum::OpenError;
@@ -6,68 +6,152 @@ use chronik_storage::checkpoint::CheckpointError;
 
 use crate::directory::DataDirError;
 
-/// What helps where a node's own copy of the metadata is of no use any more.
-pub const REJOIN: &str =
-    "Once __meta-0 is removed from its data directory, it has the metadata from the others: start it with --join";
+/// Operator instructions for a cluster node whose local copy of the metadata is unusable. They are safe only if other
+/// nodes have the metadata.
+pub const REJOIN_INSTRUCTIONS: &str = "To rejoin the cluster, remove __meta-0 from this node's data directory, then start the node with --join and the \
+     address of another node. It fetches the metadata from the cluster and keeps its partition data";
 
-/// Each text is one line for the operator.
+/// The reason why a broker failed to start. Each message is a single line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    #[error("metadata: {0}")]
+    /// The controller failed to start on this node's metadata log.
+    #[error("cannot start the metadata controller: {0}")]
     Metadata(#[from] chronik_quorum::StartError),
-    #[error("metadata: {0}")]
+    /// The metadata log cannot be opened for a reason other than corruption, such as an I/O error or a newer format.
+    #[error("cannot open the metadata log: {0}")]
     MetadataLog(OpenError),
-    #[error("metadata: {0}. Where other nodes share the metadata, and only there, this helps. {REJOIN}")]
-    MetadataDamaged(OpenError),
+    /// This node's copy of the metadata log or snapshot is corrupt.
     #[error(
-        "{error}; put the newest copy back, or go on without what is missing: start once with --set metadata.log.accept.end.offset={log_end_offset}, and the data of topics that it does not know is set aside"
+        "the local metadata is corrupt: {0}. If no other node has the metadata, __meta-0 is the only copy: do not \
+         remove it. The following steps apply only if other nodes have the metadata. {REJOIN_INSTRUCTIONS}"
     )]
-    MetadataBehind { error: OpenError, log_end_offset: Offset },
+    MetadataCorrupt(OpenError),
+    /// The metadata log ends before its checkpointed recovery point, so durable metadata is missing.
+    #[error(
+        "{error}. If other nodes have the metadata and an active controller, start this node with --join to fetch it \
+         from them. Otherwise restore the most recent copy of __meta-0. As a last resort, start once with --set \
+         metadata.log.accept.end.offset={log_end_offset}: the missing metadata is then lost permanently, and \
+         partitions of topics that the remaining metadata does not contain are moved to stray/"
+    )]
+    MetadataBehind {
+        /// The error from opening the log, which names both offsets.
+        error: OpenError,
+        /// End offset of the remaining log. Setting `metadata.log.accept.end.offset` to this value accepts the loss.
+        log_end_offset: Offset,
+    },
+    /// A checkpoint file cannot be read or is malformed.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
+    /// An I/O error occurred during startup recovery of the data directory.
     #[error("cannot recover the data directory: {0}")]
     Recovery(std::io::Error),
-    #[error("{key}: {address} is no address of this machine: {source}")]
-    Address { key: &'static str, address: String, source: std::io::Error },
+    /// A listener's address cannot be resolved or does not belong to this machine.
+    #[error("{key}: {address} is not an address of this machine: {source}")]
+    Address {
+        /// The setting that contains the address.
+        key: &'static str,
+        /// The configured address.
+        address: String,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
+    /// A listener's keystore, truststore or TLS settings cannot be used.
     #[error("listener {listener}: {source}")]
-    Tls { listener: String, source: chronik_tls::TlsError },
+    Tls {
+        /// Name of the listener.
+        listener: String,
+        /// The underlying TLS error.
+        source: chronik_tls::TlsError,
+    },
+    /// The JSON Web Key Set for a listener's OAUTHBEARER authentication cannot be loaded.
     #[error("listener {listener}: sasl.oauthbearer.jwks.endpoint.url: {reason}")]
-    Jwks { listener: String, reason: String },
-    #[error("ssl.principal.mapping.rules has no rule for the certificate of this node, {subject}")]
-    UnmappedNode { subject: String },
+    Jwks {
+        /// Name of the listener.
+        listener: String,
+        /// Description of the failure.
+        reason: String,
+    },
+    /// No principal mapping rule matches this node's certificate.
     #[error(
-        "other nodes would know this one as {principal} on listener {listener}, which has no right to speak as a node; \
-         add {principal} to super.users on all nodes"
+        "no rule in ssl.principal.mapping.rules matches this node's certificate subject {subject}; add a rule so \
+         that other nodes can authenticate this node"
     )]
-    OrdinaryNode { listener: String, principal: String },
+    UnmappedNodeCertificate {
+        /// The certificate's subject name.
+        subject: String,
+    },
+    /// An authorizer is enabled, and this node's principal is not in `super.users`.
     #[error(
-        "listener {listener} is the one by which nodes reach each other, and asks nobody who it is: with an authorizer nobody could speak as a \
-         node there; give it SASL, or TLS with ssl.client.auth=required, and name the nodes in super.users"
+        "this node authenticates to other nodes as {principal} on listener {listener}, but that principal is not \
+         authorized for inter-node requests; add {principal} to super.users on all nodes"
     )]
-    AnonymousNodes { listener: String },
+    NodeNotSuperUser {
+        /// Name of the inter-node listener.
+        listener: String,
+        /// The principal that this node authenticates as.
+        principal: String,
+    },
+    /// An authorizer is enabled, but an inter-node listener does not authenticate connections.
+    #[error(
+        "inter-node listener {listener} does not authenticate connections, so the authorizer would deny all \
+         inter-node requests; enable SASL, or TLS with ssl.client.auth=required, on that listener and add the nodes' \
+         principals to super.users"
+    )]
+    UnauthenticatedNodeListener {
+        /// Name of the inter-node listener.
+        listener: String,
+    },
+    /// A listening socket cannot be bound, for example because the port is in use.
     #[error("cannot listen on {address}: {source}")]
-    Bind { key: &'static str, address: String, source: std::io::Error },
+    Bind {
+        /// The setting that contains the address.
+        key: &'static str,
+        /// The configured address.
+        address: String,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
+    /// This node cannot join or form a cluster, for example because of a cluster ID mismatch or a duplicate node ID.
     #[error("cannot join the cluster: {0}")]
     Cluster(String),
-    #[error("{0}. {REJOIN}")]
-    GivenUp(String),
+    /// The cluster has removed this node, so its copy of the metadata is obsolete.
+    #[error("{0}. {REJOIN_INSTRUCTIONS}")]
+    RemovedFromCluster(String),
+    /// Registration with the controller failed or timed out.
     #[error("cannot register with the controller: {0}")]
     Register(String),
-    #[error("cannot have the leader epochs of recovered partitions raised: {0}")]
-    Epochs(String),
-    #[error("cannot create the topic '{name}' of KAFKA_CREATE_TOPICS: {reason}")]
-    InitialTopic { name: String, reason: String },
-    #[error("cannot create a user that sasl.jaas.config names: {reason}")]
-    InitialUser { reason: String },
+    /// The controller did not bump the leader epochs or shrink the ISRs of partitions that may have lost records.
+    #[error(
+        "cannot complete recovery: the leader epochs and ISRs of the recovered partitions could not be updated: {0}. \
+         Check that the other nodes are running and have an active controller, then start this node again"
+    )]
+    LeaderEpochBump(String),
+    /// A topic listed in `KAFKA_CREATE_TOPICS` cannot be created.
+    #[error("cannot create topic '{name}' listed in KAFKA_CREATE_TOPICS: {reason}")]
+    InitialTopic {
+        /// Name of the topic.
+        name: String,
+        /// Description of the failure.
+        reason: String,
+    },
+    /// A SCRAM user named in `sasl.jaas.config` cannot be created.
+    #[error("cannot create the initial SCRAM user from sasl.jaas.config: {reason}")]
+    InitialUser {
+        /// Description of the failure.
+        reason: String,
+    },
 }
 
 impl From<OpenError> for StartError {
     fn from(error: OpenError) -> Self {
         match error {
-            OpenError::Behind { log_end_offset, .. } => StartError::MetadataBehind { error, log_end_offset },
-            error if error.is_damage() => StartError::MetadataDamaged(error),
+            OpenError::BehindRecoveryPoint { log_end_offset, .. } => {
+                StartError::MetadataBehind { error, log_end_offset }
+            }
+            error if error.is_corruption() => StartError::MetadataCorrupt(error),
             error => StartError::MetadataLog(error),
         }
     }

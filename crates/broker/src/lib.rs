@@ -1,7 +1,46 @@
-//! The broker. Everything asynchronous lives here. What may be decided without I/O is decided in the pure crates; file formats belong
-//! to `storage`, consensus to `quorum`.
+//! The Chronik broker: listeners, request handling, partition replication, group coordination and cluster membership.
 //!
-//! Each module is a room, and uses only rooms that are named after it: requests come in above and go down, answers go back up.
+//! This crate owns the broker's asynchronous tasks and connects the other crates to the network, the disk and the
+//! clock. It does not define file formats (`chronik-storage`), implement Raft (`chronik-consensus` and
+//! `chronik-quorum`), or contain the state machines of the controller, replication and groups (`chronik-metadata`,
+//! `chronik-replication` and `chronik-coordinator`).
+//!
+//! - [`Broker`] is a running node. [`Broker::start`] starts it and [`Broker::shutdown`] stops it cleanly.
+//! - [`StartError`] and [`DataDirError`] tell the operator why a broker cannot start.
+//! - [`recover_quorum`] forces a new metadata quorum after a majority of the voters is permanently lost.
+//!
+//! The private modules are layered in the order of their `mod` declarations: each may use only the modules declared
+//! after it. `cargo xtask tidy` enforces this.
+//!
+//! # Examples
+//!
+//! Start a standalone broker on a free port with an in-memory disk, and shut it down:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use chronik_broker::{Broker, NoLoggers};
+//! use chronik_config::{BrokerConfig, ConfigOrigin, Entry, EntryLocation, Layer, Settings};
+//! use chronik_env::real::{self, Options};
+//! use chronik_env::sim_disk::SimDisk;
+//!
+//! let entries = [("listeners", "PLAINTEXT://127.0.0.1:0"), ("http.listener", ""), ("log.dirs", "/data")]
+//!     .map(|(key, value)| Entry::new(key, value, EntryLocation::Unknown));
+//! let (settings, _) = Settings::parse(&[Layer::new(ConfigOrigin::Flag, entries.into())]).expect("valid settings");
+//! let config = BrokerConfig::resolve(&settings).expect("valid settings");
+//!
+//! let (mut env, tasks) = real::env(&Options { workers: 1, ..Options::default() }).expect("the threads start");
+//! env.disk = Arc::new(SimDisk::new(1));
+//!
+//! let port = tasks.run(async move {
+//!     let broker = Broker::start(env, Arc::new(NoLoggers), settings, config).await.expect("the broker starts");
+//!     let port = broker.addresses()[0].port();
+//!     broker.shutdown().await;
+//!     port
+//! });
+//! tasks.shutdown();
+//! assert!(port.is_some_and(|port| port != 0));
+//! ```
 
 mod start;
 
@@ -39,17 +78,17 @@ mod topics;
 
 mod settings;
 
-mod turn;
+mod time_slice;
 
 mod origin;
 
 mod stop;
 
-pub mod planted;
+pub mod fault_injection;
 
 pub use directory::{DataDirError, Identity};
-pub use error::{REJOIN, StartError};
+pub use error::{REJOIN_INSTRUCTIONS, StartError};
 pub use settings::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 #[cfg(test)]
 pub(crate) use start::testing;
-pub use start::{Broker, Leaderless, Other, RecoverError, Survey, recover_quorum};
+pub use start::{Broker, LeaderlessPartition, RecoverError, RecoveryReport, RemovedMember, recover_quorum};

@@ -1,4 +1,5 @@
-//! What happens by the clock: checkpoints, retention, and a look at the disk.
+//! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing, ISR shrinking, leader
+//! elections, and expiry of offsets and delegation tokens.
 
 use std::io;
 use std::sync::Arc;
@@ -19,11 +20,12 @@ use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
-/// How long a disk that runs full, or has room again, goes unnoticed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval of the frequent checks, such as free disk space and ISR lag. It is also the minimum interval for
+/// compaction, scrubbing and token expiry.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is looked after.
-pub(crate) struct Maintained {
+/// The broker components that the periodic tasks use.
+pub(crate) struct MaintenanceContext {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
@@ -35,52 +37,59 @@ pub(crate) struct Maintained {
     pub(crate) stop: Stop,
 }
 
-/// Looks at the disk from now on. From the first heartbeat, which tells of it: what is left of the start may wait for room.
-pub(crate) fn watch_disk(broker: &Arc<Maintained>) {
-    repeat(broker, Arc::default(), LOOK_EVERY, |broker| {
+/// Starts the periodic disk check. It starts with the heartbeats, before the other tasks, because heartbeats report the
+/// disk state and the rest of startup may be waiting for disk space.
+pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
+    schedule_blocking(broker, Arc::default(), CHECK_INTERVAL, |broker| {
         broker.dir.check_in_place();
-        if let Some(free_bytes) = broker.controller.log().met_full_disk() {
-            broker.dir.room().refused(&io::ErrorKind::StorageFull.into(), || free_bytes);
+        if let Some(free_bytes) = broker.controller.log().take_disk_full_free_bytes() {
+            broker.dir.disk_space().record_write_error(&io::ErrorKind::StorageFull.into(), || free_bytes);
         }
         broker.dir.check_space(broker.settings.config().min_free_bytes);
         if broker.controller.log().has_failed() {
-            broker.dir.fail("the metadata log failed");
+            broker.dir.fail("a write or fsync of the metadata log failed");
         }
     });
 }
 
-/// Starts the other maintenance of a broker on the control plane; it ends with the broker.
-pub(crate) fn start(broker: &Arc<Maintained>) {
-    let retention = Duration::from_millis(broker.settings.config().log_retention_check_interval_ms.max(1));
-    // What a crash has to scan is at most what was appended since.
-    let checkpoint = Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
-    repeat(broker, Arc::default(), LOOK_EVERY, |broker| broker.audit.turn_windows());
-    repeat(broker, Arc::default(), LOOK_EVERY, |broker| broker.partitions.look_after_isrs());
-    // Each goes through all partitions, which may take long: one at a time, they leave threads to who waits for an answer.
-    let long = Arc::<Mutex<()>>::default();
-    repeat(broker, long.clone(), checkpoint, |broker| broker.partitions.checkpoint());
-    repeat(broker, Arc::default(), WINDOW, |broker| broker.metrics.turn_window());
+/// Starts all periodic tasks other than the disk check on the control runtime. They stop when the broker stops.
+pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
+    let retention_interval = Duration::from_millis(broker.settings.config().log_retention_check_interval_ms.max(1));
+    // This interval bounds recovery time, because recovery scans only the records appended since the last checkpoint.
+    let checkpoint_interval =
+        Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
+    schedule_blocking(broker, Arc::default(), CHECK_INTERVAL, |broker| broker.audit.rotate_windows());
+    schedule_blocking(broker, Arc::default(), CHECK_INTERVAL, |broker| broker.partitions.maybe_alter_isrs());
+    // Checkpointing and retention each visit all partitions and can be slow. They share a lock so that they occupy only
+    // one of the blocking threads that requests also need.
+    let scan_lock = Arc::<Mutex<()>>::default();
+    schedule_blocking(broker, scan_lock.clone(), checkpoint_interval, |broker| broker.partitions.checkpoint());
+    schedule_blocking(broker, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
     let groups = broker.settings.config().groups.clone();
     let (period, retention_ms) =
         (groups.offsets_retention_check_interval_ms, i64::from(groups.offsets_retention_minutes) * 60_000);
-    after_each(
+    schedule_with_delay(
         broker,
         move |_| Duration::from_millis(period.max(1)),
         move |broker| async move { broker.groups.expire_offsets(retention_ms).await },
     );
     if let Some(interval_ms) = broker.settings.config().leader_balance_interval_ms {
-        after_each(broker, move |_| Duration::from_millis(interval_ms), balance_leaders);
+        schedule_with_delay(broker, move |_| Duration::from_millis(interval_ms), balance_leaders);
     }
-    after_each(broker, |_| LOOK_EVERY, |broker| async move { broker.partitions.elect_unclean_leaders().await });
-    if let Some(tokens) = &broker.settings.config().delegation_tokens {
-        let pause = Duration::from_millis(tokens.expiry_check_interval_ms).max(LOOK_EVERY);
-        after_each(broker, move |_| pause, remove_expired_tokens);
-    }
-    // No pause at all would leave no time for anything else.
-    let pause = |broker: &Maintained| Duration::from_millis(broker.settings.config().log_cleaner_backoff_ms);
-    after_each(
+    schedule_with_delay(
         broker,
-        move |broker| pause(broker).max(LOOK_EVERY),
+        |_| CHECK_INTERVAL,
+        |broker| async move { broker.partitions.elect_unclean_leaders().await },
+    );
+    if let Some(tokens) = &broker.settings.config().delegation_tokens {
+        let delay = Duration::from_millis(tokens.expiry_check_interval_ms).max(CHECK_INTERVAL);
+        schedule_with_delay(broker, move |_| delay, remove_expired_tokens);
+    }
+    // The backoff has a lower bound because a value of 0 would make compaction run in a busy loop.
+    let delay = |broker: &MaintenanceContext| Duration::from_millis(broker.settings.config().log_cleaner_backoff_ms);
+    schedule_with_delay(
+        broker,
+        move |broker| delay(broker).max(CHECK_INTERVAL),
         |broker| async move {
             let shared = broker.clone();
             blocking(&*broker.env.tasks, move || shared.partitions.compact()).await;
@@ -89,43 +98,47 @@ pub(crate) fn start(broker: &Arc<Maintained>) {
     let shared = broker.clone();
     broker.env.tasks.spawn_control(Box::pin(async move {
         let mut stop = shared.stop.clone();
-        let check = async {
+        let scrub_loop = async {
             loop {
-                shared.partitions.check_replicas().await;
-                let pause = Duration::from_millis(shared.settings.config().log_check_interval_ms);
-                tokio::time::sleep(pause.max(LOOK_EVERY)).await;
+                shared.partitions.scrub().await;
+                let delay = Duration::from_millis(shared.settings.config().log_check_interval_ms);
+                tokio::time::sleep(delay.max(CHECK_INTERVAL)).await;
             }
         };
         tokio::select! {
             biased;
             () = stop.wait() => {}
-            () = check => {}
+            () = scrub_loop => {}
         }
     }));
-    repeat(broker, long, retention, |broker| broker.partitions.apply_retention(&broker.controller.image()));
+    schedule_blocking(broker, scan_lock, retention_interval, |broker| {
+        broker.partitions.apply_retention(&broker.controller.image())
+    });
 }
 
-/// Where the controller is here, it has the first replicas lead again, among which the load is balanced.
-async fn balance_leaders(broker: Arc<Maintained>) {
+/// Triggers a preferred leader election for all partitions if this node is the active controller and there are several
+/// brokers.
+async fn balance_leaders(broker: Arc<MaintenanceContext>) {
     let controller = &broker.controller;
-    if controller.log().leader().is_here && controller.image().brokers().nth(1).is_some() {
-        // What did not work now may work the next time.
+    if controller.log().leader().is_active_leader && controller.image().brokers().nth(1).is_some() {
+        // The error is ignored because the election is retried at the next interval.
         let _ = controller.elect_leaders(ElectLeaders { unclean: false, partitions: None }).await;
     }
 }
 
-async fn remove_expired_tokens(broker: Arc<Maintained>) {
-    if broker.controller.log().leader().is_here {
-        // They let nobody in meanwhile.
+async fn remove_expired_tokens(broker: Arc<MaintenanceContext>) {
+    if broker.controller.log().leader().is_active_leader {
+        // The error is ignored because an expired token cannot authenticate, even before it is removed.
         let _ = broker.controller.submit(Request::RemoveExpiredDelegationTokens).await;
     }
 }
 
-/// Does something after each `pause`, which may be changed while the broker runs.
-fn after_each<F: Future<Output = ()> + Send>(
-    broker: &Arc<Maintained>,
-    pause: impl Fn(&Maintained) -> Duration + Send + 'static,
-    work: impl Fn(Arc<Maintained>) -> F + Send + 'static,
+/// Runs `work` repeatedly, waiting for `delay` before each run. `delay` is evaluated each time, so it can follow a
+/// dynamic setting.
+fn schedule_with_delay<F: Future<Output = ()> + Send>(
+    broker: &Arc<MaintenanceContext>,
+    delay: impl Fn(&MaintenanceContext) -> Duration + Send + 'static,
+    work: impl Fn(Arc<MaintenanceContext>) -> F + Send + 'static,
 ) {
     let tasks = broker.env.tasks.clone();
     let broker = broker.clone();
@@ -135,14 +148,19 @@ fn after_each<F: Future<Output = ()> + Send>(
             tokio::select! {
                 biased;
                 () = stop.wait() => return,
-                () = tokio::time::sleep(pause(&broker)) => work(broker.clone()).await,
+                () = tokio::time::sleep(delay(&broker)) => work(broker.clone()).await,
             }
         }
     }));
 }
 
-/// Does work that blocks on the disk every `period`, never at once with other work of the same `turn`.
-fn repeat(broker: &Arc<Maintained>, turn: Arc<Mutex<()>>, period: Duration, work: fn(&Maintained)) {
+/// Runs `work` on a blocking thread every `period`. Tasks that share `lock` never run concurrently.
+fn schedule_blocking(
+    broker: &Arc<MaintenanceContext>,
+    lock: Arc<Mutex<()>>,
+    period: Duration,
+    work: fn(&MaintenanceContext),
+) {
     let tasks = broker.env.tasks.clone();
     let broker = broker.clone();
     tasks.spawn_control(Box::pin(async move {
@@ -155,9 +173,9 @@ fn repeat(broker: &Arc<Maintained>, turn: Arc<Mutex<()>>, period: Duration, work
                 biased;
                 () = stop.wait() => return,
                 _ = ticks.tick() => {
-                    let _turn = turn.lock().await;
+                    let _guard = lock.lock().await;
                     let shared = broker.clone();
-                    // Where the work panicked or the threads are gone, the next tick tells.
+                    // If the job panics or the thread pool has shut down, the next tick tries again.
                     blocking(&*broker.env.tasks, move || work(&shared)).await;
                 }
             }

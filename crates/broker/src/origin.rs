@@ -1,4 +1,4 @@
-//! Where a request came from.
+//! The connection and principal that a request came from.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,27 +6,30 @@ use std::sync::atomic::AtomicBool;
 
 use chronik_security::Principal;
 
+/// The addresses, listener and authenticated identity of a client connection.
 #[derive(Clone)]
 pub(crate) struct Origin {
     pub(crate) peer: SocketAddr,
-    /// The address of ours that the client reached.
+    /// The local address that the client connected to.
     pub(crate) local: SocketAddr,
-    /// Who the client is, as far as the listener asks.
+    /// The authenticated principal, or the anonymous principal if the connection is unauthenticated.
     pub(crate) principal: Arc<Principal>,
-    /// Whether it is that by a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub(crate) is_delegated: bool,
-    /// Who this node is itself, where the client is known by its certificate as nodes are.
+    /// This node's own principal on the listener. It is set only for TLS connections to an inter-node listener, and is
+    /// used to recognize other nodes by their certificates.
     pub(crate) own_principal: Option<Arc<Principal>>,
-    /// The index of the listener in the configuration.
+    /// Index of the listener in the broker configuration.
     pub(crate) listener: usize,
-    /// Unique among the connections of this broker's life.
+    /// Connection ID, unique within this broker process.
     pub(crate) connection_id: u64,
-    /// Whether the request begun last has yet to take effect: it let others have their turn.
-    pub(crate) is_beginning: Arc<AtomicBool>,
+    /// Whether the most recently started request has yielded before its effects were applied. The next pipelined
+    /// request must not start while this is set.
+    pub(crate) has_pending_effects: Arc<AtomicBool>,
 }
 
 impl Origin {
-    /// Of a connection whose client has said nothing yet.
+    /// Creates the origin of a new connection that has not authenticated yet.
     pub(crate) fn new(peer: SocketAddr, local: SocketAddr, listener: usize, connection_id: u64) -> Self {
         let principal = Arc::new(Principal::anonymous());
         Origin {
@@ -37,7 +40,7 @@ impl Origin {
             own_principal: None,
             listener,
             connection_id,
-            is_beginning: Arc::default(),
+            has_pending_effects: Arc::default(),
         }
     }
 }

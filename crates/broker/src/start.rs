@@ -1,4 +1,5 @@
-//! The broker as a whole: what it is made of, and the order in which it starts and stops. Nothing here is used from elsewhere.
+//! Assembles the broker from its components and defines the startup and shutdown order. No other module of this crate
+//! depends on this one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,44 +20,53 @@ use crate::api::Api;
 use crate::audit::Audit;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::{
-    Advertised, AuditTopic, Mender, Peers, Reconciler, Registration, ReplicaFetchers, Session, create_initial_topics,
-    create_initial_users, share_min_insync_replicas,
+    AdvertisedEndpoints, AuditTopicWriter, BrokerLifecycle, Peers, Reconciler, Registration, ReplicaFetchers,
+    ReplicaRepairer, create_initial_topics, create_initial_users, publish_min_insync_replicas,
 };
 use crate::directory::{Checkpoints, DataDir, Identity};
 use crate::error::StartError;
 use crate::groups::Groups;
 use crate::handlers::data::{FetchSessions, ProducerIds};
 use crate::handlers::{admin, cluster, data, group};
-use crate::http::{self, Monitored};
-use crate::maintenance::{self, Maintained};
+use crate::http::{self, MonitoredBroker};
+use crate::maintenance::{self, MaintenanceContext};
 use crate::metrics::Metrics;
-use crate::network::{self, Connections, Gate, IdentityProviders, Network, NodeAccounts, TlsListeners};
-use crate::partitions::{Partitions, Side, Throttle, recover};
+use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts, StartupGate, TlsListeners};
+use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide, recover};
 use crate::quotas::ClientQuotas;
 use crate::settings::{LiveSettings, Loggers};
 use crate::stop::Stop;
-use metadata::Metadata;
+use metadata::StartedMetadata;
 
-/// How long a stop waits for events of the audit log to reach their topic.
-const AUDIT_PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum time that shutdown waits for queued audit events to be written to the audit topic.
+const AUDIT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A running Chronik node: a Kafka broker together with its replica of the metadata log.
 pub struct Broker {
     pub(crate) network: Arc<Network>,
     pub(crate) api: Arc<Api>,
     dir: Arc<DataDir>,
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
-    session: Arc<Session>,
+    lifecycle: Arc<BrokerLifecycle>,
     ready: Arc<AtomicBool>,
     stopping: watch::Sender<bool>,
-    /// The addresses bound, in the order of the configured listeners.
+    /// The bound addresses, in the order of the configured listeners.
     addresses: Vec<SocketAddr>,
     http_address: Option<SocketAddr>,
 }
 
 impl Broker {
-    /// Starts a broker and returns once it serves. Listening sockets are taken first, so that a taken port changes nothing on disk. What
-    /// clients ask meanwhile waits; other nodes are answered.
+    /// Starts a broker and returns when it is ready to serve clients.
+    ///
+    /// The listeners are bound before the data directory is opened, so a port conflict changes nothing on disk. During
+    /// startup, client requests wait and requests from other nodes are served.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StartError`] if the security settings are unusable, a listener cannot be bound, the data directory
+    /// or metadata log cannot be opened or recovered, the node cannot join the cluster or register with the controller,
+    /// or an initial topic or user cannot be created.
     pub async fn start(
         env: Env,
         loggers: Arc<dyn Loggers>,
@@ -64,15 +74,15 @@ impl Broker {
         config: BrokerConfig,
     ) -> Result<Arc<Broker>, StartError> {
         let stopping = watch::Sender::new(false);
-        let started = Broker::start_until(env, loggers, settings, config, stopping.clone()).await;
+        let started = Broker::start_components(env, loggers, settings, config, stopping.clone()).await;
         if started.is_err() {
-            // What was begun ends.
+            // This stops the background tasks that startup has already spawned.
             stopping.send_replace(true);
         }
         started
     }
 
-    async fn start_until(
+    async fn start_components(
         env: Env,
         loggers: Arc<dyn Loggers>,
         settings: Settings,
@@ -95,20 +105,20 @@ impl Broker {
         let requests = Arc::new(RequestMemory::new(config.queued_max_request_bytes));
         let responses = Arc::new(ResponseMemory::default());
         let min_insync_replicas = settings.setting(MIN_INSYNC_REPLICAS).map(|_| config.min_insync_replicas);
-        // Settings alone are read again as they change.
+        // Only `settings` reflects dynamic changes. `config` keeps the values from startup.
         let settings = Arc::new(LiveSettings::new(settings, config.clone()));
         let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
-        let (cut_off, is_relieved) = (watch::Sender::new(false), watch::Sender::new(false));
+        let (isolated, is_fenced_for_disk) = (watch::Sender::new(false), watch::Sender::new(false));
         let network = Arc::new(Network {
             env: env.clone(),
             settings: settings.clone(),
             tls,
-            cut_off: cut_off.subscribe(),
-            is_relieved: is_relieved.subscribe(),
+            is_isolated: isolated.subscribe(),
+            is_fenced_for_disk: is_fenced_for_disk.subscribe(),
             node_accounts: NodeAccounts::new(&config, &env.random),
             identity_providers,
             audit: audit.clone(),
-            api: Gate::default(),
+            api: StartupGate::default(),
             peers: peers.clone(),
             quotas: quotas.clone(),
             requests: requests.clone(),
@@ -119,21 +129,21 @@ impl Broker {
         for listener in listeners {
             network::accept(&network, listener);
         }
-        network::renew_certificates(&network);
+        network::spawn_certificate_reloader(&network);
 
         let http_address = http.as_ref().map(|(address, _)| *address);
-        let shown = http::Shown::default();
+        let monitored_slot = http::HttpState::default();
         if let Some((_, listener)) = http {
-            http::serve(&network, &shown, listener);
+            http::serve(&network, &monitored_slot, listener);
         }
 
         let registration = Registration::new(&env, &config, dir.identity().directory_id, &addresses);
-        let Metadata { controller, is_behind, applicant } =
+        let StartedMetadata { controller, is_behind, node } =
             metadata::open(&env, &config, &dir, &checkpoints, &peers, &addresses, registration.incarnation_id())
                 .await?;
-        let patience = Duration::from_millis(config.initial_broker_registration_timeout_ms);
-        settings.take_node_id(applicant.node_id);
-        let broker_epoch = registration.register(applicant.node_id, &controller, patience).await?;
+        let startup_timeout = Duration::from_millis(config.initial_broker_registration_timeout_ms);
+        settings.set_node_id(node.node_id);
+        let broker_epoch = registration.register(node.node_id, &controller, startup_timeout).await?;
 
         let initial_topics = config.initial_topics.clone();
         let image = controller.image();
@@ -144,8 +154,8 @@ impl Broker {
         let ready = Arc::new(AtomicBool::new(false));
         let metrics = Arc::new(Metrics::default());
         let fetch_sessions = Arc::new(FetchSessions::new(config.max_fetch_sessions, env.random.clone()));
-        // Held while one of the threads that may block looks at all logs for somebody.
-        let surveying = Arc::new(tokio::sync::Mutex::new(()));
+        // This lock is held while a blocking thread scans all logs for a request, so that such scans run one at a time.
+        let log_scan_lock = Arc::new(tokio::sync::Mutex::new(()));
         let partitions =
             Partitions::new(env.clone(), dir.clone(), checkpoints, settings.clone(), controller.clone(), pool);
         let partitions = Arc::new(partitions);
@@ -154,7 +164,7 @@ impl Broker {
             ReplicaFetchers::new(env.clone(), settings.clone(), controller.clone(), partitions.clone(), peers.clone());
         let reconciler =
             Reconciler::new(controller.clone(), settings.clone(), partitions.clone(), groups.clone(), fetchers);
-        let advertised = Arc::new(Advertised::new(env.clone(), settings.clone()));
+        let advertised = Arc::new(AdvertisedEndpoints::new(env.clone(), settings.clone()));
         let api = Api {
             data: data::Services {
                 env: env.clone(),
@@ -164,7 +174,7 @@ impl Broker {
                 reconciler: reconciler.clone(),
                 partitions: partitions.clone(),
                 fetch_sessions: fetch_sessions.clone(),
-                throttle: Throttle::new(Side::Leader, settings.clone()),
+                throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
                 producer_ids: ProducerIds::new(controller.clone(), config.node_id, broker_epoch),
                 responses: responses.clone(),
                 metrics: metrics.clone(),
@@ -181,7 +191,7 @@ impl Broker {
                 identity: dir.identity(),
                 advertised: advertised.clone(),
                 partitions: partitions.clone(),
-                all_topics: cluster::LastAnswer::default(),
+                all_topics: cluster::AllTopicsCache::default(),
             },
             admin: admin::Services {
                 env: env.clone(),
@@ -191,9 +201,9 @@ impl Broker {
                 reconciler: reconciler.clone(),
                 dir: dir.clone(),
                 partitions: partitions.clone(),
-                changing_configs: Arc::default(),
-                deriving_credentials: Arc::default(),
-                surveying: surveying.clone(),
+                config_lock: Arc::default(),
+                token_derivation_lock: Arc::default(),
+                log_dir_scan_lock: log_scan_lock.clone(),
             },
             audit: audit.clone(),
             clock: env.clock.clone(),
@@ -201,7 +211,7 @@ impl Broker {
             quotas,
             metrics: metrics.clone(),
         };
-        let monitored = Arc::new(Monitored {
+        let monitored = Arc::new(MonitoredBroker {
             env: env.clone(),
             settings: settings.clone(),
             controller: controller.clone(),
@@ -214,12 +224,12 @@ impl Broker {
             requests,
             responses,
             metrics: metrics.clone(),
-            surveying,
+            log_scan_lock,
             ready: ready.clone(),
-            cut_off: cut_off.subscribe(),
-            appended_at: Default::default(),
+            is_isolated: isolated.subscribe(),
+            append_times: Default::default(),
         });
-        let maintained = Arc::new(Maintained {
+        let maintenance_context = Arc::new(MaintenanceContext {
             env: env.clone(),
             settings: settings.clone(),
             controller: controller.clone(),
@@ -231,25 +241,26 @@ impl Broker {
             stop: Stop::new(&stopping),
         });
 
-        // It is set once.
-        let _ = shown.set(monitored);
+        // This is the only place that sets the slot, so the call cannot fail.
+        let _ = monitored_slot.set(monitored);
         recover(&env, &partitions, &controller, is_behind).await?;
         if is_behind {
-            // What is missing was given up, and all that follows from it is done: the next start must not miss it again.
+            // The accepted metadata loss is fully handled, so the lower recovery point is persisted. Otherwise the next
+            // start would report the same loss again.
             let partitions = partitions.clone();
             blocking(&*env.tasks, move || partitions.checkpoint_metadata()).await;
         }
         reconciler.start(&env.tasks, image, Stop::new(&stopping));
         groups.start(Stop::new(&stopping));
-        let mender = Mender {
+        let repairer = ReplicaRepairer {
             env: env.clone(),
             settings: settings.clone(),
             controller: controller.clone(),
             partitions: partitions.clone(),
             peers: peers.clone(),
         };
-        mender.start(Stop::new(&stopping));
-        let audit_topic = AuditTopic {
+        repairer.start(Stop::new(&stopping));
+        let audit_topic = AuditTopicWriter {
             env: env.clone(),
             settings: settings.clone(),
             controller: controller.clone(),
@@ -257,51 +268,52 @@ impl Broker {
             peers: peers.clone(),
             audit,
         };
-        let session = Arc::new(Session {
+        let lifecycle = Arc::new(BrokerLifecycle {
             env: env.clone(),
             controller: controller.clone(),
             reconciler,
             peers,
-            applicant,
+            node,
             broker_epoch,
-            interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
+            heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
             disk: dir.subscribe(),
-            is_relieved,
-            cut_off,
-            is_leaving: AtomicBool::new(false),
-            is_wrong: watch::Sender::new(None),
+            is_fenced_for_disk,
+            isolated,
+            is_shutting_down: AtomicBool::new(false),
+            fatal_error: watch::Sender::new(None),
         });
-        maintenance::watch_disk(&maintained);
-        session.start(Stop::new(&stopping));
-        session.settled().await;
-        // They may need others that are only starting.
-        let is_alone = controller.image().quorum().next().is_none();
-        let patience = if is_alone { Duration::ZERO } else { patience };
+        maintenance::start_disk_check(&maintenance_context);
+        lifecycle.start(Stop::new(&stopping));
+        lifecycle.wait_for_cluster_formation().await;
+        // In a cluster, creating the initial users and topics may have to wait for nodes that are still starting.
+        let is_standalone = controller.image().quorum().next().is_none();
+        let startup_timeout = if is_standalone { Duration::ZERO } else { startup_timeout };
         let sasl = config.listeners.iter().filter_map(|listener| listener.sasl.as_ref());
-        share_min_insync_replicas(&controller, config.node_id, min_insync_replicas).await;
-        create_initial_users(&controller, sasl, &env.random, patience).await?;
-        create_initial_topics(&controller, &initial_topics, &settings, patience).await?;
+        publish_min_insync_replicas(&controller, config.node_id, min_insync_replicas).await;
+        create_initial_users(&controller, sasl, &env.random, startup_timeout).await?;
+        create_initial_topics(&controller, &initial_topics, &settings, startup_timeout).await?;
         let api = Arc::new(api);
         network.api.open(api.clone());
         audit_topic.start(Stop::new(&stopping));
-        maintenance::start(&maintained);
+        maintenance::start(&maintenance_context);
         ready.store(true, Ordering::Release);
         let broker =
-            Broker { network, api, dir, controller, partitions, session, ready, stopping, addresses, http_address };
+            Broker { network, api, dir, controller, partitions, lifecycle, ready, stopping, addresses, http_address };
         Ok(Arc::new(broker))
     }
 
-    /// Stops serving, makes everything durable, and leaves the marker of a clean stop.
+    /// Shuts the broker down: moves leadership to other brokers, stops serving, and flushes and closes all logs. Writes
+    /// the clean shutdown marker only if all data is durable.
     pub async fn shutdown(&self) {
-        // What is left then is in the log alone.
-        let _ = tokio::time::timeout(AUDIT_PATIENCE, self.network.audit.all_stored()).await;
-        self.session.leave().await;
+        // Audit events that are still queued after the timeout appear only in the broker's log output.
+        let _ = tokio::time::timeout(AUDIT_DRAIN_TIMEOUT, self.network.audit.wait_until_stored()).await;
+        self.lifecycle.controlled_shutdown().await;
         self.ready.store(false, Ordering::Release);
         self.stopping.send_replace(true);
         self.partitions.set_stopping();
         let partitions = self.partitions.clone();
         let mut clean = blocking(&*self.network.env.tasks, move || partitions.close()).await.unwrap_or(false);
-        self.api.group.groups.stored().await;
+        self.api.group.groups.wait_for_writes().await;
         self.controller.shutdown().await;
         if clean && !self.controller.log().has_failed() {
             let partitions = self.partitions.clone();
@@ -309,49 +321,55 @@ impl Broker {
         }
         if clean && !self.controller.log().has_failed() && self.dir.check_in_place() {
             if let Err(e) = self.dir.mark_clean() {
-                error!("cannot mark the stop as clean; the next start will recover: {e}");
+                error!("cannot write the clean shutdown marker; the next start will run log recovery: {e}");
             }
         } else {
-            error!("the stop was not clean; the next start will recover");
+            error!(
+                "unclean shutdown: not all data could be flushed, or the data directory has failed; the next start \
+                 will run log recovery"
+            );
         }
         info!("stopped");
     }
 
-    /// The addresses bound, in the order of the configured listeners.
+    /// Returns the bound addresses, in the order of the configured listeners.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// The address that health and metrics are served on.
+    /// Returns the address of the HTTP listener for health checks and metrics, or `None` if it is disabled.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_address
     }
 
+    /// Returns the cluster ID, node ID and directory ID of this broker's data directory.
     pub fn identity(&self) -> Arc<Identity> {
         self.dir.identity()
     }
 
-    /// The newest metadata that this broker goes by.
+    /// Returns this broker's latest metadata image.
     pub fn image(&self) -> Arc<Image> {
         self.controller.image()
     }
 
-    /// The way to the controller, and the metadata log.
+    /// Returns the handle for sending requests to the active controller and for accessing the metadata log.
     pub fn controller(&self) -> &ControllerHandle {
         &self.controller
     }
 
-    /// Waits until this broker must not go on although its disk is well, and says why.
-    pub async fn wrong(&self) -> String {
-        self.session.wrong().await
+    /// Waits until this broker must stop because it was removed from the cluster or its metadata diverged from the
+    /// majority, and returns the reason.
+    pub async fn wait_for_fatal_error(&self) -> String {
+        self.lifecycle.wait_for_fatal_error().await
     }
 
-    /// Waits until the data directory has failed, and other brokers can serve in place of this one: it is to stop.
-    pub async fn disk_failed(&self) {
-        self.session.disk_failed().await;
+    /// Waits until the data directory has failed and other brokers exist to take over. The caller should then shut the
+    /// broker down. Never completes on a standalone broker.
+    pub async fn wait_for_disk_failure(&self) {
+        self.lifecycle.wait_for_disk_failure().await;
     }
 
-    /// Whether a write to the data directory failed.
+    /// Returns whether the data directory has failed, for example after a write or fsync error.
     pub fn has_failed(&self) -> bool {
         self.dir.has_failed()
     }
@@ -362,4 +380,4 @@ mod recovery;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use recovery::{Leaderless, Other, RecoverError, Survey, recover_quorum};
+pub use recovery::{LeaderlessPartition, RecoverError, RecoveryReport, RemovedMember, recover_quorum};

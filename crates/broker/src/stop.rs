@@ -1,19 +1,19 @@
-//! How tasks learn that the broker stops.
+//! The shutdown signal for the broker's background tasks.
 
 use tokio::sync::watch;
 
-/// Tells one task; each has its own.
+/// A receiver of the shutdown signal. Each task owns its own clone.
 #[derive(Clone)]
 pub(crate) struct Stop(watch::Receiver<bool>);
 
 impl Stop {
-    /// Resolves once `stopping` says so.
+    /// Creates a receiver whose `wait` completes when `stopping` becomes true.
     pub(crate) fn new(stopping: &watch::Sender<bool>) -> Self {
         Stop(stopping.subscribe())
     }
 
     pub(crate) async fn wait(&mut self) {
-        // An error means that the broker is gone, which is a stop as well.
+        // An error means that the broker was dropped, which also counts as a shutdown.
         let _ = self.0.wait_for(|stopping| *stopping).await;
     }
 }

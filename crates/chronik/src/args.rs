@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line arguments and their `--help` text.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 
 use crate::secure::directory;
 
-/// A Kafka-compatible streaming broker. Without a command it starts one.
+/// A Kafka-compatible streaming broker. Run without a command to start a broker.
 #[derive(Debug, Parser)]
 #[command(name = "chronik", version, args_conflicts_with_subcommands = true)]
 pub struct Args {
@@ -19,15 +19,15 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a broker (the default).
+    /// Start a broker (the default command)
     Start(Start),
-    /// Run a cluster of several nodes on this machine
+    /// Run a multi-node cluster on this machine
     Up(Up),
-    /// Settings: what a broker would start with here, and the configs of a running cluster
+    /// Show local startup settings, or view and change the configs of a running cluster
     Config(Config),
-    /// Brokers, partitions without a leader, versions; and what is left of a cluster
+    /// Inspect and manage a cluster, or recover it after losing a majority of voters
     Cluster(Cluster),
-    /// Certificates, an administrator and settings: all that makes a cluster safe on any network
+    /// Generate TLS certificates, admin credentials and settings for a secure cluster
     Secure(Secure),
     #[command(flatten)]
     Tool(chronik_cli::Command),
@@ -36,14 +36,14 @@ pub enum Command {
 #[derive(Debug, ClapArgs)]
 pub struct Config {
     #[command(flatten)]
-    pub common: chronik_cli::Common,
+    pub common: chronik_cli::CommonArgs,
     #[command(subcommand)]
     pub command: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Show the settings a broker would start with, from file, environment and flags, without starting it
+    /// Show the settings that a broker would use from the config file, environment and flags, without starting it
     Show(Show),
     #[command(flatten)]
     Remote(chronik_cli::config::Command),
@@ -51,10 +51,10 @@ pub enum ConfigCommand {
 
 #[derive(Debug, ClapArgs)]
 pub struct Show {
-    /// Tell where each value was set, and what it overrides
+    /// Show where each value was set and which values it overrides
     #[arg(long)]
     pub origin: bool,
-    /// With the settings at their default
+    /// Include settings that have their default value
     #[arg(short, long)]
     pub all: bool,
     #[command(flatten)]
@@ -64,14 +64,21 @@ pub struct Show {
 #[derive(Debug, ClapArgs)]
 pub struct Cluster {
     #[command(flatten)]
-    pub common: chronik_cli::Common,
+    pub common: chronik_cli::CommonArgs,
     #[command(subcommand)]
     pub command: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Have a stopped node go on without the others, where most of those that kept the metadata are gone for good
+    /// Force a new single-voter quorum from this stopped node after a majority of voters is permanently lost. May lose
+    /// committed metadata
+    ///
+    /// Without --yes, this only reports what would be lost. If several nodes survive, run the report on each and
+    /// recover only the one with the highest (epoch, log end offset).
+    ///
+    /// WARNING: Do not recover if the other voters are only unreachable, for example during a network partition. They
+    /// may still form a majority, and you would have two diverging clusters with the same cluster ID.
     Recover(Recover),
     #[command(flatten)]
     Remote(chronik_cli::cluster::Command),
@@ -79,7 +86,7 @@ pub enum ClusterCommand {
 
 #[derive(Debug, ClapArgs)]
 pub struct Recover {
-    /// Do it; without this, what it would mean is told and nothing is changed
+    /// Perform the recovery, which cannot be undone. Without this flag, only report its effects and change nothing
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]
@@ -94,91 +101,95 @@ pub struct Secure {
 
 #[derive(Debug, Subcommand)]
 pub enum SecureCommand {
-    /// Make an authority, an administrator, and for each node a certificate and settings. What is there stays as it is
+    /// Create a certificate authority (CA), admin credentials, and a certificate and settings for each node. Existing
+    /// files are kept
     Init(Init),
-    /// Print what a node needs as one text, for `chronik start --join`
+    /// Print a join token for `chronik start --join`. The token is secret: it contains the node's private key and
+    /// settings
     Token(Token),
-    /// Give all nodes new certificates
+    /// Issue a new private key and certificate for every node
     Renew(Renew),
 }
 
 #[derive(Debug, ClapArgs)]
 pub struct Init {
-    /// Where all of it is kept
+    /// Directory for the CA, the admin credentials and the per-node files
     #[arg(long, value_name = "DIR", default_value = "secure")]
     pub dir: PathBuf,
-    /// A node, by the name under which others reach its host; can be repeated [default: this machine]
-    #[arg(long, value_name = "NAME[:PORT]", value_parser = directory::host)]
+    /// Host name or IP address that clients and other nodes use to reach a node; repeat for each node [default: this
+    /// machine]
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = directory::parse_host)]
     pub host: Vec<HostPort>,
 }
 
 #[derive(Debug, ClapArgs)]
 pub struct Token {
-    /// Where `chronik secure init` keeps all of it
+    /// Directory created by `chronik secure init`
     #[arg(long, value_name = "DIR", default_value = "secure")]
     pub dir: PathBuf,
-    /// The node, by the name under which others reach its host. A new one is added
-    #[arg(long, value_name = "NAME[:PORT]", value_parser = directory::host)]
+    /// Host name or IP address that clients and other nodes use to reach the node; the node is added if it is new
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = directory::parse_host)]
     pub host: HostPort,
 }
 
 #[derive(Debug, ClapArgs)]
 pub struct Renew {
-    /// Where `chronik secure init` keeps all of it
+    /// Directory created by `chronik secure init`
     #[arg(long, value_name = "DIR", default_value = "secure")]
     pub dir: PathBuf,
 }
 
 #[derive(Debug, ClapArgs)]
 pub struct Up {
-    /// How many nodes [default: as many as there are, else 3]
+    /// Number of nodes [default: the number in an existing cluster, otherwise 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     pub nodes: Option<u16>,
-    /// Where their data and logs live; created when missing
+    /// Directory for the nodes' data and log files; created if missing
     #[arg(long, value_name = "DIR", default_value = "chronik-cluster")]
     pub data_dir: PathBuf,
-    /// Where Kafka clients reach the first node; the others get the next ports
+    /// Kafka port of the first node; the other nodes use the following ports
     #[arg(long, value_name = "PORT", default_value = "9092", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: u16,
-    /// Have all speak TLS, and let nobody in without a password. The cluster stays so
+    /// Enable TLS and require password authentication. Stays enabled on later starts of this cluster
     #[arg(long)]
     pub secure: bool,
-    /// Set a key of server.properties for all of them
+    /// Set a server.properties key on every node; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
 }
 
 #[derive(Debug, Default, ClapArgs)]
 pub struct Start {
-    /// A Kafka server.properties file
+    /// Path to a Kafka server.properties file
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Where the data lives; created when missing [default: ./chronik-data]
+    /// Data directory; created if missing [default: ./chronik-data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Where Kafka clients connect [default: 127.0.0.1:9092]
+    /// Address to listen on for Kafka clients [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     pub listen: Option<String>,
-    /// Where health checks and metrics are served [default: 127.0.0.1:9644]
+    /// Address to serve health checks and metrics on [default: 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     pub http: Option<String>,
-    /// Number of this node in its cluster [default: what the cluster gives it; 1 where it is alone]
+    /// ID of this node [default: assigned by the cluster; 1 for a standalone node]
     #[arg(long, value_name = "ID")]
     pub node_id: Option<u16>,
-    /// The nodes of a cluster, separated by commas: join it, or form one with them if all are new. Or a token of `chronik secure token`; - reads
-    /// it from standard input
+    /// Comma-separated addresses of a cluster's nodes: join that cluster, or form it if all nodes are new. Also accepts
+    /// a token from `chronik secure token`, or - to read the token from standard input
     #[arg(long, value_name = "HOST:PORT,...")]
     pub join: Option<String>,
-    /// Set a key of server.properties; stronger than file and environment
+    /// Set a server.properties key, overriding the config file and environment; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// Keep everything in a temporary directory that is removed at the end
+    /// Store all data in a temporary directory that is deleted on exit
     #[arg(long, conflicts_with = "data_dir")]
     pub ephemeral: bool,
-    /// Stop once the process that started this one is gone
+    /// Stop when the parent process exits
     #[arg(long, hide = true)]
     pub stop_with_parent: bool,
-    /// Allow listeners that anybody on the network can reach, without authentication
+    /// Allow listeners without authentication on non-loopback addresses. Any host that can connect gets access to the
+    /// broker
     #[arg(long)]
     pub insecure: bool,
 }
@@ -194,12 +205,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_do_not_contradict_each_other() {
+    fn argument_definitions_are_valid() {
         Args::command().debug_assert();
     }
 
     #[test]
-    fn the_reference_page_has_every_command() {
+    fn reference_page_lists_every_command() {
         let page = include_str!("../../../docs/reference/command-line.md");
         for command in Args::command().get_subcommands().filter(|command| command.get_name() != "start") {
             let family = command.get_name();
@@ -208,7 +219,7 @@ mod tests {
                 false => vec![format!("`{family}`")],
             };
             for name in names {
-                assert!(page.contains(&name), "docs/reference/command-line.md does not have {name}");
+                assert!(page.contains(&name), "{name} is missing from docs/reference/command-line.md");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a person sees when the broker is up: at most eight lines.
+//! The startup banner, at most eight lines that are printed when the broker is ready.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -6,28 +6,30 @@ use std::net::SocketAddr;
 use chronik_broker::Broker;
 use chronik_config::{BrokerConfig, FlushMode, HostPort, Listener, SecurityProtocol};
 
-/// Prints it; nobody may be reading.
-pub fn print(broker: &Broker, config: &BrokerConfig, took_ms: u64) -> io::Result<()> {
+/// Prints the banner to standard output. Fails if standard output is closed.
+pub fn print(broker: &Broker, config: &BrokerConfig, startup_ms: u64) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let mut listeners = config.listeners.iter().zip(broker.addresses());
-    let for_clients = listeners.find(|(listener, _)| !listener.controller);
-    let is_secured = for_clients.is_some_and(|(listener, _)| listener.security_protocol != SecurityProtocol::Plaintext);
-    let bootstrap = match for_clients {
-        // Its certificate may have no other name.
+    let client_listener = listeners.find(|(listener, _)| !listener.controller);
+    let is_secured =
+        client_listener.is_some_and(|(listener, _)| listener.security_protocol != SecurityProtocol::Plaintext);
+    let bootstrap = match client_listener {
+        // With TLS, show the advertised or configured host name, because the certificate may be valid only for that
+        // name.
         Some((Listener { advertised: Some(advertised), tls: Some(_), .. }, _)) => advertised.to_string(),
-        Some((Listener { address: named, tls: Some(_), .. }, bound)) if !named.is_unspecified() => {
-            HostPort { port: bound.port(), ..named.clone() }.to_string()
+        Some((Listener { address: configured, tls: Some(_), .. }, bound)) if !configured.is_unspecified() => {
+            HostPort { port: bound.port(), ..configured.clone() }.to_string()
         }
-        Some((_, address)) => reachable(*address),
+        Some((_, address)) => connectable_address(*address),
         None => String::new(),
     };
     let durability = match config.flush_mode {
-        FlushMode::Sync => "synced before acknowledged",
-        FlushMode::Async => "in the page cache: flush.mode=async",
+        FlushMode::Sync => "writes are fsynced before they are acknowledged",
+        FlushMode::Async => "flush.mode=async: acknowledged writes can be lost on power failure",
     };
-    writeln!(out, "Chronik {} is ready after {took_ms} ms", env!("CARGO_PKG_VERSION"))?;
+    writeln!(out, "Chronik {} is ready after {startup_ms} ms", env!("CARGO_PKG_VERSION"))?;
     writeln!(out, "  bootstrap.servers  {bootstrap}")?;
-    if let Some(http) = broker.http_address().map(reachable) {
+    if let Some(http) = broker.http_address().map(connectable_address) {
         let has_tls = config.http_security_listener.is_some_and(|index| config.listeners[index].tls.is_some());
         let scheme = if has_tls { "https" } else { "http" };
         writeln!(out, "  health, metrics    {scheme}://{http}/readyz  {scheme}://{http}/metrics")?;
@@ -38,7 +40,8 @@ pub fn print(broker: &Broker, config: &BrokerConfig, took_ms: u64) -> io::Result
     if is_secured {
         writeln!(
             out,
-            "Try: chronik cluster status -b {bootstrap} --profile FILE (how you log in, as `chronik secure init` makes it)"
+            "Try: chronik cluster status -b {bootstrap} --profile FILE (FILE: client credentials, such as \
+             admin.properties from `chronik secure init`)"
         )?;
         return out.flush();
     }
@@ -46,8 +49,8 @@ pub fn print(broker: &Broker, config: &BrokerConfig, took_ms: u64) -> io::Result
     out.flush()
 }
 
-/// An address a client on this machine can use.
-fn reachable(mut address: SocketAddr) -> String {
+/// Returns an address that a local client can connect to, replacing a wildcard IP address with loopback.
+fn connectable_address(mut address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(if address.is_ipv4() { [127, 0, 0, 1].into() } else { std::net::Ipv6Addr::LOCALHOST.into() });
     }

@@ -1,4 +1,4 @@
-//! `chronik config show`: what a broker would start with, and which layer won.
+//! `chronik config show`: prints the settings that a broker would start with and the source of each value.
 
 use chronik_cli::Report;
 use chronik_config::{Setting, table};
@@ -8,12 +8,13 @@ use crate::args::Show;
 use crate::exit::Failure;
 use crate::settings;
 
-/// A row for each key that was set; for all keys with `--all`. Warnings go to standard error.
+/// Returns one row per explicitly set key, or per public key with `--all`. Prints warnings to standard error.
 ///
 /// # Errors
-/// The settings are wrong, as they would be at a start.
+///
+/// Fails if the settings are invalid, with the same error as `chronik start`.
 pub fn report(args: &Show) -> Result<Report, Failure> {
-    let settings::Resolved { settings, warnings, .. } = settings::resolve(&args.start, None)?;
+    let settings::ResolvedSettings { settings, warnings, .. } = settings::resolve(&args.start, None)?;
     for warning in &warnings {
         eprintln!("chronik: warning: {warning}");
     }
@@ -22,8 +23,8 @@ pub fn report(args: &Show) -> Result<Report, Failure> {
         false => Report::new(&["key", "value"]),
     };
     let mut names: Vec<&str> = match args.all {
-        true => table::broker_keys().filter(|key| key.public()).map(|key| key.name).collect(),
-        false => settings.set_keys().map(|(name, _)| name).collect(),
+        true => table::broker_keys().filter(|key| key.is_public()).map(|key| key.name).collect(),
+        false => settings.iter_configured().map(|(name, _)| name).collect(),
     };
     names.sort_unstable();
     for name in names {
@@ -33,12 +34,12 @@ pub fn report(args: &Show) -> Result<Report, Failure> {
         };
         let mut row = vec![json!(name), text];
         if args.origin {
-            let lower = |setting: &Setting| json!(format!("{} ({})", setting.text, setting.at));
-            let overridden: Vec<Value> = settings.all(name).iter().rev().skip(1).map(lower).collect();
-            row.push(json!(settings.set_at(name).to_string()));
+            let describe = |setting: &Setting| json!(format!("{} ({})", setting.text, setting.at));
+            let overridden: Vec<Value> = settings.all(name).iter().rev().skip(1).map(describe).collect();
+            row.push(json!(settings.location(name).to_string()));
             row.push(if overridden.is_empty() { Value::Null } else { Value::Array(overridden) });
         }
-        report.row(row);
+        report.add_row(row);
     }
     Ok(report)
 }

@@ -1,4 +1,5 @@
-//! The directory of `--ephemeral`: it goes with the process, at the latest when the next such process starts.
+//! The temporary directory used by `--ephemeral`. It is deleted on exit or, if the process is killed, by the same
+//! user's next `--ephemeral` start.
 
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -10,47 +11,49 @@ use chronik_env::real::RealDisk;
 use crate::exit::Failure;
 
 const PREFIX: &str = "chronik-ephemeral-";
-/// A file that is locked as long as somebody lives here.
-const OWNER: &str = "owner";
+/// The name of the lock file, which stays locked while a process is using the directory.
+const LOCK_FILE: &str = "owner";
 
-/// A directory that only this user may enter, removed when it is dropped.
-pub struct Ephemeral {
+/// A temporary directory that only the current user can access. It is deleted on drop.
+pub struct EphemeralDir {
     root: PathBuf,
-    _owner: Box<dyn DirLock>,
+    _lock: Box<dyn DirLock>,
 }
 
-impl Ephemeral {
+impl EphemeralDir {
     pub fn create() -> Result<Self, Failure> {
         let base = std::env::temp_dir();
         let random = Random::from_os();
-        let made = (0..100).find_map(|_| Ephemeral::at(base.join(format!("{PREFIX}{:016x}", random.next_u64()))));
-        let made =
-            made.ok_or_else(|| Failure::Storage(format!("cannot create a temporary directory in {}", base.display())))?;
-        made.remove_abandoned(&base);
-        Ok(made)
+        let created =
+            (0..100).find_map(|_| EphemeralDir::try_create(base.join(format!("{PREFIX}{:016x}", random.next_u64()))));
+        let created = created
+            .ok_or_else(|| Failure::Storage(format!("cannot create a temporary directory in {}", base.display())))?;
+        created.remove_abandoned(&base);
+        Ok(created)
     }
 
-    fn at(root: PathBuf) -> Option<Self> {
+    fn try_create(root: PathBuf) -> Option<Self> {
         std::fs::DirBuilder::new().mode(0o700).create(&root).ok()?;
-        let locked = RealDisk.lock(&root, OWNER).ok()??;
-        // Another start may have taken it for abandoned before it was locked.
-        locked.is_in_place().unwrap_or(false).then_some(Ephemeral { root, _owner: locked })
+        let locked = RealDisk.lock(&root, LOCK_FILE).ok()??;
+        // A concurrent start may have deleted the directory as abandoned before it was locked.
+        locked.is_in_place().unwrap_or(false).then_some(EphemeralDir { root, _lock: locked })
     }
 
-    /// Where the broker lives.
+    /// Returns the path to use as the broker's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.root.join("data")
     }
 
-    /// Removes what this user's processes left that were killed. What cannot be removed is no reason not to start.
+    /// Deletes the directories left behind by this user's killed processes. Errors are ignored, because they must not
+    /// prevent startup.
     fn remove_abandoned(&self, base: &Path) {
         let owner = |path: &Path| std::fs::symlink_metadata(path).ok().filter(|m| m.is_dir()).map(|m| m.uid());
-        let own = owner(&self.root);
+        let current_uid = owner(&self.root);
         for name in RealDisk.names(base).unwrap_or_default() {
             let path = base.join(&name);
             if name.starts_with(PREFIX)
-                && owner(&path) == own
-                && let Ok(Some(_unused)) = RealDisk.lock(&path, OWNER)
+                && owner(&path) == current_uid
+                && let Ok(Some(_unused)) = RealDisk.lock(&path, LOCK_FILE)
             {
                 let _ = std::fs::remove_dir_all(&path);
             }
@@ -58,7 +61,7 @@ impl Ephemeral {
     }
 }
 
-impl Drop for Ephemeral {
+impl Drop for EphemeralDir {
     fn drop(&mut self) {
         if let Err(e) = std::fs::remove_dir_all(&self.root) {
             eprintln!("chronik: cannot remove {}: {e}", self.root.display());

@@ -1,17 +1,18 @@
-//! How the process ends: one line for the operator, and an exit code by sysexits' numbers.
+//! Fatal errors of the process, each with a message for the operator and an exit code. Codes 74 and 78 follow
+//! `sysexits.h`.
 
 use std::fmt;
 
-/// Why the process ends other than by a clean stop.
+/// An error that makes the process exit with a nonzero code.
 #[derive(Debug)]
 pub enum Failure {
-    /// The command line cannot be understood: exit 2.
+    /// The command line is invalid (exit code 2).
     Usage(String),
-    /// The settings are wrong: exit 78.
+    /// The configuration is invalid (exit code 78).
     Config(String),
-    /// The data directory is locked, damaged, full or of a newer format: exit 74.
+    /// The data directory is locked, corrupt, full or in a newer format (exit code 74).
     Storage(String),
-    /// Anything else: exit 1.
+    /// Any other error (exit code 1).
     Fatal(String),
 }
 

@@ -1,6 +1,7 @@
-//! The log: lines on standard error, with levels that can be changed while the process runs.
+//! Logging to standard error, with log levels that can be changed at runtime.
 //!
-//! A logger is a tracing target. Its name has dots where the target has `::`, which Kafka's tools take for no part of a name.
+//! Each logger is a `tracing` target. Logger names use `.` in place of `::`, because Kafka's tools do not accept colons
+//! in names.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write, stderr};
@@ -13,8 +14,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, reload};
 
-/// The loggers that can be asked for: the modules that write to the log, their crates, and `chronik` for all of these, with
-/// whose name those of the others begin.
+/// The loggers exposed through the Admin API: each module that logs, its crate, and `chronik`, which is a prefix of all
+/// the other names.
 const LOGGERS: &[&str] = &[
     "chronik",
     "chronik.start",
@@ -26,16 +27,16 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.cluster.initial_topics",
     "chronik_broker.cluster.initial_users",
     "chronik_broker.cluster.joining",
-    "chronik_broker.cluster.mender",
+    "chronik_broker.cluster.lifecycle",
     "chronik_broker.cluster.min_insync_replicas",
     "chronik_broker.cluster.peers.link",
     "chronik_broker.cluster.reconciler",
     "chronik_broker.cluster.replica_fetcher",
-    "chronik_broker.cluster.session",
+    "chronik_broker.cluster.replica_repair",
     "chronik_broker.directory.checkpoints",
     "chronik_broker.directory.data_dir",
+    "chronik_broker.directory.disk_space",
     "chronik_broker.directory.log_dirs",
-    "chronik_broker.directory.room",
     "chronik_broker.directory.strays",
     "chronik_broker.groups",
     "chronik_broker.groups.consumer",
@@ -58,13 +59,13 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.network.listener",
     "chronik_broker.network.tls",
     "chronik_broker.partitions",
+    "chronik_broker.partitions.apply_image",
     "chronik_broker.partitions.eviction",
-    "chronik_broker.partitions.follow",
-    "chronik_broker.partitions.leftovers",
     "chronik_broker.partitions.opening",
+    "chronik_broker.partitions.orphans",
     "chronik_broker.partitions.partition.append",
     "chronik_broker.partitions.partition.compaction",
-    "chronik_broker.partitions.partition.mending",
+    "chronik_broker.partitions.partition.repair",
     "chronik_broker.partitions.partition.replication",
     "chronik_broker.partitions.partition.retention",
     "chronik_broker.partitions.partition.sync",
@@ -78,53 +79,53 @@ const LOGGERS: &[&str] = &[
     "chronik_quorum.brokers",
     "chronik_quorum.controller_loop",
     "chronik_quorum.forward",
-    "chronik_quorum.local.alone",
+    "chronik_quorum.local.standalone",
     "chronik_quorum.raft.driver",
     "chronik_quorum.raft.elections",
     "chronik_quorum.term",
     "chronik_storage",
-    "chronik_storage.restamp",
+    "chronik_storage.epoch_repair",
     "chronik_storage.shared",
 ];
 
-/// Bytes of an event that are written at most.
-const LONGEST_LINE: usize = 2_000;
+/// The length in bytes at which a log event is truncated.
+const MAX_LINE_BYTES: usize = 2_000;
 
-/// The levels as they were set, and the filter that follows them.
-pub struct Log {
+/// The configured log levels and a handle for reloading the `tracing` filter when they change.
+pub struct LogControl {
     levels: Mutex<Levels>,
     filter: reload::Handle<Targets, Registry>,
 }
 
-/// Starts the log. `CHRONIK_LOG` takes levels by target, such as `debug` or `info,chronik_broker=trace`; nothing it can make
-/// sense of is `info`.
-pub fn start() -> Log {
+/// Initializes logging. `CHRONIK_LOG` sets levels by target, such as `debug` or `info,chronik_broker=trace`. If it is
+/// unset or invalid, the level is `info`.
+pub fn init() -> LogControl {
     let directives = std::env::var("CHRONIK_LOG").ok().and_then(|text| text.parse().ok());
-    let levels = Levels::of(&directives.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO)));
-    let (log, filter) = Log::new(levels);
-    let lines = fmt::layer().with_writer(|| Lines).with_ansi(stderr().is_terminal());
+    let levels = Levels::from_targets(&directives.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO)));
+    let (log, filter) = LogControl::new(levels);
+    let lines = fmt::layer().with_writer(|| SingleLineWriter).with_ansi(stderr().is_terminal());
     tracing_subscriber::registry().with(filter).with(lines).init();
     log
 }
 
-impl Loggers for Log {
+impl Loggers for LogControl {
     fn levels(&self) -> BTreeMap<String, LogLevel> {
-        self.lock().in_force()
+        self.lock().effective_levels()
     }
 
     fn set(&self, changes: &[(String, Option<LogLevel>)]) {
         let mut levels = self.lock();
         levels.set(changes);
-        // The subscriber is there as long as the process.
+        // `reload` fails only if the subscriber is dropped, and the subscriber lives until the process exits.
         let _ = self.filter.reload(levels.filter());
     }
 }
 
-impl Log {
-    /// A log and the filter to put before its lines.
+impl LogControl {
+    /// Returns the control handle and the filter layer that it updates.
     fn new(levels: Levels) -> (Self, reload::Layer<Targets, Registry>) {
         let (layer, filter) = reload::Layer::new(levels.filter());
-        (Log { levels: Mutex::new(levels), filter }, layer)
+        (LogControl { levels: Mutex::new(levels), filter }, layer)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Levels> {
@@ -132,12 +133,12 @@ impl Log {
     }
 }
 
-/// Standard error, one line for each event whatever stands in it: some of it clients chose.
-struct Lines;
+/// A writer to standard error that keeps each event on one line, so that client-supplied text cannot forge log lines.
+struct SingleLineWriter;
 
-impl Write for Lines {
+impl Write for SingleLineWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        stderr().write_all(line(event).as_bytes())?;
+        stderr().write_all(format_line(event).as_bytes())?;
         Ok(event.len())
     }
 
@@ -146,52 +147,53 @@ impl Write for Lines {
     }
 }
 
-/// An event as one line of bounded length.
-fn line(event: &[u8]) -> String {
+/// Formats an event as one line by escaping line breaks and truncating it to `MAX_LINE_BYTES`.
+fn format_line(event: &[u8]) -> String {
     let event = event.trim_ascii_end();
-    let (kept, cut) = event.split_at(event.len().min(LONGEST_LINE));
+    let (kept, overflow) = event.split_at(event.len().min(MAX_LINE_BYTES));
     let kept = String::from_utf8_lossy(kept).replace('\n', "\\n").replace('\r', "\\r");
-    if cut.is_empty() { kept + "\n" } else { kept + " (cut)\n" }
+    if overflow.is_empty() { kept + "\n" } else { kept + " (truncated)\n" }
 }
 
-/// The root's level, and those that loggers have of their own.
+/// The root log level and the levels that are set explicitly for individual loggers.
 struct Levels {
     root: LevelFilter,
-    /// By target.
-    own: BTreeMap<String, LevelFilter>,
+    /// The explicitly set levels, by `tracing` target.
+    overrides: BTreeMap<String, LevelFilter>,
 }
 
 impl Levels {
-    fn of(targets: &Targets) -> Self {
-        let own = targets.iter().map(|(target, level)| (target.to_owned(), level)).collect();
-        Levels { root: targets.default_level().unwrap_or(LevelFilter::OFF), own }
+    fn from_targets(targets: &Targets) -> Self {
+        let overrides = targets.iter().map(|(target, level)| (target.to_owned(), level)).collect();
+        Levels { root: targets.default_level().unwrap_or(LevelFilter::OFF), overrides }
     }
 
     fn filter(&self) -> Targets {
-        let own = self.own.iter().map(|(target, level)| (target.clone(), *level));
-        Targets::new().with_default(self.root).with_targets(own)
+        let overrides = self.overrides.iter().map(|(target, level)| (target.clone(), *level));
+        Targets::new().with_default(self.root).with_targets(overrides)
     }
 
     fn set(&mut self, changes: &[(String, Option<LogLevel>)]) {
         for (name, level) in changes {
             match level.map(to_filter) {
                 Some(level) if name == ROOT_LOGGER => self.root = level,
-                Some(level) => drop(self.own.insert(target_of(name), level)),
-                None => drop(self.own.remove(&target_of(name))),
+                Some(level) => drop(self.overrides.insert(target_of(name), level)),
+                None => drop(self.overrides.remove(&target_of(name))),
             }
         }
     }
 
-    /// By name of the logger. The filter itself is asked, so that what is told is what happens.
-    fn in_force(&self) -> BTreeMap<String, LogLevel> {
+    /// Returns the effective level of each logger by name. It queries the filter, so the reported levels match what is
+    /// actually logged.
+    fn effective_levels(&self) -> BTreeMap<String, LogLevel> {
         let filter = self.filter();
-        let targets = LOGGERS.iter().map(|name| target_of(name)).chain(self.own.keys().cloned());
-        let in_force = |target: String| {
-            let level = highest(|level| filter.would_enable(&target, level));
+        let targets = LOGGERS.iter().map(|name| target_of(name)).chain(self.overrides.keys().cloned());
+        let effective_level = |target: String| {
+            let level = most_verbose(|level| filter.would_enable(&target, level));
             (target.replace("::", "."), level)
         };
-        let mut levels: BTreeMap<String, LogLevel> = targets.map(in_force).collect();
-        levels.insert(ROOT_LOGGER.to_owned(), highest(|level| *level <= self.root));
+        let mut levels: BTreeMap<String, LogLevel> = targets.map(effective_level).collect();
+        levels.insert(ROOT_LOGGER.to_owned(), most_verbose(|level| *level <= self.root));
         levels
     }
 }
@@ -200,7 +202,7 @@ fn target_of(name: &str) -> String {
     name.replace('.', "::")
 }
 
-fn highest(enabled: impl Fn(&Level) -> bool) -> LogLevel {
+fn most_verbose(enabled: impl Fn(&Level) -> bool) -> LogLevel {
     const ALL: [(Level, LogLevel); 5] = [
         (Level::TRACE, LogLevel::Trace),
         (Level::DEBUG, LogLevel::Debug),
@@ -231,18 +233,22 @@ mod tests {
     use super::*;
 
     fn levels(directives: &str) -> Levels {
-        Levels::of(&directives.parse().expect("directives"))
+        Levels::from_targets(&directives.parse().expect("directives should parse"))
     }
 
     #[test]
-    fn a_logger_has_its_own_level_or_inherits() {
+    fn logger_uses_explicit_or_inherited_level() {
         let mut levels = levels("info,chronik_broker=debug,hyper=error");
-        let level = |levels: &Levels, name: &str| levels.in_force()[name];
+        let level = |levels: &Levels, name: &str| levels.effective_levels()[name];
         assert_eq!(level(&levels, "root"), LogLevel::Info);
         assert_eq!(level(&levels, "chronik_quorum"), LogLevel::Info);
         assert_eq!(level(&levels, "chronik_broker"), LogLevel::Debug);
         assert_eq!(level(&levels, "chronik_broker.partitions.recovery"), LogLevel::Debug);
-        assert_eq!(level(&levels, "hyper"), LogLevel::Error, "it is one as long as it has a level of its own");
+        assert_eq!(
+            level(&levels, "hyper"),
+            LogLevel::Error,
+            "a third-party target should be listed while it has an explicit level"
+        );
         let set = |name: &str, level| (name.to_owned(), level);
         levels.set(&[set("chronik_broker.partitions.recovery", Some(LogLevel::Trace)), set("chronik_broker", None)]);
         levels.set(&[set("root", Some(LogLevel::Warn))]);
@@ -254,44 +260,45 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_named_is_off() {
-        assert_eq!(levels("chronik_broker=debug").in_force()["root"], LogLevel::Off);
+    fn root_logger_is_off_without_a_default_level() {
+        assert_eq!(levels("chronik_broker=debug").effective_levels()["root"], LogLevel::Off);
     }
 
     #[test]
-    fn whatever_stands_in_an_event_it_is_one_line() {
-        assert_eq!(line(b"INFO closed: a name\n"), "INFO closed: a name\n");
-        assert_eq!(line(b"WARN closed: x\r\nERROR forged\n"), "WARN closed: x\\r\\nERROR forged\n");
-        let long = line("ä".repeat(20_000).as_bytes());
-        assert!(long.len() < LONGEST_LINE + 10 && long.ends_with("ä (cut)\n"), "{long}");
+    fn events_are_escaped_and_truncated_to_one_line() {
+        assert_eq!(format_line(b"INFO closed: a name\n"), "INFO closed: a name\n");
+        assert_eq!(format_line(b"WARN closed: x\r\nERROR forged\n"), "WARN closed: x\\r\\nERROR forged\n");
+        let long = format_line("ä".repeat(20_000).as_bytes());
+        assert!(long.len() < MAX_LINE_BYTES + 16 && long.ends_with("ä (truncated)\n"), "{long}");
     }
 
     #[test]
-    fn a_level_is_in_force_at_once() {
-        let (log, filter) = Log::new(levels("info"));
+    fn level_changes_take_effect_immediately() {
+        let (log, filter) = LogControl::new(levels("info"));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
-            // One place in the code, whose interest in the filter is kept from the first time on.
-            let writes = || tracing::enabled!(target: "chronik_broker::partitions::recovery", Level::DEBUG);
+            // Use a single call site, because `tracing` caches each call site's filter decision and a reload must
+            // invalidate that cache.
+            let is_enabled = || tracing::enabled!(target: "chronik_broker::partitions::recovery", Level::DEBUG);
             for (level, expected) in [(None, false), (Some(LogLevel::Debug), true), (Some(LogLevel::Warn), false)] {
                 log.set(&[("chronik_broker".to_owned(), level)]);
-                assert_eq!(writes(), expected, "{level:?}");
+                assert_eq!(is_enabled(), expected, "{level:?}");
             }
             log.set(&[("chronik_broker".to_owned(), None), (ROOT_LOGGER.to_owned(), Some(LogLevel::Trace))]);
-            assert!(writes());
+            assert!(is_enabled());
         });
     }
 
-    /// The table holds the modules that write to the log, and no others.
+    /// `LOGGERS` must list exactly the modules that use `tracing`.
     #[test]
-    fn every_logger_is_in_the_table() {
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the folder of all crates");
+    fn logger_table_matches_the_source_tree() {
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("crate directory should have a parent");
         let mut found = BTreeSet::from(["chronik".to_owned()]);
         for name in ["chronik", "broker", "quorum", "storage"] {
             let target = if name == "chronik" { name.to_owned() } else { format!("chronik_{name}") };
             let src = crates.join(name).join("src");
             visit(&src, &mut |path, text| {
                 if text.contains("use tracing::") || text.contains(" tracing::") {
-                    let module = path.strip_prefix(&src).expect("below it").with_extension("");
+                    let module = path.strip_prefix(&src).expect("path should be under src").with_extension("");
                     let parts = module.iter().map(|part| part.to_string_lossy().into_owned());
                     let parts = parts.filter(|part| !["mod", "lib", "main"].contains(&part.as_str()));
                     found.insert(std::iter::once(target.clone()).chain(parts).collect::<Vec<_>>().join("."));
@@ -303,12 +310,12 @@ mod tests {
         assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), LOGGERS);
     }
 
-    fn visit(dir: &Path, look: &mut impl FnMut(&Path, &str)) {
-        for entry in fs::read_dir(dir).expect("a folder of sources") {
-            let path = entry.expect("an entry").path();
+    fn visit(dir: &Path, on_file: &mut impl FnMut(&Path, &str)) {
+        for entry in fs::read_dir(dir).expect("source directory should be readable") {
+            let path = entry.expect("directory entry should be readable").path();
             match path.is_dir() {
-                true => visit(&path, look),
-                false => look(&path, &fs::read_to_string(&path).expect("a source file")),
+                true => visit(&path, on_file),
+                false => on_file(&path, &fs::read_to_string(&path).expect("source file should be readable")),
             }
         }
     }

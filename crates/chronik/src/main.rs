@@ -1,13 +1,14 @@
-//! The `chronik` binary: arguments, composition, exit codes. Logic lives in the crates below.
+//! The `chronik` binary: parses the command line, dispatches to a subcommand and maps failures to exit codes. The
+//! broker and the admin commands are implemented in the library crates.
 
 mod args;
 mod banner;
 mod config_show;
 mod ephemeral;
 mod exit;
-mod holder;
 mod logging;
 mod port_owner;
+mod process_lookup;
 mod recover;
 mod secure;
 mod settings;
@@ -24,12 +25,12 @@ use crate::args::{ClusterCommand, ConfigCommand};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    chronik_env::real::use_small_pages();
-    let given: Vec<_> = std::env::args_os().collect();
-    if let Some(code) = chronik_cli::kafka::run(&given) {
+    chronik_env::real::disable_huge_pages();
+    let argv: Vec<_> = std::env::args_os().collect();
+    if let Some(code) = chronik_cli::kafka::run(&argv) {
         return ExitCode::from(code);
     }
-    let args = args::Args::parse_from(given);
+    let args = args::Args::parse_from(argv);
     let result = match args.command {
         Some(args::Command::Start(start)) => start::run(&start),
         Some(args::Command::Up(up)) => up::run(&up),

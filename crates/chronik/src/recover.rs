@@ -1,8 +1,9 @@
-//! `chronik cluster recover`: what a node would go on with that is left alone, and, where that is meant, its going on.
+//! `chronik cluster recover`: reports what would be lost by making this stopped node the only member of the metadata
+//! quorum, and does so if `--yes` is given.
 
 use std::io::{self, Write};
 
-use chronik_broker::{Leaderless, Other, RecoverError, Survey, recover_quorum};
+use chronik_broker::{LeaderlessPartition, RecoverError, RecoveryReport, RemovedMember, recover_quorum};
 use chronik_cli::{Output, Report};
 use chronik_env::real;
 use serde_json::{Value, json};
@@ -11,93 +12,115 @@ use crate::args::Recover;
 use crate::exit::Failure;
 use crate::{settings, start};
 
-/// Partitions that are named of each kind; JSON has all.
-const MOST_NAMED: usize = 20;
+/// The maximum number of partitions listed per category in the text report. The JSON report lists all of them.
+const MAX_LISTED_PARTITIONS: usize = 20;
 
 pub fn run(args: &Recover, output: Output) -> Result<(), Failure> {
-    let settings::Resolved { config, .. } = settings::resolve(&args.start, None)?;
+    let settings::ResolvedSettings { config, .. } = settings::resolve(&args.start, None)?;
     let (env, tasks) =
         real::env(&real::Options::default()).map_err(|e| Failure::Fatal(format!("cannot start threads: {e}")))?;
-    let is_meant = args.yes;
-    let recovered = tasks.run(async move { recover_quorum(&env, &config, is_meant).await });
+    let is_confirmed = args.yes;
+    let recovered = tasks.run(async move { recover_quorum(&env, &config, is_confirmed).await });
     tasks.shutdown();
-    let survey = recovered.ok_or_else(|| Failure::Fatal("the control plane ended unexpectedly".into()))?;
+    let survey = recovered.ok_or_else(|| {
+        Failure::Fatal(
+            "quorum recovery stopped unexpectedly; run the command again without --yes to check this node's state"
+                .into(),
+        )
+    })?;
     let survey = survey.map_err(|error| match error {
-        RecoverError::Unusable(error) => start::failure(error),
+        RecoverError::Unusable(error) => start::to_failure(error),
         error => Failure::Fatal(error.to_string()),
     })?;
     let text = match output {
-        Output::Json => format!("{:#}\n", json_of(&survey, is_meant)),
-        Output::Table => text_of(&survey, is_meant),
+        Output::Json => format!("{:#}\n", format_json(&survey, is_confirmed)),
+        Output::Table => format_text(&survey, is_confirmed),
     };
-    io::stdout().write_all(text.as_bytes()).map_err(|e| Failure::Fatal(format!("cannot print: {e}")))
+    io::stdout()
+        .write_all(text.as_bytes())
+        .map_err(|e| Failure::Fatal(format!("cannot write the report to standard output: {e}")))
 }
 
-fn members(others: &[Other]) -> Report {
-    let mut report = Report::new(&["node", "address", "votes", "runs"]);
-    for Other { node_id, address, is_voter, runs } in others {
-        report.row(vec![json!(node_id), json!(address), json!(is_voter), json!(runs)]);
+fn members(removed_members: &[RemovedMember]) -> Report {
+    let mut report = Report::new(&["node", "address", "voter", "reachable"]);
+    for RemovedMember { node_id, address, is_voter, is_running } in removed_members {
+        report.add_row(vec![json!(node_id), json!(address), json!(is_voter), json!(is_running)]);
     }
     report
 }
 
-fn json_of(survey: &Survey, is_done: bool) -> Value {
-    let leaderless = survey.leaderless.iter().map(|Leaderless { topic, partition, has_replica }| {
+fn format_json(survey: &RecoveryReport, is_recovered: bool) -> Value {
+    let leaderless = survey.leaderless.iter().map(|LeaderlessPartition { topic, partition, has_replica }| {
         json!({ "topic": topic, "partition": partition, "has_replica": has_replica })
     });
     json!({
-        "cluster_id": survey.cluster_id, "node": survey.node_id, "epoch": survey.reach.epoch, "log_end": survey.reach.log_end,
-        "committed_end": survey.committed_end, "given_up": members(&survey.others).json(),
-        "leaderless_partitions": leaderless.collect::<Vec<_>>(), "recovered": is_done,
+        "cluster_id": survey.cluster_id, "node": survey.node_id, "epoch": survey.log_position.epoch, "log_end": survey.log_position.log_end,
+        "committed_end": survey.committed_end, "removed_members": members(&survey.removed_members).json(),
+        "leaderless_partitions": leaderless.collect::<Vec<_>>(), "recovered": is_recovered,
     })
 }
 
-/// The partitions that nobody will lead, and what can be done for them.
-fn text_of_leaderless(leaderless: &[Leaderless]) -> String {
-    let named = |has_replica| {
+/// Describes the partitions that have no leader after recovery and the operator's options for them.
+fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
+    let summarize = |has_replica| {
         let mut all = leaderless.iter().filter(|lost| lost.has_replica == has_replica);
-        let named: Vec<_> =
-            all.by_ref().take(MOST_NAMED).map(|lost| format!("{}-{}", lost.topic, lost.partition)).collect();
+        let names: Vec<_> =
+            all.by_ref().take(MAX_LISTED_PARTITIONS).map(|lost| format!("{}-{}", lost.topic, lost.partition)).collect();
         let more = all.count();
         let and_more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        (named.len() + more, named.join(", ") + &and_more)
+        (names.len() + more, names.join(", ") + &and_more)
     };
-    let ((behind, behind_names), (gone, gone_names)) = (named(true), named(false));
+    let ((stale, stale_names), (missing, missing_names)) = (summarize(true), summarize(false));
     if leaderless.is_empty() {
-        return "Every partition has a replica in sync on a node that is left.\n".to_owned();
+        return "Every partition has an in-sync replica on a surviving node.\n".to_owned();
     }
-    let mut text = format!("Partitions that nobody will lead: {}. Nobody who is left was in sync.\n", leaderless.len());
-    if behind > 0 {
+    let mut text = format!(
+        "Partitions without a leader after recovery: {}. No surviving node has an in-sync replica of them.\n",
+        leaderless.len()
+    );
+    if stale > 0 {
         text += &format!(
-            "  {behind} with a replica that lacks records: {behind_names}\n    \
-             kafka-leader-election.sh --election-type unclean has it lead, and what it lacks is lost.\n"
+            "  {stale} with a surviving out-of-sync replica: {stale_names}\n\
+                 \x20   To make that replica the leader, run kafka-leader-election.sh --election-type unclean.\n\
+                 \x20   Records that the replica does not have are then permanently lost.\n"
         );
     }
-    if gone > 0 {
+    if missing > 0 {
         text += &format!(
-            "  {gone} without any replica: {gone_names}\n    Their records are gone, unless a node comes back that has them.\n"
+            "  {missing} with no surviving replica: {missing_names}\n\
+                 \x20   Their records are lost unless a node that has a replica rejoins the cluster.\n"
         );
     }
     text
 }
 
-fn text_of(survey: &Survey, is_done: bool) -> String {
-    let Survey { cluster_id, node_id, reach, committed_end, others, leaderless } = survey;
-    let last = if is_done {
-        "Node {node} is the only member now. Start it; others join it with --join once __meta-0 is removed from their data directories."
+fn format_text(survey: &RecoveryReport, is_recovered: bool) -> String {
+    let RecoveryReport { cluster_id, node_id, log_position, committed_end, removed_members, leaderless } = survey;
+    let last = if is_recovered {
+        "Recovery complete: node {node} is now the only member of the metadata quorum. Next steps:\n\
+             \x20 1. Start node {node}.\n\
+             \x20 2. To add another node back, stop it, delete __meta-0 from its data directory, and start it with --join."
     } else {
-        "Nothing is changed. If other nodes are left, run this there too: the one with the largest (epoch, log end) has the most, and is to go on.\n\
-         With --yes this node becomes the only member, and the others, should they come back, have to join it anew."
+        "Dry run: nothing was changed.\n\
+             If other nodes survive, run this command on each and recover only the one with the highest (epoch, log end offset).\n\
+             To recover this node, run the command again with --yes. It then becomes the only member of the metadata quorum,\n\
+             and any other node that returns must discard its metadata and join again.\n\
+             WARNING: Use --yes only if the missing voters are permanently lost. If they are only unreachable, they may still\n\
+             form a majority, and you would have two diverging clusters with the same cluster ID."
     };
     format!(
-        "cluster {cluster_id}, node {node_id}: epoch {epoch}, log end {end}, known to be committed up to {committed_end}\n\n\
-         Given up:\n{members}\n\
-         {lost}\nWhat only the others knew, as changes of topics and offsets that were committed last, cannot be told from here and is lost.\n\
-         {last}\n",
-        epoch = reach.epoch,
-        end = reach.log_end,
-        members = members(others).table(),
-        lost = text_of_leaderless(leaderless),
+        "cluster {cluster_id}, node {node_id}: metadata epoch {epoch}, log end offset {end}, last known high watermark {committed_end}\n\
+             \n\
+             Recovery removes these nodes from the metadata quorum:\n\
+             {members}\n\
+             {lost}\n\
+             Metadata that only the removed nodes have, such as the latest topic changes and consumer offset commits, is lost\n\
+             in recovery even if it was committed. This node cannot determine which changes are affected.\n\
+             {last}\n",
+        epoch = log_position.epoch,
+        end = log_position.log_end,
+        members = members(removed_members).table(),
+        lost = format_leaderless(leaderless),
         last = last.replace("{node}", &node_id.to_string()),
     )
 }
@@ -107,19 +130,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_without_a_leader_are_told_by_what_can_be_done() {
-        let lost = |(partition, has_replica)| Leaderless { topic: "t".to_owned(), partition, has_replica };
-        assert!(text_of_leaderless(&[]).starts_with("Every partition"));
+    fn leaderless_partitions_are_grouped_by_remedy() {
+        let lost = |(partition, has_replica)| LeaderlessPartition { topic: "t".to_owned(), partition, has_replica };
+        assert!(format_leaderless(&[]).starts_with("Every partition"));
         let some: Vec<_> = [(0, true), (1, false), (2, true)].map(lost).into();
-        let text = text_of_leaderless(&some);
+        let text = format_leaderless(&some);
         assert!(
-            text.contains("lead: 3.") && text.contains("2 with a replica that lacks records: t-0, t-2\n"),
+            text.contains("after recovery: 3.") && text.contains("2 with a surviving out-of-sync replica: t-0, t-2\n"),
             "{text}"
         );
-        assert!(text.contains("1 without any replica: t-1\n"), "{text}");
+        assert!(text.contains("1 with no surviving replica: t-1\n"), "{text}");
         let many: Vec<_> = (0..50).map(|partition| lost((partition, false))).collect();
-        let text = text_of_leaderless(&many);
-        assert!(text.contains("50 without any replica: t-0,") && text.contains("t-19 and 30 more\n"), "{text}");
+        let text = format_leaderless(&many);
+        assert!(text.contains("50 with no surviving replica: t-0,") && text.contains("t-19 and 30 more\n"), "{text}");
         assert!(!text.contains("unclean"), "{text}");
     }
 }

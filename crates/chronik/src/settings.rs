@@ -1,73 +1,75 @@
-//! The settings in force: file, environment and flags, in rising precedence. The only place that reads the environment.
+//! Builds the broker configuration from the config file, environment variables and command-line flags, in increasing
+//! order of precedence.
 
 use std::path::{Path, PathBuf};
 
 use chronik_config::{
-    BrokerConfig, ConfigError, Entry, InitialTopic, Layer, Origin, Place, Provider, Settings, Warning, from_env,
-    parse_initial_topics, parse_jaas_file, parse_properties, provide,
+    BrokerConfig, ConfigError, ConfigOrigin, ConfigProvider, Entry, EntryLocation, InitialTopic, Layer, Settings,
+    Warning, from_env, parse_initial_topics, parse_jaas_file, parse_properties, resolve_references,
 };
 
 use crate::args::Start;
 use crate::exit::Failure;
 use crate::secure::token;
 
-pub struct Resolved {
+pub struct ResolvedSettings {
     pub settings: Settings,
     pub config: BrokerConfig,
     pub warnings: Vec<Warning>,
 }
 
-/// What is set, before it is checked as a whole.
-struct Given {
+/// The raw settings from all sources, before validation.
+struct RawSettings {
     layers: Vec<Layer>,
     initial_topics: Option<Vec<InitialTopic>>,
     cluster_id: Option<String>,
 }
 
-/// Reads and checks everything. `ephemeral_dir` is where an ephemeral broker lives.
-pub fn resolve(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Resolved, Failure> {
-    let Given { mut layers, initial_topics, cluster_id } = given(args, ephemeral_dir)?;
-    if let Some(path) = token::settings_in(&data_dir_of(&layers)?) {
-        layers.insert(0, file(&path)?);
-        provide(&mut layers[..1], look_up).map_err(Failure::Config)?;
+/// Reads and validates the settings from all sources. `ephemeral_dir` is the data directory to use with `--ephemeral`.
+pub fn resolve(args: &Start, ephemeral_dir: Option<&Path>) -> Result<ResolvedSettings, Failure> {
+    let RawSettings { mut layers, initial_topics, cluster_id } = collect_layers(args, ephemeral_dir)?;
+    if let Some(path) = token::installed_settings(&data_dir_of(&layers)?) {
+        layers.insert(0, file_layer(&path)?);
+        resolve_references(&mut layers[..1], resolve_placeholder).map_err(Failure::Config)?;
     }
-    let (settings, mut warnings) = Settings::parse(&layers).map_err(config)?;
-    let mut config = BrokerConfig::resolve(&settings).map_err(config)?;
-    // Tools that ask where the data is may run elsewhere. An error means that this directory is gone, which its use will tell.
+    let (settings, mut warnings) = Settings::parse(&layers).map_err(config_failure)?;
+    let mut config = BrokerConfig::resolve(&settings).map_err(config_failure)?;
+    // Make the path absolute, because it is reported to tools that run in other directories. This fails only if the
+    // working directory was deleted, which opening the data directory then reports.
     config.data_dir = std::path::absolute(&config.data_dir).unwrap_or(config.data_dir);
     config.initial_topics = initial_topics.unwrap_or_default();
     config.cluster_id = cluster_id;
-    warnings.extend(config.unheeded(&settings));
-    Ok(Resolved { settings, config, warnings })
+    warnings.extend(config.security_warnings(&settings));
+    Ok(ResolvedSettings { settings, config, warnings })
 }
 
-/// Where the data is to live, whatever else is set.
+/// Returns the configured data directory without resolving the rest of the broker configuration.
 pub fn data_dir(args: &Start, ephemeral_dir: Option<&Path>) -> Result<PathBuf, Failure> {
-    data_dir_of(&given(args, ephemeral_dir)?.layers)
+    data_dir_of(&collect_layers(args, ephemeral_dir)?.layers)
 }
 
 fn data_dir_of(layers: &[Layer]) -> Result<PathBuf, Failure> {
-    let (settings, _) = Settings::parse(layers).map_err(config)?;
-    chronik_config::data_dir(&settings).map_err(config)
+    let (settings, _) = Settings::parse(layers).map_err(config_failure)?;
+    chronik_config::data_dir(&settings).map_err(config_failure)
 }
 
-fn config(error: ConfigError) -> Failure {
+fn config_failure(error: ConfigError) -> Failure {
     Failure::Config(error.to_string())
 }
 
-fn given(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Given, Failure> {
+fn collect_layers(args: &Start, ephemeral_dir: Option<&Path>) -> Result<RawSettings, Failure> {
     let mut layers = Vec::new();
     if let Some(dir) = ephemeral_dir {
-        let entry = |key: &str, value: String| Entry::new(key, value, Place::Argument("--ephemeral".into()));
+        let entry = |key: &str, value: String| Entry::new(key, value, EntryLocation::Argument("--ephemeral".into()));
         layers.push(Layer::new(
-            Origin::Default,
+            ConfigOrigin::Default,
             vec![entry("flush.mode", "async".into()), entry("log.dirs", dir.display().to_string())],
         ));
     }
     if let Some(path) = &args.config {
-        layers.push(file(path)?);
+        layers.push(file_layer(path)?);
     }
-    // Variables that are not text cannot be settings.
+    // Skip environment variables that are not valid UTF-8, because they cannot be settings.
     let variables = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
     let environment = from_env(variables);
     let initial_topics = environment.create_topics.as_deref().map(parse_initial_topics).transpose();
@@ -75,57 +77,58 @@ fn given(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Given, Failure> {
     if let Some(name) = environment.jaas_file {
         let entries = parse_jaas_file(&read(Path::new(&name))?);
         let entries = entries.map_err(|expected| Failure::Config(format!("{name}: expected {expected}")))?;
-        layers.insert(0, Layer::new(Origin::File(name), entries));
+        layers.insert(0, Layer::new(ConfigOrigin::File(name), entries));
     }
     layers.push(environment.layer);
-    layers.push(flags(args, ephemeral_dir)?);
-    provide(&mut layers, look_up).map_err(Failure::Config)?;
-    Ok(Given { layers, initial_topics, cluster_id: environment.cluster_id })
+    layers.push(flag_layer(args, ephemeral_dir)?);
+    resolve_references(&mut layers, resolve_placeholder).map_err(Failure::Config)?;
+    Ok(RawSettings { layers, initial_topics, cluster_id: environment.cluster_id })
 }
 
-fn look_up(provider: Provider, path: &str, key: &str) -> Result<String, String> {
+fn resolve_placeholder(provider: ConfigProvider, path: &str, key: &str) -> Result<String, String> {
     let read = |path: &Path| std::fs::read_to_string(path).map_err(|e| format!("cannot read {}: {e}", path.display()));
     match provider {
-        Provider::Environment => std::env::var(key).map_err(|_| format!("there is no variable {key}")),
-        Provider::Directory => read(&Path::new(path).join(key)),
-        Provider::File => {
+        ConfigProvider::Environment => std::env::var(key).map_err(|_| format!("environment variable {key} is not set")),
+        ConfigProvider::Directory => read(&Path::new(path).join(key)),
+        ConfigProvider::File => {
             let entries = parse_properties(&read(Path::new(path))?).map_err(|e| format!("{path}: {e}"))?;
             let entry = entries.into_iter().rfind(|entry| entry.key == key);
-            entry.map(|entry| entry.value).ok_or_else(|| format!("{path} has no {key}"))
+            entry.map(|entry| entry.value).ok_or_else(|| format!("key {key} not found in {path}"))
         }
     }
 }
 
-/// Files that may lie beside the one that names them, wherever that is. Apache Kafka looks in the working directory alone, as is done
-/// here for those that do not.
-const STORES: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
+/// The settings whose relative paths are first resolved against the directory of the config file. If no file exists
+/// there, the working directory is used, as in Apache Kafka.
+const STORE_PATH_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
 
 fn read(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path).map_err(|e| Failure::Config(format!("cannot read {}: {e}", path.display())))
 }
 
-fn file(path: &Path) -> Result<Layer, Failure> {
+fn file_layer(path: &Path) -> Result<Layer, Failure> {
     let name = path.display().to_string();
     let mut entries = parse_properties(&read(path)?).map_err(|e| Failure::Config(format!("{name}: {e}")))?;
-    let stores = entries.iter_mut().filter(|entry| STORES.iter().any(|store| entry.key.ends_with(store)));
+    let stores = entries.iter_mut().filter(|entry| STORE_PATH_KEYS.iter().any(|store| entry.key.ends_with(store)));
     for entry in stores.filter(|entry| !entry.value.is_empty()) {
-        let beside = path.with_file_name(entry.value.trim());
-        if beside.exists() {
-            entry.value = beside.display().to_string();
+        let sibling = path.with_file_name(entry.value.trim());
+        if sibling.exists() {
+            entry.value = sibling.display().to_string();
         }
     }
-    Ok(Layer::new(Origin::File(name), entries))
+    Ok(Layer::new(ConfigOrigin::File(name), entries))
 }
 
-fn flags(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Layer, Failure> {
+fn flag_layer(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Layer, Failure> {
     let mut entries = Vec::new();
     for pair in &args.set {
         let (key, value) =
             pair.split_once('=').ok_or_else(|| Failure::Usage(format!("--set {pair}: expected KEY=VALUE")))?;
-        entries.push(Entry::new(key.trim(), value, Place::Argument(format!("--set {key}"))));
+        entries.push(Entry::new(key.trim(), value, EntryLocation::Argument(format!("--set {key}"))));
     }
-    let mut flag =
-        |flag: &str, key: &str, value: String| entries.push(Entry::new(key, value, Place::Argument(flag.into())));
+    let mut flag = |flag: &str, key: &str, value: String| {
+        entries.push(Entry::new(key, value, EntryLocation::Argument(flag.into())))
+    };
     if let Some(dir) = &args.data_dir {
         flag("--data-dir", "log.dirs", dir.clone());
     }
@@ -141,11 +144,11 @@ fn flags(args: &Start, ephemeral_dir: Option<&Path>) -> Result<Layer, Failure> {
     if let Some(id) = args.node_id {
         flag("--node-id", "node.id", id.to_string());
     }
-    if let Some(nodes) = args.join.as_ref().filter(|nodes| !token::is_given(nodes)) {
+    if let Some(nodes) = args.join.as_ref().filter(|nodes| !token::is_token(nodes)) {
         flag("--join", "controller.quorum.bootstrap.servers", nodes.clone());
     }
     if args.insecure {
         flag("--insecure", "allow.insecure.listeners", "true".into());
     }
-    Ok(Layer::new(Origin::Flag, entries))
+    Ok(Layer::new(ConfigOrigin::Flag, entries))
 }

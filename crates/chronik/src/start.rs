@@ -1,98 +1,104 @@
-//! `chronik start`: a broker until SIGTERM or SIGINT.
+//! `chronik start`: runs a broker until it receives SIGTERM or SIGINT.
 
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use chronik_broker::{Broker, DataDirError, REJOIN, StartError};
+use chronik_broker::{Broker, DataDirError, REJOIN_INSTRUCTIONS, StartError};
 use chronik_env::real;
 use tracing::{info, warn};
 
 use crate::args::Start;
-use crate::ephemeral::Ephemeral;
+use crate::ephemeral::EphemeralDir;
 use crate::exit::Failure;
 use crate::secure::token;
-use crate::{banner, holder, logging, port_owner, settings};
+use crate::{banner, logging, port_owner, process_lookup, settings};
 
 pub fn run(args: &Start) -> Result<(), Failure> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     if args.stop_with_parent {
         real::stop_with_parent();
     }
-    let ephemeral = args.ephemeral.then(Ephemeral::create).transpose()?;
-    let ephemeral_dir = ephemeral.as_ref().map(Ephemeral::data_dir);
-    if let Some(token) = args.join.as_ref().filter(|nodes| token::is_given(nodes)) {
-        token::keep(token, &settings::data_dir(args, ephemeral_dir.as_deref())?)?;
+    let ephemeral = args.ephemeral.then(EphemeralDir::create).transpose()?;
+    let ephemeral_dir = ephemeral.as_ref().map(EphemeralDir::data_dir);
+    if let Some(token) = args.join.as_ref().filter(|nodes| token::is_token(nodes)) {
+        token::install(token, &settings::data_dir(args, ephemeral_dir.as_deref())?)?;
     }
     let resolved = settings::resolve(args, ephemeral_dir.as_deref())?;
-    let log = Arc::new(logging::start());
+    let log = Arc::new(logging::init());
     for warning in &resolved.warnings {
         warn!("{warning}");
     }
     let open_files = real::raise_open_file_limit();
-    info!(version = env!("CARGO_PKG_VERSION"), open_files, "starting");
+    info!(version = env!("CARGO_PKG_VERSION"), open_files, "starting broker");
     let (env, tasks) =
         real::env(&real::Options::default()).map_err(|e| Failure::Fatal(format!("cannot start threads: {e}")))?;
-    let settings::Resolved { settings, config, .. } = resolved;
-    let served = tasks.run(async move {
-        let no_signals = |e| Failure::Fatal(format!("cannot wait for signals: {e}"));
+    let settings::ResolvedSettings { settings, config, .. } = resolved;
+    let result = tasks.run(async move {
+        let signal_failure = |e| Failure::Fatal(format!("cannot install signal handlers: {e}"));
         let mut signal = std::pin::pin!(real::stop_signal());
         let broker: Arc<Broker> = tokio::select! {
             biased;
             signal = &mut signal => {
-                let signal = signal.map_err(no_signals)?;
-                info!("stopping on {signal:?} before the start is over");
-                return Ok(Stopped::WhileStarting);
+                let signal = signal.map_err(signal_failure)?;
+                info!("received {signal:?} during startup; stopping");
+                return Ok(StopPhase::Starting);
             }
-            started = Broker::start(env, log, settings, config.clone()) => started.map_err(failure)?,
+            started = Broker::start(env, log, settings, config.clone()) => started.map_err(to_failure)?,
         };
         let listeners =
             config.listeners.iter().zip(broker.addresses()).filter(|(listener, _)| !listener.authenticates());
         for (_, address) in listeners.filter(|(_, address)| !address.ip().is_loopback()) {
-            warn!("whoever reaches {address} may read and change everything: there is no authentication");
+            warn!(
+                "listener {address} has no authentication: any host that can reach it can connect as User:ANONYMOUS \
+                 and, unless ACLs forbid it, read and modify all data"
+            );
         }
-        // Kafka's words, for which Testcontainers and others wait.
+        // Testcontainers and similar tools wait for this exact Kafka log message.
         info!("Transitioning from RECOVERY to RUNNING");
-        // Nobody may be reading it.
-        let _ = banner::print(&broker, &config, began.elapsed().as_millis() as u64);
-        // Not within the log's line, which is not looked at where nobody wants it.
-        let wrong = tokio::select! {
+        // The broker keeps running even if standard output is closed.
+        let _ = banner::print(&broker, &config, started_at.elapsed().as_millis() as u64);
+        // Wait for a stop signal or a fatal broker error.
+        let fatal_reason = tokio::select! {
             biased;
             signal = signal => {
-                info!("stopping on {:?}", signal.map_err(no_signals)?);
+                info!("received {:?}; shutting down", signal.map_err(signal_failure)?);
                 None
             }
-            reason = broker.wrong() => Some(reason),
-            () = broker.disk_failed() => None,
+            reason = broker.wait_for_fatal_error() => Some(reason),
+            () = broker.wait_for_disk_failure() => None,
         };
         broker.shutdown().await;
-        if let Some(reason) = wrong {
-            Err(Failure::Storage(format!("{reason}. {REJOIN}")))
+        if let Some(reason) = fatal_reason {
+            Err(Failure::Storage(format!("{reason}. {REJOIN_INSTRUCTIONS}")))
         } else if broker.has_failed() {
-            Err(Failure::Storage("the data directory failed; see the log".into()))
+            Err(Failure::Storage(
+                "the broker stopped because its data directory failed; see the log for the I/O error".into(),
+            ))
         } else {
-            Ok(Stopped::Serving)
+            Ok(StopPhase::Serving)
         }
     });
-    // A recovery may have long to go. It ends with the process, as in a crash; a directory that is to go has none.
-    if ephemeral.is_some() || !matches!(served, Some(Ok(Stopped::WhileStarting))) {
+    // Log recovery can take a long time, so a stop during startup does not wait for it and is treated like a crash. An
+    // ephemeral broker has nothing to recover, and its tasks must stop before its directory is deleted.
+    if ephemeral.is_some() || !matches!(result, Some(Ok(StopPhase::Starting))) {
         tasks.shutdown();
     }
     drop(ephemeral);
-    match served {
+    match result {
         Some(stopped) => stopped.map(|_| ()),
-        None => Err(Failure::Fatal("the control plane ended unexpectedly; see the log".into())),
+        None => Err(Failure::Fatal("the broker's main task exited unexpectedly; see the log for details".into())),
     }
 }
 
-/// What a signal ended.
-enum Stopped {
-    WhileStarting,
+/// The phase that the broker was in when it was stopped.
+enum StopPhase {
+    Starting,
     Serving,
 }
 
-pub fn failure(e: StartError) -> Failure {
+pub fn to_failure(e: StartError) -> Failure {
     match &e {
         StartError::Bind { key, address, source } if source.kind() == ErrorKind::AddrInUse => {
             let flag = if *key == "listeners" { "--listen" } else { "--http" };
@@ -101,43 +107,43 @@ pub fn failure(e: StartError) -> Failure {
                 .and_then(port_owner::owner_of)
                 .map(|(pid, name)| format!(" by {name} (pid {pid})"))
                 .unwrap_or_default();
-            Failure::Fatal(format!("{address} is taken{owner}; choose another with {flag} HOST:PORT"))
+            Failure::Fatal(format!("address {address} is already in use{owner}; choose another with {flag} HOST:PORT"))
         }
         StartError::DataDir(DataDirError::Locked { dir }) => {
-            let told = holder::of_directory(Path::new(dir)).map(|(pid, name)| {
-                format!("data directory {dir} is in use by {name} (pid {pid}); --data-dir names another")
+            let message = process_lookup::lock_owner(Path::new(dir)).map(|(pid, name)| {
+                format!("data directory {dir} is in use by {name} (pid {pid}); choose another with --data-dir")
             });
-            Failure::Storage(told.unwrap_or_else(|| e.to_string()))
+            Failure::Storage(message.unwrap_or_else(|| e.to_string()))
         }
-        // What a setting names is not there, or not what it is for.
+        // These errors mean that a setting refers to something missing or unsuitable.
         StartError::InitialTopic { .. }
         | StartError::InitialUser { .. }
         | StartError::Address { .. }
         | StartError::Tls { .. }
         | StartError::Jwks { .. }
-        | StartError::UnmappedNode { .. }
-        | StartError::OrdinaryNode { .. }
-        | StartError::AnonymousNodes { .. }
+        | StartError::UnmappedNodeCertificate { .. }
+        | StartError::NodeNotSuperUser { .. }
+        | StartError::UnauthenticatedNodeListener { .. }
         | StartError::DataDir(
-            DataDirError::NotAClusterId(_)
+            DataDirError::InvalidClusterId(_)
             | DataDirError::Missing { .. }
             | DataDirError::NotEmpty { .. }
-            | DataDirError::OtherCluster { .. }
-            | DataDirError::OtherNode { .. },
+            | DataDirError::ClusterIdMismatch { .. }
+            | DataDirError::NodeIdMismatch { .. },
         ) => Failure::Config(e.to_string()),
         StartError::DataDir(DataDirError::Io { source, .. })
             if matches!(source.kind(), ErrorKind::AlreadyExists | ErrorKind::NotADirectory) =>
         {
             Failure::Config(e.to_string())
         }
-        StartError::Bind { .. } | StartError::Cluster(_) | StartError::Register(_) | StartError::Epochs(_) => {
+        StartError::Bind { .. } | StartError::Cluster(_) | StartError::Register(_) | StartError::LeaderEpochBump(_) => {
             Failure::Fatal(e.to_string())
         }
         StartError::DataDir(_)
-        | StartError::GivenUp(_)
+        | StartError::RemovedFromCluster(_)
         | StartError::Metadata(_)
         | StartError::MetadataLog(_)
-        | StartError::MetadataDamaged(_)
+        | StartError::MetadataCorrupt(_)
         | StartError::MetadataBehind { .. }
         | StartError::Checkpoint(_)
         | StartError::Recovery(_) => Failure::Storage(e.to_string()),

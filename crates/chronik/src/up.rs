@@ -1,4 +1,4 @@
-//! `chronik up`: a cluster on this machine, each node a process of its own, until SIGTERM or SIGINT.
+//! `chronik up`: runs a local cluster, one child process per node, until SIGTERM or SIGINT.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write, stdout};
@@ -16,48 +16,49 @@ use parking_lot::Mutex;
 
 use crate::args::Up;
 use crate::exit::Failure;
-use crate::secure::directory::{self, Directory};
-use crate::{holder, port_owner};
+use crate::secure::directory::{self, SecureDir};
+use crate::{port_owner, process_lookup};
 
-/// How many nodes a new cluster has where nothing else is said: one of them may be away.
-const NODES: u16 = 3;
-/// The most that `--nodes` takes.
+/// The default size of a new cluster. Three nodes tolerate the failure of one.
+const DEFAULT_NODES: u16 = 3;
+/// The largest value that `--nodes` accepts.
 const MAX_NODES: u16 = 9;
-/// Locked by whoever runs the cluster of a directory.
-const LOCK: &str = ".lock";
-const POLL: Duration = Duration::from_millis(50);
-/// Where the first node serves health checks and metrics, where that is free.
+/// The lock file that prevents two `chronik up` processes from running the same cluster.
+const LOCK_FILE: &str = ".lock";
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The preferred HTTP port of the first node. The other nodes use the following ports.
 const FIRST_HTTP_PORT: u16 = 9644;
-/// Nodes that speak TLS reach each other so far above the ports of clients, where that is free.
-const ABOVE_CLIENTS: u16 = 100;
-/// Where a cluster that speaks TLS keeps its secrets.
-const SECURE: &str = "secure";
-/// The last line that a broker prints once it is ready.
-const LAST_LINE: &str = "Try:";
+/// The distance from a node's client port to its preferred inter-node port in a secure cluster.
+const INTER_NODE_PORT_OFFSET: u16 = 100;
+/// The subdirectory in which a secure cluster stores its certificates and credentials.
+const SECURE_SUBDIR: &str = "secure";
+/// The prefix of the last line of the startup banner, which signals that a node is ready.
+const READY_MARKER: &str = "Try:";
 
 struct Node {
     id: u16,
     address: SocketAddr,
-    /// Where the others reach it.
-    among_nodes: SocketAddr,
+    /// The address that the other nodes use to reach this node.
+    inter_node: SocketAddr,
     http: SocketAddr,
     data_dir: PathBuf,
     log: PathBuf,
-    /// Those that have it speak TLS.
+    /// The path of the `server.properties` file that enables TLS, or `None` for a plaintext cluster.
     settings: Option<PathBuf>,
 }
 
 impl Node {
-    /// Starts it anew, or with what it had before.
+    /// Builds the `chronik start` command that starts or restarts this node.
     fn command(&self, args: &Up, all: &[Node]) -> Result<Command, Failure> {
-        let program = std::env::current_exe().map_err(|e| Failure::Fatal(format!("cannot tell this program: {e}")))?;
-        let addresses: Vec<_> = all.iter().map(|node| node.among_nodes.to_string()).collect();
+        let program = std::env::current_exe()
+            .map_err(|e| Failure::Fatal(format!("cannot determine the path of the chronik executable: {e}")))?;
+        let addresses: Vec<_> = all.iter().map(|node| node.inter_node.to_string()).collect();
         let mut command = Command::new(program);
         command.arg("start").arg("--data-dir").arg(&self.data_dir);
         match &self.settings {
             None => command.args(["--listen", &self.address.to_string()]),
             Some(settings) => {
-                let listeners = format!("listeners=SASL_SSL://{},SSL://{}", self.address, self.among_nodes);
+                let listeners = format!("listeners=SASL_SSL://{},SSL://{}", self.address, self.inter_node);
                 command.arg("--config").arg(settings);
                 command.args(["--set", &listeners, "--set", &format!("advertised.{listeners}")])
             }
@@ -71,24 +72,24 @@ impl Node {
     }
 }
 
-/// The processes, for whoever has to stop them.
+/// The IDs of the running node processes, shared with the thread that stops them.
 #[derive(Default)]
-struct Running {
+struct NodeProcesses {
     pids: Vec<u32>,
     is_stopping: bool,
 }
 
-impl Running {
+impl NodeProcesses {
     fn stop(&mut self) {
         self.is_stopping = true;
         self.pids.iter().for_each(|pid| real::stop_process(*pid));
     }
 
-    /// With the nodes that were started again by hand.
+    /// Stops all nodes, including any that the user restarted manually.
     fn stop_all(&mut self, nodes: &[Node]) {
-        let holders = nodes.iter().filter_map(|node| holder::of_directory(&node.data_dir));
-        let others: Vec<u32> = holders.map(|(pid, _)| pid).filter(|pid| !self.pids.contains(pid)).collect();
-        self.pids.extend(others);
+        let lock_owners = nodes.iter().filter_map(|node| process_lookup::lock_owner(&node.data_dir));
+        let restarted: Vec<u32> = lock_owners.map(|(pid, _)| pid).filter(|pid| !self.pids.contains(pid)).collect();
+        self.pids.extend(restarted);
         self.stop();
     }
 }
@@ -97,62 +98,68 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     let dir = std::path::absolute(&args.data_dir).unwrap_or_else(|_| args.data_dir.clone());
     fs::create_dir_all(&dir).map_err(|e| Failure::Config(format!("{}: {e}", dir.display())))?;
     let _lock = lock(&dir)?;
-    let is_secure = args.secure || dir.join(SECURE).exists();
-    let (addresses, moved) = choose_addresses(args, count(args, &dir)?, is_secure)?;
-    let settings = is_secure.then(|| secure(&dir, &addresses)).transpose()?;
-    let nodes = Arc::new(lay_out(&addresses, &dir, settings.as_deref()));
-    let running = Arc::new(Mutex::new(Running::default()));
-    let signal = stop_at_signal(running.clone(), nodes.clone())?;
+    let is_secure = args.secure || dir.join(SECURE_SUBDIR).exists();
+    let (addresses, port_warnings) = choose_addresses(args, node_count(args, &dir)?, is_secure)?;
+    let settings = is_secure.then(|| prepare_tls(&dir, &addresses)).transpose()?;
+    let nodes = Arc::new(plan_nodes(&addresses, &dir, settings.as_deref()));
+    let running = Arc::new(Mutex::new(NodeProcesses::default()));
+    let signal = stop_on_signal(running.clone(), nodes.clone())?;
 
     let started: Result<Vec<_>, _> = nodes.iter().map(|node| start(node, args, &nodes, &running)).collect();
     let mut children = started.inspect_err(|_| running.lock().stop())?;
-    if let Some(node) = first_that_fails(&mut children).map(|index| &nodes[index]) {
+    if let Some(node) = wait_until_ready(&mut children).map(|index| &nodes[index]) {
         let was_stopping = running.lock().is_stopping;
         running.lock().stop();
         children.iter_mut().for_each(|child| drop(child.wait()));
         let failure = || {
             let (id, log, data) = (node.id, last_lines(&node.log), node.data_dir.display());
             Failure::Fatal(format!(
-                "node {id} did not start:\n{log}\nIf it was removed from the cluster, or is to begin anew, move {data} away"
+                "node {id} failed to start; its log ends with:\n\
+                     {log}\n\
+                     If the node was removed from the cluster, or you want to discard its data and start it empty, move {data} elsewhere"
             ))
         };
         return if was_stopping { Ok(()) } else { Err(failure()) };
     }
-    // Nobody may be reading it.
-    let _ = print(&nodes, &children, &moved, is_secure.then(|| dir.join(SECURE)).as_deref());
+    // The cluster keeps running even if standard output is closed.
+    let _ = print(&nodes, &children, &port_warnings, is_secure.then(|| dir.join(SECURE_SUBDIR)).as_deref());
     let watch = |(index, child)| watch(nodes.clone(), index, child, args, running.clone());
     let waits: Vec<_> = (0..).zip(children).map(watch).collect();
-    let ended = waits.into_iter().map(thread::JoinHandle::join).all(|ended| ended.is_ok());
-    // All may have been killed, and started again by hand.
-    if signal.join().is_err() || !ended {
-        return Err(Failure::Fatal("cannot wait for the nodes".to_owned()));
+    let all_joined = waits.into_iter().map(thread::JoinHandle::join).all(|all_joined| all_joined.is_ok());
+    // Wait for a signal even if all children have exited, because the user may have restarted them manually.
+    if signal.join().is_err() || !all_joined {
+        return Err(Failure::Fatal("a thread that monitors the nodes panicked".to_owned()));
     }
-    while nodes.iter().any(|node| holder::of_directory(&node.data_dir).is_some()) {
-        thread::sleep(POLL);
+    while nodes.iter().any(|node| process_lookup::lock_owner(&node.data_dir).is_some()) {
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// Takes the directory of a cluster.
+/// Locks the cluster directory. Fails if another process is already running this cluster.
 fn lock(dir: &Path) -> Result<Box<dyn DirLock>, Failure> {
     let name = dir.display();
-    let locked = RealDisk.lock(dir, LOCK).map_err(|e| Failure::Storage(format!("{name}: {e}")))?;
+    let locked = RealDisk.lock(dir, LOCK_FILE).map_err(|e| Failure::Storage(format!("{name}: {e}")))?;
     locked.ok_or_else(|| {
-        let by = holder::of_directory(dir).map(|(pid, _)| format!(", started by process {pid}")).unwrap_or_default();
-        Failure::Storage(format!("the cluster in {name} runs already{by}; for another one name another --data-dir"))
+        let owner =
+            process_lookup::lock_owner(dir).map(|(pid, _)| format!(", started by process {pid}")).unwrap_or_default();
+        Failure::Storage(format!(
+            "the cluster in {name} is already running{owner}; use a different --data-dir to start another cluster"
+        ))
     })
 }
 
-/// How many nodes to start. All that have been there before are needed: for their votes, and for the partitions that they lead.
-fn count(args: &Up, dir: &Path) -> Result<u16, Failure> {
-    let there = (1..=MAX_NODES).rev().find(|id| data_dir(dir, *id).exists());
-    match (args.nodes, there) {
-        (Some(wanted), Some(there)) if wanted < there => Err(Failure::Config(format!(
-            "the cluster in {} has {there} nodes, which need each other: --nodes cannot be {wanted}; for another cluster name another \
-             --data-dir",
+/// Returns the number of nodes to start. It cannot be lower than the number of existing nodes, because they may be
+/// voters or partition leaders.
+fn node_count(args: &Up, dir: &Path) -> Result<u16, Failure> {
+    let existing = (1..=MAX_NODES).rev().find(|id| data_dir(dir, *id).exists());
+    match (args.nodes, existing) {
+        (Some(requested), Some(existing)) if requested < existing => Err(Failure::Config(format!(
+            "cannot use --nodes {requested}: the cluster in {} has {existing} nodes and needs all of them; use a \
+             different --data-dir to start a smaller cluster",
             dir.display()
         ))),
-        (wanted, there) => Ok(wanted.or(there).unwrap_or(NODES)),
+        (requested, existing) => Ok(requested.or(existing).unwrap_or(DEFAULT_NODES)),
     }
 }
 
@@ -160,72 +167,79 @@ fn data_dir(dir: &Path, id: u16) -> PathBuf {
     dir.join(format!("node-{id}"))
 }
 
-/// Has the nodes stop when this process is to.
-fn stop_at_signal(running: Arc<Mutex<Running>>, nodes: Arc<Vec<Node>>) -> Result<thread::JoinHandle<()>, Failure> {
-    let no_threads = |e| Failure::Fatal(format!("cannot start threads: {e}"));
-    let (_, tasks) = real::env(&real::Options { workers: 1, ..real::Options::default() }).map_err(no_threads)?;
+/// Spawns a thread that stops all nodes when this process receives SIGTERM or SIGINT.
+fn stop_on_signal(
+    running: Arc<Mutex<NodeProcesses>>,
+    nodes: Arc<Vec<Node>>,
+) -> Result<thread::JoinHandle<()>, Failure> {
+    let thread_failure = |e| Failure::Fatal(format!("cannot start threads: {e}"));
+    let (_, tasks) = real::env(&real::Options { workers: 1, ..real::Options::default() }).map_err(thread_failure)?;
     Ok(thread::spawn(move || {
         if let Some(Err(e)) = tasks.run(real::stop_signal()) {
-            eprintln!("chronik: cannot wait for signals: {e}");
+            eprintln!("chronik: cannot install signal handlers: {e}");
         }
         running.lock().stop_all(&nodes);
     }))
 }
 
-/// Of one node.
-struct Addresses {
+/// The listener addresses of one node.
+struct NodeAddresses {
     clients: SocketAddr,
     nodes: SocketAddr,
     http: SocketAddr,
 }
 
-/// Makes what the nodes need to speak TLS, where it is not there. They are all `localhost`. Returns the settings that they have in common.
-fn secure(dir: &Path, addresses: &[Addresses]) -> Result<PathBuf, Failure> {
+/// Creates the CA, admin credentials and node certificate if they do not exist. All nodes share one certificate for
+/// `localhost`. Returns the path of their shared `server.properties`.
+fn prepare_tls(dir: &Path, addresses: &[NodeAddresses]) -> Result<PathBuf, Failure> {
     let host_port = |address: &SocketAddr| HostPort { host: address.ip().to_string(), port: address.port() };
     let clients: Vec<_> = addresses.iter().map(|addresses| host_port(&addresses.clients)).collect();
-    let directory = Directory::open_or_create(&dir.join(SECURE), &clients)?;
-    let here = directory::at("localhost".to_owned());
-    let settings = directory.path().join(directory::name_of(&here)).join(directory::SETTINGS);
-    directory.add(&[here])?;
+    let directory = SecureDir::open_or_create(&dir.join(SECURE_SUBDIR), &clients)?;
+    let localhost = directory::with_default_port("localhost".to_owned());
+    let settings = directory.path().join(directory::node_dir_name(&localhost)).join(directory::SETTINGS);
+    directory.add(&[localhost])?;
     Ok(settings)
 }
 
-/// Each node has the same ports at every start, as far as they are free. Of those that are not it is told who has them.
-fn choose_addresses(args: &Up, count: u16, is_secure: bool) -> Result<(Vec<Addresses>, Vec<String>), Failure> {
-    let mut moved = Vec::new();
-    let listen = free_from(args.port, count, &mut moved)?;
-    let among_nodes = match is_secure {
-        true => free_from(args.port.saturating_add(ABOVE_CLIENTS), count, &mut moved)?,
+/// Assigns each node its ports, which are the same on every start if they are free. Also returns a warning for each
+/// port that was in use and had to be replaced.
+fn choose_addresses(args: &Up, count: u16, is_secure: bool) -> Result<(Vec<NodeAddresses>, Vec<String>), Failure> {
+    let mut port_warnings = Vec::new();
+    let listen = allocate_ports(args.port, count, &mut port_warnings)?;
+    let inter_node = match is_secure {
+        true => allocate_ports(args.port.saturating_add(INTER_NODE_PORT_OFFSET), count, &mut port_warnings)?,
         false => listen.clone(),
     };
-    let http = free_from(FIRST_HTTP_PORT, count, &mut moved)?;
-    let all = listen.into_iter().zip(among_nodes).zip(http);
-    Ok((all.map(|((clients, nodes), http)| Addresses { clients, nodes, http }).collect(), moved))
+    let http = allocate_ports(FIRST_HTTP_PORT, count, &mut port_warnings)?;
+    let all = listen.into_iter().zip(inter_node).zip(http);
+    Ok((all.map(|((clients, nodes), http)| NodeAddresses { clients, nodes, http }).collect(), port_warnings))
 }
 
-/// So many ports from the first one on, and the next ones that are free for those that are taken.
-fn free_from(first: u16, count: u16, moved: &mut Vec<String>) -> Result<Vec<SocketAddr>, Failure> {
+/// Returns `count` consecutive loopback ports starting at `first`. Each port that is in use is replaced by the next
+/// free port after the range, with a warning.
+fn allocate_ports(first: u16, count: u16, port_warnings: &mut Vec<String>) -> Result<Vec<SocketAddr>, Failure> {
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let none = || Failure::Config("--port: no port above it is free".to_owned());
-    let end = first.checked_add(count).ok_or_else(none)?;
-    let mut spare = (end..=u16::MAX).map(at).filter(|address| real::is_free(*address));
+    let no_free_port = || Failure::Config("not enough free ports at or above --port; choose a lower port".to_owned());
+    let end = first.checked_add(count).ok_or_else(no_free_port)?;
+    let mut spare = (end..=u16::MAX).map(at).filter(|address| real::can_bind(*address));
     let choose = |address| {
-        if real::is_free(address) {
+        if real::can_bind(address) {
             return Ok(address);
         }
-        let instead = spare.next().ok_or_else(none)?;
-        let by = port_owner::owner_of(address.port()).map(|(pid, name)| format!(" by {name} (pid {pid})"));
-        moved.push(format!("{address} is taken{}: {instead} is used instead", by.unwrap_or_default()));
-        Ok(instead)
+        let replacement = spare.next().ok_or_else(no_free_port)?;
+        let owner = port_owner::owner_of(address.port()).map(|(pid, name)| format!(" by {name} (pid {pid})"));
+        port_warnings
+            .push(format!("{address} is already in use{}; using {replacement} instead", owner.unwrap_or_default()));
+        Ok(replacement)
     };
     (first..end).map(at).map(choose).collect()
 }
 
-fn lay_out(addresses: &[Addresses], dir: &Path, settings: Option<&Path>) -> Vec<Node> {
-    let node = |(id, addresses): (u16, &Addresses)| Node {
+fn plan_nodes(addresses: &[NodeAddresses], dir: &Path, settings: Option<&Path>) -> Vec<Node> {
+    let node = |(id, addresses): (u16, &NodeAddresses)| Node {
         id,
         address: addresses.clients,
-        among_nodes: addresses.nodes,
+        inter_node: addresses.nodes,
         http: addresses.http,
         data_dir: data_dir(dir, id),
         log: dir.join(format!("node-{id}.log")),
@@ -234,14 +248,14 @@ fn lay_out(addresses: &[Addresses], dir: &Path, settings: Option<&Path>) -> Vec<
     (1..).zip(addresses).map(node).collect()
 }
 
-fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<Running>) -> Result<Child, Failure> {
+fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<NodeProcesses>) -> Result<Child, Failure> {
     use std::os::unix::process::CommandExt;
 
     let log = File::options().create(true).append(true).open(&node.log);
     let log = log.map_err(|e| Failure::Config(format!("{}: {e}", node.log.display())))?;
     let mut command = node.command(args, all)?;
     command.arg("--stop-with-parent");
-    // Ctrl-C reaches this process alone, which has them stop.
+    // Each node gets its own process group, so Ctrl-C reaches only this process, which then stops the nodes.
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
     let mut running = running.lock();
     let child = command.spawn().map_err(|e| Failure::Fatal(format!("cannot start node {}: {e}", node.id)))?;
@@ -252,21 +266,22 @@ fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<Running>) -> Resu
     Ok(child)
 }
 
-/// Waits until all nodes serve. They need each other: where one has ended, which is the answer, the others may wait for ever.
-fn first_that_fails(children: &mut [Child]) -> Option<usize> {
-    let (outcomes, of_each) = mpsc::channel();
+/// Waits until all nodes are ready, or returns the index of the first node that exits before it is ready. It returns
+/// early because the remaining nodes might wait for the failed one forever.
+fn wait_until_ready(children: &mut [Child]) -> Option<usize> {
+    let (sender, receiver) = mpsc::channel();
     for (index, child) in children.iter_mut().enumerate() {
-        let (output, outcomes) = (child.stdout.take(), outcomes.clone());
+        let (output, sender) = (child.stdout.take(), sender.clone());
         thread::spawn(move || {
             let mut lines = output.into_iter().flat_map(|output| BufReader::new(output).lines()).map_while(Result::ok);
-            let is_ready = lines.any(|line| line.starts_with(LAST_LINE));
-            // Nobody waits once another node has failed.
-            let _ = outcomes.send((!is_ready).then_some(index));
-            // It may say more, and must not be stopped by that.
+            let is_ready = lines.any(|line| line.starts_with(READY_MARKER));
+            // The receiver is dropped once another node has failed.
+            let _ = sender.send((!is_ready).then_some(index));
+            // Keep draining the pipe, so that the node never blocks on or fails a write to standard output.
             lines.for_each(drop);
         });
     }
-    of_each.iter().take(children.len()).find_map(|failed| failed)
+    receiver.iter().take(children.len()).find_map(|failed| failed)
 }
 
 fn last_lines(log: &Path) -> String {
@@ -276,7 +291,7 @@ fn last_lines(log: &Path) -> String {
     lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
-fn print(nodes: &[Node], running: &[Child], moved: &[String], secure: Option<&Path>) -> std::io::Result<()> {
+fn print(nodes: &[Node], running: &[Child], port_warnings: &[String], secure: Option<&Path>) -> std::io::Result<()> {
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
     let mut out = stdout().lock();
     writeln!(out, "Chronik {}: {} nodes are ready", env!("CARGO_PKG_VERSION"), nodes.len())?;
@@ -285,51 +300,57 @@ fn print(nodes: &[Node], running: &[Child], moved: &[String], secure: Option<&Pa
         let Node { id, address, http, log, .. } = node;
         writeln!(out, "  node {id}  {address}  pid {}  http://{http}/metrics  {}", child.id(), log.display())?;
     }
-    for line in moved {
+    for line in port_warnings {
         writeln!(out, "  {line}")?;
     }
     let bootstrap = addresses.join(",");
-    match secure.map(|dir| [directory::ADMIN, directory::KCAT].map(|name| quoted(&dir.join(name).to_string_lossy()))) {
-        None => writeln!(out, "For chronik's own commands: export CHRONIK_BOOTSTRAP={bootstrap}")?,
+    match secure.map(|dir| {
+        [directory::ADMIN_FILE, directory::KCAT_FILE].map(|name| shell_quote(&dir.join(name).to_string_lossy()))
+    }) {
+        None => writeln!(out, "To use chronik commands with this cluster: export CHRONIK_BOOTSTRAP={bootstrap}")?,
         Some([admin, kcat]) => {
-            writeln!(out, "Clients log in over TLS, at first as the administrator:")?;
+            writeln!(out, "Clients must use TLS and authenticate. To connect as the admin user:")?;
             writeln!(out, "  chronik topic list -b {bootstrap} --profile {admin}")?;
             writeln!(out, "  kcat -F {kcat} -b {bootstrap} -L")?;
-            writeln!(out, "For chronik's own commands: export CHRONIK_BOOTSTRAP={bootstrap} CHRONIK_PROFILE={admin}")?;
+            writeln!(
+                out,
+                "To use chronik commands with this cluster: export CHRONIK_BOOTSTRAP={bootstrap} \
+                 CHRONIK_PROFILE={admin}"
+            )?;
         }
     }
-    writeln!(out, "Ctrl-C stops them; the next start goes on with their data.")?;
+    writeln!(out, "Press Ctrl-C to stop the nodes. Their data is kept for the next start.")?;
     out.flush()
 }
 
-/// Waits for the end of a node on a thread of its own, and says how to start it again.
+/// Spawns a thread that waits for a node to exit and, unless the cluster is stopping, prints the command to restart it.
 fn watch(
     nodes: Arc<Vec<Node>>,
     index: usize,
     mut child: Child,
     args: &Up,
-    running: Arc<Mutex<Running>>,
+    running: Arc<Mutex<NodeProcesses>>,
 ) -> thread::JoinHandle<()> {
-    let again = nodes[index].command(args, &nodes).map(|command| in_shell(&command));
+    let restart_command = nodes[index].command(args, &nodes).map(|command| shell_command_line(&command));
     thread::spawn(move || {
-        let ended = child.wait();
+        let exit = child.wait();
         if !running.lock().is_stopping {
-            let how = ended.map_or_else(|e| e.to_string(), |status| status.to_string());
-            let (id, again) = (nodes[index].id, again.unwrap_or_default());
-            // Nobody may be reading it.
-            let _ = writeln!(stdout(), "node {id} ended: {how}\n  start it again with: {again}");
+            let exit_status = exit.map_or_else(|e| e.to_string(), |status| status.to_string());
+            let (id, restart_command) = (nodes[index].id, restart_command.unwrap_or_default());
+            // The other nodes keep running even if standard output is closed.
+            let _ = writeln!(stdout(), "node {id} exited: {exit_status}\n  start it again with: {restart_command}");
         }
     })
 }
 
-/// A command as a shell takes it.
-fn in_shell(command: &Command) -> String {
+/// Formats a command so that it can be pasted into a POSIX shell.
+fn shell_command_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
-    words.map(|word| quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
+    words.map(|word| shell_quote(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
 }
 
-/// A word as a shell takes it.
-fn quoted(word: &str) -> String {
+/// Quotes an argument for a POSIX shell if it is empty or contains special characters.
+fn shell_quote(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     match !word.is_empty() && word.chars().all(plain) {
         true => word.to_owned(),
@@ -342,9 +363,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_can_be_pasted() {
+    fn command_line_is_quoted_for_the_shell() {
         let mut command = Command::new("/usr/bin/chronik");
         command.args(["start", "--data-dir", "/my data/it's", "--set", "a=b"]);
-        assert_eq!(in_shell(&command), r"/usr/bin/chronik start --data-dir '/my data/it'\''s' --set a=b");
+        assert_eq!(shell_command_line(&command), r"/usr/bin/chronik start --data-dir '/my data/it'\''s' --set a=b");
     }
 }

@@ -1,4 +1,4 @@
-//! `chronik acl list|add|remove`: who may do what.
+//! `chronik acl list|add|remove`: manages access control lists.
 
 use chronik_client::ApiError;
 use chronik_security::Principal;
@@ -9,8 +9,8 @@ use chronik_security::acl::{
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::common::Common;
-use crate::failure::Failure;
+use crate::common::CommonArgs;
+use crate::error::CliError;
 use crate::report::Report;
 
 const COLUMNS: &[&str] = &["resource", "name", "pattern", "principal", "host", "operation", "permission"];
@@ -18,77 +18,79 @@ const COLUMNS: &[&str] = &["resource", "name", "pattern", "principal", "host", "
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show ACLs: all, or those that decide about a resource
+    /// List all ACLs, or only those that apply to a resource
     List(List),
-    /// Allow or deny somebody something
+    /// Add ACLs that allow or deny operations on a resource
     Add(Add),
-    /// Take ACLs away
+    /// Remove the ACLs that match a filter
     Remove(Remove),
 }
 
-/// One resource, or several by how their names begin.
+/// The flags that select the resource of an ACL. At most one may be given.
 #[derive(Debug, ClapArgs)]
 #[group(multiple = false)]
-struct On {
-    /// A topic; * for all
+struct ResourceArgs {
+    /// Select a topic, or * for all topics
     #[arg(long)]
     topic: Option<String>,
-    /// A consumer group; * for all
+    /// Select a consumer group, or * for all groups
     #[arg(long)]
     group: Option<String>,
-    /// * for all
+    /// Select a transactional ID, or * for all transactional IDs
     #[arg(long)]
     transactional_id: Option<String>,
-    /// The cluster itself: its topics as a whole, its brokers, its ACLs
+    /// Select the cluster resource, which covers cluster-wide operations such as managing brokers and ACLs
     #[arg(long)]
     cluster: bool,
 }
 
-impl On {
+impl ResourceArgs {
     fn resource(&self) -> Option<(ResourceType, &str)> {
-        let named = [
+        let flags = [
             (ResourceType::Topic, self.topic.as_deref()),
             (ResourceType::Group, self.group.as_deref()),
             (ResourceType::TransactionalId, self.transactional_id.as_deref()),
             (ResourceType::Cluster, self.cluster.then_some(CLUSTER_NAME)),
         ];
-        named.into_iter().find_map(|(resource_type, name)| Some((resource_type, name?)))
+        flags.into_iter().find_map(|(resource_type, name)| Some((resource_type, name?)))
     }
 }
 
 #[derive(Debug, ClapArgs)]
 struct Filter {
     #[command(flatten)]
-    on: On,
-    /// Those for all names that begin so, and no others
+    resource: ResourceArgs,
+    /// Match only prefixed ACLs, treating the resource name as the prefix
     #[arg(long)]
     prefixed: bool,
-    /// Whom they are for: alice, or TYPE:NAME
-    #[arg(long, value_parser = principal)]
+    /// Match only ACLs for this principal: a user name such as alice, or TYPE:NAME
+    #[arg(long, value_parser = parse_principal)]
     principal: Option<Principal>,
-    /// An IP address, or *
+    /// Match only ACLs with this host: an IP address, or *
     #[arg(long)]
     host: Option<String>,
-    #[arg(long, value_parser = operation)]
+    /// Match only ACLs for this operation
+    #[arg(long, value_parser = parse_operation)]
     operation: Option<Operation>,
 }
 
 impl Filter {
-    /// `otherwise` is how a name is meant where nothing is said of it.
-    fn binding(&self, otherwise: PatternType) -> AclBindingFilter {
-        let resource = self.on.resource();
+    /// Converts the flags to an ACL filter. `default_pattern` is the pattern type to use if a resource is named without
+    /// `--prefixed`.
+    fn to_filter(&self, default_pattern: PatternType) -> AclBindingFilter {
+        let resource = self.resource.resource();
         AclBindingFilter {
             resource_type: resource.map_or(ResourceType::Any, |(resource_type, _)| resource_type),
             pattern_type: match resource {
                 _ if self.prefixed => PatternType::Prefixed,
-                Some(_) => otherwise,
+                Some(_) => default_pattern,
                 None => PatternType::Any,
             },
             name: resource.map(|(_, name)| name.to_owned()),
@@ -103,45 +105,46 @@ impl Filter {
 #[derive(Debug, ClapArgs)]
 struct List {
     #[command(flatten)]
-    of: Filter,
+    filter: Filter,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Add {
-    /// Such as read, write, create, delete, describe, alter-configs, or all
-    #[arg(required = true, value_name = "OPERATION", value_parser = operation)]
+    /// Operations to allow or deny, such as read, write, create, delete, describe, alter-configs or all
+    #[arg(required = true, value_name = "OPERATION", value_parser = parse_operation)]
     operations: Vec<Operation>,
     #[command(flatten)]
-    on: On,
-    /// For all names that begin so
+    resource: ResourceArgs,
+    /// Apply the ACLs to all resources whose name starts with the given name
     #[arg(long)]
     prefixed: bool,
-    /// Who may: alice, or TYPE:NAME; * for everyone
-    #[arg(long, value_name = "PRINCIPAL", value_parser = principal, required_unless_present = "deny")]
+    /// Allow this principal: a user name such as alice, TYPE:NAME, or * for all users
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal, required_unless_present = "deny")]
     allow: Vec<Principal>,
-    /// Who may not, whatever else allows it
-    #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
+    /// Deny this principal. A deny ACL overrides any allow ACL
+    #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal)]
     deny: Vec<Principal>,
-    /// An IP address, or * for everywhere
+    /// Apply the ACLs to connections from this IP address, or * for all hosts
     #[arg(long, default_value = WILDCARD)]
     host: Vec<String>,
 }
 
 impl Add {
-    fn acls(&self) -> Result<Vec<AclBinding>, Failure> {
-        let missing = || Failure::Usage("name what: --topic, --group, --transactional-id or --cluster".into());
-        let (resource_type, name) = self.on.resource().ok_or_else(missing)?;
-        let possible = [resource_type.operations(), &[Operation::All]].concat();
-        if let Some(operation) = self.operations.iter().find(|operation| !possible.contains(operation)) {
-            let names: Vec<_> = possible.iter().map(|operation| written(*operation)).collect();
-            let (operation, kind) = (written(*operation), resource_type.name().to_lowercase().replace('_', " "));
-            let text = format!("{operation} means nothing for a {kind}: expected one of {}", names.join(", "));
-            return Err(Failure::Usage(text));
+    fn acls(&self) -> Result<Vec<AclBinding>, CliError> {
+        let missing =
+            || CliError::Usage("no resource specified: pass --topic, --group, --transactional-id or --cluster".into());
+        let (resource_type, name) = self.resource.resource().ok_or_else(missing)?;
+        let supported = [resource_type.operations(), &[Operation::All]].concat();
+        if let Some(operation) = self.operations.iter().find(|operation| !supported.contains(operation)) {
+            let names: Vec<_> = supported.iter().map(|operation| operation_name(*operation)).collect();
+            let (operation, kind) = (operation_name(*operation), resource_type.name().to_lowercase().replace('_', " "));
+            let text = format!("operation {operation} is not valid for a {kind}: expected one of {}", names.join(", "));
+            return Err(CliError::Usage(text));
         }
         let pattern_type = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
         let pattern = ResourcePattern { resource_type, pattern_type, name: name.to_owned() };
-        let allowed = self.allow.iter().map(|who| (who, PermissionType::Allow));
-        let denied = self.deny.iter().map(|who| (who, PermissionType::Deny));
+        let allowed = self.allow.iter().map(|principal| (principal, PermissionType::Allow));
+        let denied = self.deny.iter().map(|principal| (principal, PermissionType::Deny));
         let mut acls = Vec::new();
         for (principal, permission) in allowed.chain(denied) {
             for (host, operation) in self.host.iter().flat_map(|host| self.operations.iter().map(move |o| (host, *o))) {
@@ -157,72 +160,75 @@ impl Add {
 #[derive(Debug, ClapArgs)]
 struct Remove {
     #[command(flatten)]
-    of: Filter,
-    /// Every ACL there is
+    filter: Filter,
+    /// Remove all ACLs in the cluster
     #[arg(long)]
     all: bool,
-    /// Only show which would go
+    /// List the matching ACLs without removing them
     #[arg(long)]
     dry_run: bool,
 }
 
-fn written(operation: Operation) -> String {
+fn operation_name(operation: Operation) -> String {
     operation.name().to_lowercase().replace('_', "-")
 }
 
-fn operation(text: &str) -> Result<Operation, String> {
-    let names = || Operation::ALL_KNOWN.iter().skip(1).map(|known| written(*known));
+fn parse_operation(text: &str) -> Result<Operation, String> {
+    let names = || Operation::ALL_KNOWN.iter().skip(1).map(|operation| operation_name(*operation));
     let expected = || format!("expected one of {}", names().collect::<Vec<_>>().join(", "));
-    Operation::named(text).filter(|operation| *operation != Operation::Any).ok_or_else(expected)
+    Operation::from_name(text).filter(|operation| *operation != Operation::Any).ok_or_else(expected)
 }
 
-/// A name alone is that of a user.
-fn principal(text: &str) -> Result<Principal, String> {
+/// Parses a principal of the form `TYPE:NAME`. A bare name means `User:NAME`.
+fn parse_principal(text: &str) -> Result<Principal, String> {
     if !text.is_empty() && !text.contains(':') {
         return Ok(Principal::user(text));
     }
-    Principal::parse(text).ok_or_else(|| "expected a name, or TYPE:NAME such as User:alice".into())
+    Principal::parse(text).ok_or_else(|| "expected a user name, or TYPE:NAME such as User:alice".into())
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let common = &args.common;
     match args.command {
         Command::List(list) => {
-            let found = common.client()?.describe_acls(&list.of.binding(PatternType::Match)).await?;
-            shown(found).print(common.output)
+            let acls = common.client()?.describe_acls(&list.filter.to_filter(PatternType::Match)).await?;
+            acl_report(acls).print(common.output)
         }
         Command::Add(add) => run_add(common, &add.acls()?).await,
         Command::Remove(remove) => {
-            let filter = remove.of.binding(PatternType::Literal);
+            let filter = remove.filter.to_filter(PatternType::Literal);
             if (filter == AclBindingFilter::ANY) != remove.all {
-                return Err(Failure::Usage("name which: --topic, --principal or another, or else --all".into()));
+                return Err(CliError::Usage(
+                    "pass either a filter, such as --topic or --principal, or --all to remove every ACL, but not both"
+                        .into(),
+                ));
             }
             let mut client = common.client()?;
-            let gone = match remove.dry_run {
+            let matched = match remove.dry_run {
                 true => client.describe_acls(&filter).await?,
                 false => client.delete_acls(&filter).await?,
             };
-            shown(gone).print(common.output)
+            acl_report(matched).print(common.output)
         }
     }
 }
 
-async fn run_add(common: &Common, acls: &[AclBinding]) -> Result<(), Failure> {
+async fn run_add(common: &CommonArgs, acls: &[AclBinding]) -> Result<(), CliError> {
     let results: Vec<Result<(), ApiError>> = common.client()?.create_acls(acls).await?;
     let mut report = Report::new(COLUMNS);
     for (acl, result) in acls.iter().zip(results) {
         match result {
-            Ok(()) => report.row(cells(acl)),
-            Err(error) => report.failed(cells(acl), &error),
+            Ok(()) => report.add_row(cells(acl)),
+            Err(error) => report.add_api_error(cells(acl), &error),
         }
     }
     report.print(common.output)
 }
 
-fn shown(mut acls: Vec<AclBinding>) -> Report {
+fn acl_report(mut acls: Vec<AclBinding>) -> Report {
     acls.sort();
     let mut report = Report::new(COLUMNS);
-    acls.iter().for_each(|acl| report.row(cells(acl)));
+    acls.iter().for_each(|acl| report.add_row(cells(acl)));
     report
 }
 

@@ -1,80 +1,83 @@
-//! `chronik balance`: nodes hold and lead alike many partitions, with as little copied as that takes.
+//! `chronik balance`: evens out replica and preferred leader counts across nodes while minimizing the data copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::balance::{Share, balance};
-use chronik_metadata::image::Load;
+use chronik_metadata::balance::{PartitionReplicas, balance};
+use chronik_metadata::image::BrokerLoad;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
-use crate::common::Common;
-use crate::failure::Failure;
+use crate::common::CommonArgs;
+use crate::error::CliError;
 use crate::node::partitions;
-use crate::replicas::{Replicas, candidates, log_sizes};
+use crate::replicas::{ReplicaPlanner, log_sizes, placement_candidates};
 use crate::report::Report;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
-    /// Only show what would be moved
+    pub common: CommonArgs,
+    /// Show the planned reassignments without starting them
     #[arg(long)]
     dry_run: bool,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let client = &mut args.common.client()?;
     let metadata = client.metadata(None, false).await?;
-    let replicas = Replicas::of(client, &metadata).await?;
-    let mut nodes = candidates(client, &metadata).await?;
-    nodes.iter_mut().for_each(|node| node.load = Load::default());
-    // What is on its way already goes on, and counts where it is to be.
-    for (topic, partition) in partitions(&metadata).filter(|(topic, p)| replicas.are_moving(topic, p.index)) {
-        for (place, id) in replicas.target(topic, partition).into_iter().enumerate() {
+    let replicas = ReplicaPlanner::load(client, &metadata).await?;
+    let mut nodes = placement_candidates(client, &metadata).await?;
+    nodes.iter_mut().for_each(|node| node.load = BrokerLoad::default());
+    // Reassignments in progress are left running. Their replicas count toward the load of the target nodes.
+    for (topic, partition) in partitions(&metadata).filter(|(topic, p)| replicas.is_reassigning(topic, p.index)) {
+        for (index, id) in replicas.target(topic, partition).into_iter().enumerate() {
             if let Some(node) = nodes.iter_mut().find(|node| node.id == id) {
                 node.load.replicas += 1;
-                node.load.leaders += u64::from(place == 0);
+                node.load.leaders += u64::from(index == 0);
             }
         }
     }
-    // Each partition as its leader has it.
+    // A partition's size is taken from its leader.
     let mut sizes = BTreeMap::new();
     for leader in partitions(&metadata).map(|(_, partition)| partition.leader).collect::<BTreeSet<_>>() {
-        let of_node = log_sizes(client, leader).await.into_iter();
-        sizes.extend(of_node.map(|((topic, partition), bytes)| ((leader, topic, partition), bytes)));
+        let leader_sizes = log_sizes(client, leader).await.into_iter();
+        sizes.extend(leader_sizes.map(|((topic, partition), bytes)| ((leader, topic, partition), bytes)));
     }
-    let settled = || partitions(&metadata).filter(|(topic, partition)| !replicas.are_moving(topic, partition.index));
-    let share = |(topic, partition): (&str, &chronik_client::PartitionInfo)| Share {
+    let stable_partitions =
+        || partitions(&metadata).filter(|(topic, partition)| !replicas.is_reassigning(topic, partition.index));
+    let share = |(topic, partition): (&str, &chronik_client::PartitionInfo)| PartitionReplicas {
         replicas: partition.replicas.clone(),
         bytes: sizes.get(&(partition.leader, topic.to_owned(), partition.index)).copied().unwrap_or(0),
     };
-    let mut shares: Vec<_> = settled().map(share).collect();
+    let mut shares: Vec<_> = stable_partitions().map(share).collect();
     balance(&nodes, &mut shares);
 
     let mut report = Report::new(&["topic", "partition", "from", "to", "bytes", "preferred_leader", "result"]);
-    let changed = settled().zip(shares).filter(|((_, partition), share)| partition.replicas != share.replicas);
+    let changed =
+        stable_partitions().zip(shares).filter(|((_, partition), share)| partition.replicas != share.replicas);
     let changed: Vec<_> = changed.collect();
-    let wanted = changed.iter().map(|((topic, p), share)| ((*topic).to_owned(), p.index, Some(share.replicas.clone())));
-    let failed = if args.dry_run { Vec::new() } else { client.reassign(&wanted.collect::<Vec<_>>()).await? };
+    let targets =
+        changed.iter().map(|((topic, p), share)| ((*topic).to_owned(), p.index, Some(share.replicas.clone())));
+    let failed = if args.dry_run { Vec::new() } else { client.reassign(&targets.collect::<Vec<_>>()).await? };
     for ((topic, partition), share) in changed {
-        let without = |ids: &[i32], others: &[i32]| -> Vec<i32> {
-            ids.iter().copied().filter(|id| !others.contains(id)).collect()
+        let difference = |ids: &[i32], excluded: &[i32]| -> Vec<i32> {
+            ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
         };
-        let from = without(&partition.replicas, &share.replicas);
-        let to = without(&share.replicas, &partition.replicas);
+        let from = difference(&partition.replicas, &share.replicas);
+        let to = difference(&share.replicas, &partition.replicas);
         if let Some((_, _, e)) = failed.iter().find(|(name, index, _)| name == topic && *index == partition.index) {
-            report.failed(vec![json!(topic), json!(partition.index)], e);
+            report.add_api_error(vec![json!(topic), json!(partition.index)], e);
             continue;
         }
         let leader = share.replicas.first().filter(|first| partition.replicas.first() != Some(*first));
         let result = match (args.dry_run, to.is_empty()) {
             (true, _) => "would be moved",
             (false, true) => "moved",
-            (false, false) => "is being copied",
+            (false, false) => "reassignment started",
         };
         let bytes = share.bytes * to.len() as u64;
         let ids = |ids: Vec<i32>| if ids.is_empty() { Value::Null } else { json!(ids) };
-        report.row(vec![
+        report.add_row(vec![
             json!(topic),
             json!(partition.index),
             ids(from),

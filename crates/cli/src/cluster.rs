@@ -1,4 +1,5 @@
-//! `chronik cluster`: brokers, the controller, what they speak.
+//! `chronik cluster status|features`: reports the health of brokers and the metadata quorum, and the supported features
+//! and API versions.
 
 use std::collections::BTreeSet;
 
@@ -8,31 +9,40 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::common::{Common, PATIENCE};
-use crate::failure::Failure;
-use crate::report::{Output, Report, line, print_json, verdict};
-use crate::room::Room;
+use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT};
+use crate::disk_space::DiskUsage;
+use crate::error::CliError;
+use crate::report::{Output, Report, check_failures, print_json, print_line};
 
-/// For so long a voter may be away or behind, in milliseconds: it may just start again.
-const MAX_BEHIND_MS: i64 = 5_000;
+/// The time in milliseconds that a voter may lag before it is reported as unhealthy. The allowance covers a quick
+/// restart.
+const MAX_VOTER_LAG_MS: i64 = 5_000;
 
+/// The `chronik cluster` subcommands that query a running cluster.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show brokers, partitions and the metadata log; fails when a partition lacks its leader or copies, a broker room for records, or a
-    /// voter is away
+    /// Show the health of brokers, partitions and the metadata quorum. Exits with 1 if a partition is leaderless or
+    /// under-replicated, a broker is out of disk space, a voter is offline or lagging, or there is no active controller
     Status,
-    /// Show the features and API versions of the brokers
+    /// Show the features and API versions that each broker supports
     Features(Features),
 }
 
+/// The arguments of `chronik cluster features`.
 #[derive(Debug, Args)]
 pub struct Features {
-    /// With the versions of every API
+    /// Also list the supported versions of every API
     #[arg(long)]
     apis: bool,
 }
 
-pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
+/// Runs a `chronik cluster` subcommand and prints its result.
+///
+/// # Errors
+///
+/// Fails if the client settings are invalid, a request fails, or the output cannot be written. `status` also fails if
+/// the cluster is unhealthy.
+pub async fn run(common: &CommonArgs, command: Command) -> Result<(), CliError> {
     let mut client = common.client()?;
     match command {
         Command::Status => status(&mut client, common.output).await,
@@ -40,49 +50,53 @@ pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
     }
 }
 
-async fn status(client: &mut Client, output: Output) -> Result<(), Failure> {
+async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
     let metadata = client.metadata(None, false).await?;
-    let partitions = || metadata.found().flat_map(|topic| &topic.partitions);
+    let partitions = || metadata.valid_topics().flat_map(|topic| &topic.partitions);
     let leaderless = partitions().filter(|p| p.leader < 0).count();
     let under_replicated = partitions().filter(|p| p.isr.len() < p.replicas.len()).count();
     let cluster_id = metadata.cluster_id.clone().unwrap_or_default();
-    let (topics, count) = (metadata.found().count(), partitions().count());
+    let (topics, count) = (metadata.valid_topics().count(), partitions().count());
     let columns = &["broker", "host", "port", "rack", "controller", "leads", "replicas", "free_bytes", "total_bytes"];
     let mut brokers = Report::new(columns);
     for broker in &metadata.brokers {
-        let leads = partitions().filter(|p| p.leader == broker.id).count();
+        let leader_count = partitions().filter(|p| p.leader == broker.id).count();
         let replicas = partitions().filter(|p| p.replicas.contains(&broker.id)).count();
         let controller = broker.id == metadata.controller_id;
         let rack = broker.rack.as_ref().map_or(Value::Null, |rack| json!(rack));
         let address = &broker.address;
-        // Not every broker tells, or can be reached from here.
-        let room = timeout(PATIENCE, Room::of(client, broker.id)).await.ok().and_then(Result::ok).unwrap_or_default();
-        brokers.row(vec![
+        // The disk columns stay empty if the broker is unreachable from this host or does not report its disk space.
+        let disk = timeout(NODE_QUERY_TIMEOUT, DiskUsage::query(client, broker.id))
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default();
+        brokers.add_row(vec![
             json!(broker.id),
             json!(address.host),
             json!(address.port),
             rack,
             json!(controller),
-            json!(leads),
+            json!(leader_count),
             json!(replicas),
-            json!(room.free_bytes),
-            json!(room.total_bytes),
+            json!(disk.free_bytes),
+            json!(disk.total_bytes),
         ]);
-        if let Some(refusal) = &room.refusal {
-            brokers.is_not_well(refusal);
+        if let Some(problem) = &disk.problem {
+            brokers.mark_unhealthy(problem);
         }
     }
     let quorum = match client.quorum().await {
         Ok(quorum) => Ok(Some(quorum)),
-        // Those who keep the metadata of an older cluster are told of by nobody.
-        Err(ClientError::Version { .. }) => Ok(None),
+        // Older clusters do not support DescribeQuorum, which is not a health problem.
+        Err(ClientError::UnsupportedVersion { .. }) => Ok(None),
         Err(e) => Err(e),
     };
-    let members = quorum.as_ref().ok().and_then(Option::as_ref).map(members_of);
-    let failures = brokers.failures() + members.as_ref().map_or(0, Report::failures);
+    let members = quorum.as_ref().ok().and_then(Option::as_ref).map(quorum_report);
+    let failures = brokers.failure_count() + members.as_ref().map_or(0, Report::failure_count);
     match output {
         Output::Json => {
-            let told = |quorum: &Quorum| {
+            let quorum_json = |quorum: &Quorum| {
                 json!({
                     "controller": quorum.leader_id, "epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
                     "nodes": members.as_ref().map(Report::json),
@@ -91,66 +105,75 @@ async fn status(client: &mut Client, output: Output) -> Result<(), Failure> {
             print_json(&json!({
                 "cluster_id": cluster_id, "controller": metadata.controller_id, "brokers": brokers.json(),
                 "topics": topics, "partitions": count, "leaderless_partitions": leaderless,
-                "under_replicated_partitions": under_replicated, "quorum": quorum.as_ref().ok().map(|known| known.as_ref().map(told)),
+                "under_replicated_partitions": under_replicated, "quorum": quorum.as_ref().ok().map(|described| described.as_ref().map(quorum_json)),
             }))?;
         }
         Output::Table => {
-            line(&format!(
+            print_line(&format!(
                 "cluster {cluster_id}  topics {topics}  partitions {count}  without leader {leaderless}  under-replicated {under_replicated}"
             ))?;
-            print_items(brokers)?;
+            print_table(brokers)?;
             if let (Ok(Some(quorum)), Some(members)) = (&quorum, members) {
                 let Quorum { leader_id, leader_epoch, high_watermark, .. } = quorum;
-                line(&format!(
+                print_line(&format!(
                     "\nmetadata log  controller {leader_id}  epoch {leader_epoch}  high watermark {high_watermark}"
                 ))?;
-                print_items(members)?;
+                print_table(members)?;
             }
         }
     }
     if let Err(error) = &quorum {
         eprintln!(
-            "chronik: there is no controller, so that nothing can be changed: most of the nodes that vote do not reach each other ({error})"
+            "chronik: no active controller is available, so cluster metadata cannot be changed; check that a \
+             majority of voters is running and can reach each other ({error})"
         );
     }
     if leaderless + under_replicated > 0 {
         eprintln!(
-            "chronik: {leaderless} partitions have no leader, {under_replicated} have fewer copies in sync than they should"
+            "chronik: the cluster is unhealthy: {leaderless} partitions have no leader and {under_replicated} are \
+             under-replicated"
         );
     }
-    verdict(failures + leaderless + under_replicated + usize::from(quorum.is_err()))
+    check_failures(failures + leaderless + under_replicated + usize::from(quorum.is_err()))
 }
 
-/// Prints rows. Those that are not well are counted later, with others.
-fn print_items(report: Report) -> Result<(), Failure> {
+/// Prints a report as a table without failing on unhealthy rows, because the caller counts those across all of its
+/// reports.
+fn print_table(report: Report) -> Result<(), CliError> {
     match report.print(Output::Table) {
-        Ok(()) | Err(Failure::Items(_)) => Ok(()),
+        Ok(()) | Err(CliError::ItemsFailed(_)) => Ok(()),
         Err(failure) => Err(failure),
     }
 }
 
-/// Who keeps the metadata log. A voter that is away is not well: the cluster outlives the loss of fewer others.
-fn members_of(quorum: &Quorum) -> Report {
+/// Builds the report of metadata quorum members. An offline or lagging voter is marked as unhealthy because it reduces
+/// the number of further failures that the quorum can survive.
+fn quorum_report(quorum: &Quorum) -> Report {
     let mut report = Report::new(&["node", "role", "log_end_offset", "lag", "applied", "image"]);
     for member in &quorum.members {
-        let role = if member.votes { "voter" } else { "observer" };
-        // Images of one offset are the same on all nodes.
-        let image = member.image.and_then(|of| of.image);
+        let role = if member.is_voter { "voter" } else { "observer" };
+        // The image hash is shown with its offset so that nodes can be compared: at the same offset, all nodes must
+        // have the same hash.
+        let image = member.image.and_then(|state| state.image);
         let image = image.map(|(offset, [high, _])| format!("{high:016x}@{offset}"));
-        report.row(vec![
+        report.add_row(vec![
             json!(member.node_id),
             json!(role),
             json!(member.log_end_offset),
             json!(quorum.lag(member)),
-            json!(member.image.map(|of| of.applied)),
+            json!(member.image.map(|state| state.applied)),
             json!(image),
         ]);
-        match quorum.behind_ms(member) {
-            _ if !member.votes => {}
-            None => report.is_not_well("this voter is not known to have any of the metadata log"),
-            Some(ms) if ms > MAX_BEHIND_MS => {
-                report
-                    .is_not_well(&format!("this voter is away, or behind with the metadata log, for {} s", ms / 1000));
+        match quorum.lag_ms(member) {
+            _ if !member.is_voter => {}
+            None => {
+                report.mark_unhealthy("the controller has no record of this voter catching up with the metadata log")
+            }
+            Some(ms) if ms > MAX_VOTER_LAG_MS => {
+                report.mark_unhealthy(&format!(
+                    "this voter is offline or lagging: it was last caught up with the metadata log {} s ago",
+                    ms / 1000
+                ));
             }
             Some(_) => {}
         }
@@ -158,7 +181,7 @@ fn members_of(quorum: &Quorum) -> Report {
     report
 }
 
-async fn run_features(client: &mut Client, output: Output, args: &Features) -> Result<(), Failure> {
+async fn run_features(client: &mut Client, output: Output, args: &Features) -> Result<(), CliError> {
     let metadata = client.metadata(Some(&[]), false).await?;
     let mut features = Report::new(&["broker", "feature", "supported", "finalized"]);
     let mut apis = Report::new(&["broker", "key", "api", "min", "max"]);
@@ -171,18 +194,18 @@ async fn run_features(client: &mut Client, output: Output, args: &Features) -> R
             let range = range.map_or(Value::Null, |f| json!(format!("{}-{}", f.min_version, f.max_version)));
             let level = versions.finalized_features.iter().find(|f| f.name.as_str() == name);
             let level = level.map_or(Value::Null, |f| json!(f.max_version_level));
-            features.row(vec![json!(broker.id), json!(name), range, level]);
+            features.add_row(vec![json!(broker.id), json!(name), range, level]);
         }
         for v in &versions.api_keys {
-            let name = api::of(v.api_key).map_or(Value::Null, |api| json!(api.name));
-            apis.row(vec![json!(broker.id), json!(v.api_key), name, json!(v.min_version), json!(v.max_version)]);
+            let name = api::by_key(v.api_key).map_or(Value::Null, |api| json!(api.name));
+            apis.add_row(vec![json!(broker.id), json!(v.api_key), name, json!(v.min_version), json!(v.max_version)]);
         }
     }
     match output {
         Output::Json => print_json(&json!({ "features": features.json(), "apis": apis.json() })),
         Output::Table => {
             if features.is_empty() {
-                line("no broker tells of features")?;
+                print_line("no broker reports any features")?;
             } else {
                 features.print(output)?;
             }

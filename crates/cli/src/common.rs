@@ -1,85 +1,94 @@
-//! The flags every command takes, and the client they lead to.
+//! The connection and output flags shared by the cluster commands, and parsers for common argument types.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use chronik_client::{Client, InvalidHostPort, bootstrap_server};
+use chronik_client::{Client, InvalidHostPort, parse_bootstrap_server};
 use chronik_config::HostPort;
 use chronik_env::real;
 use clap::Args;
 
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::report::Output;
 use crate::{profile, settings};
 
-/// A file of settings is not larger than this, in bytes.
-const MAX_SETTINGS_FILE: u64 = 1 << 20;
-/// How long one node is waited for, of several that are asked: it may be away.
-pub const PATIENCE: Duration = Duration::from_secs(3);
+/// The maximum size in bytes of an input file, such as a properties file.
+const MAX_INPUT_FILE_BYTES: u64 = 1 << 20;
+/// The timeout for each node when a command queries several, so that an offline node does not stall the command.
+pub const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Addresses separated by commas. An empty text, as of a variable that is there and says nothing, has none.
+/// A comma-separated list of bootstrap servers. An empty string, such as an empty environment variable, parses as an
+/// empty list.
 #[derive(Clone, Debug)]
-pub struct Servers(pub Vec<HostPort>);
+pub struct BootstrapServers(pub Vec<HostPort>);
 
-impl FromStr for Servers {
+impl FromStr for BootstrapServers {
     type Err = InvalidHostPort;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let named = text.split(',').filter(|address| !address.trim().is_empty());
-        named.map(bootstrap_server).collect::<Result<_, _>>().map(Servers)
+        let addresses = text.split(',').filter(|address| !address.trim().is_empty());
+        addresses.map(parse_bootstrap_server).collect::<Result<_, _>>().map(BootstrapServers)
     }
 }
 
+/// The connection and output flags shared by all commands that connect to a cluster.
 #[derive(Clone, Debug, Default, Args)]
-pub struct Common {
-    /// Brokers to begin with [default: 127.0.0.1:9092]
+pub struct CommonArgs {
+    /// Connect to these bootstrap servers [default: 127.0.0.1:9092]
     #[arg(short, long, global = true, env = "CHRONIK_BOOTSTRAP", value_name = "HOST:PORT,..")]
-    pub bootstrap: Vec<Servers>,
-    /// A properties file with a client's settings
+    pub bootstrap: Vec<BootstrapServers>,
+    /// Read client settings from this Kafka properties file
     #[arg(long, global = true, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
-    /// The same, in a file that only you may read: its path, or NAME for ~/.config/chronik/NAME.properties
+    /// Read client settings from a profile: a path, or NAME for ~/.config/chronik/NAME.properties. Only its owner may
+    /// have access to the file
     #[arg(long, global = true, env = "CHRONIK_PROFILE", value_name = "NAME")]
     pub profile: Option<String>,
-    /// How results are told
+    /// Print results in this format
     #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
     pub output: Output,
 }
 
-impl Common {
-    /// A client that has not connected yet.
-    pub fn client(&self) -> Result<Client, Failure> {
+impl CommonArgs {
+    /// Creates a client from the flags without connecting. `--command-config` takes precedence over `--profile`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CliError::Usage`] if the properties file or profile cannot be read or contains invalid settings, or if
+    /// other users have access to the profile.
+    pub fn client(&self) -> Result<Client, CliError> {
         let settings = match (&self.command_config, self.profile.as_deref().filter(|name| !name.is_empty())) {
-            (Some(path), _) => settings::of_file(path)?,
-            (None, Some(name)) => profile::settings(name)?,
+            (Some(path), _) => settings::load_file(path)?,
+            (None, Some(name)) => profile::load(name)?,
             (None, None) => Default::default(),
         };
         let bootstrap: Vec<HostPort> = self.bootstrap.iter().flat_map(|servers| servers.0.clone()).collect();
-        settings::client(&bootstrap, &settings)
+        settings::build_client(&bootstrap, &settings)
     }
 }
 
-/// A small text, of a file or a pipe.
-pub fn read_text(path: &Path) -> Result<String, Failure> {
-    let text = real::read_to_end(path, MAX_SETTINGS_FILE).and_then(|b| String::from_utf8(b).map_err(io::Error::other));
-    text.map_err(|e| Failure::Usage(format!("cannot read {}: {e}", path.display())))
+/// Reads up to 1 MiB of UTF-8 text from a file or pipe.
+pub fn read_text(path: &Path) -> Result<String, CliError> {
+    let text =
+        real::read_to_end(path, MAX_INPUT_FILE_BYTES).and_then(|b| String::from_utf8(b).map_err(io::Error::other));
+    text.map_err(|e| CliError::Usage(format!("cannot read {}: {e}", path.display())))
 }
 
-/// `KEY=VALUE`, for clap.
-pub fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or_else(|| format!("{text:?} is not KEY=VALUE"))?;
+/// Parses a `KEY=VALUE` argument.
+pub fn parse_key_value(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or_else(|| format!("expected KEY=VALUE, found {text:?}"))?;
     match key.trim() {
-        "" => Err(format!("{text:?} has no key")),
+        "" => Err(format!("the key is empty in {text:?}: expected KEY=VALUE")),
         key => Ok((key.to_owned(), value.to_owned())),
     }
 }
 
-/// A duration such as `10s`, `500ms`, `2m`; a bare number is seconds.
-pub fn duration(text: &str) -> Result<Duration, String> {
+/// Parses a duration such as `500ms`, `10s`, `2m` or `1h`. A number without a unit means seconds.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let invalid = || format!("{text:?} is not a duration such as 500ms, 10s or 2m");
+    let invalid = || format!("invalid duration {text:?}: expected a value such as 500ms, 10s or 2m");
     let number: u64 = digits.parse().map_err(|_| invalid())?;
     let ms = match &text[digits.len()..] {
         "ms" => number,
@@ -96,12 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_units() {
+    fn parses_durations_with_units() {
         for (text, ms) in [("500ms", 500), ("10s", 10_000), ("3", 3_000), ("2m", 120_000), ("1h", 3_600_000)] {
-            assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)));
         }
         for bad in ["", "s", "1d", "-1s", "1.5s"] {
-            assert!(duration(bad).is_err(), "{bad}");
+            assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,116 +1,130 @@
-//! `chronik config describe|set|unset`: the configs of topics, brokers, their loggers, groups and subscriptions to clients'
-//! metrics of a running cluster.
+//! `chronik config describe|set|unset`: manages the dynamic configs of topics, brokers, broker loggers, groups and
+//! client metrics subscriptions.
 
 use chronik_client::{Client, ClientError, ConfigChange, ConfigEntry, Resource, ResourceType};
-use chronik_config::WITHOUT_EFFECT;
+use chronik_config::NO_EFFECT_SUFFIX;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::common::{Common, key_value};
-use crate::failure::Failure;
+use crate::common::{CommonArgs, parse_key_value};
+use crate::error::CliError;
 use crate::report::{Output, Report};
 
-/// As DescribeConfigs numbers it.
+/// The DescribeConfigs source ID of a config that has its default value.
 const DEFAULT_CONFIG: i8 = 5;
 
+/// The `chronik config` subcommands that operate on a running cluster.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show configs, and where each value comes from
+    /// Show a resource's configs and the source of each value
     Describe(Describe),
-    /// Set configs
+    /// Set configs of a resource
     Set(Set),
-    /// Take configs back to their defaults
+    /// Reset configs of a resource to their defaults
     Unset(Unset),
 }
 
-/// What carries the configs: exactly one.
+/// The flags that select a config resource. Exactly one is required.
 #[derive(Debug, ClapArgs)]
 #[group(required = true, multiple = false)]
-pub struct Of {
+pub struct ResourceArgs {
+    /// Select a topic
     #[arg(long)]
     topic: Option<String>,
-    /// A broker's id
+    /// Select a broker by ID
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// What holds for all brokers
+    /// Select the cluster-wide defaults for all brokers
     #[arg(long)]
     all_brokers: bool,
-    /// The levels of a broker's loggers, until it stops
+    /// Select the log levels of a broker. Changes last until that broker stops
     #[arg(long, value_name = "ID")]
     broker_logger: Option<i32>,
+    /// Select a consumer group
     #[arg(long)]
     group: Option<String>,
-    /// A subscription to clients' metrics
+    /// Select a client metrics subscription
     #[arg(long, value_name = "NAME")]
     client_metrics: Option<String>,
 }
 
-impl Of {
+impl ResourceArgs {
     fn resource(&self) -> Resource {
         let broker = self.broker.map(|id| id.to_string());
         let broker_logger = self.broker_logger.map(|id| id.to_string());
-        let given = [
+        let flags = [
             (ResourceType::Topic, &self.topic),
             (ResourceType::Broker, &broker),
             (ResourceType::BrokerLogger, &broker_logger),
             (ResourceType::Group, &self.group),
             (ResourceType::ClientMetrics, &self.client_metrics),
         ];
-        let given = given.into_iter().find_map(|(kind, name)| Some(Resource { kind, name: name.clone()? }));
-        given.unwrap_or(Resource { kind: ResourceType::Broker, name: String::new() })
+        let selected = flags.into_iter().find_map(|(kind, name)| Some(Resource { kind, name: name.clone()? }));
+        selected.unwrap_or(Resource { kind: ResourceType::Broker, name: String::new() })
     }
 }
 
+/// The arguments of `chronik config describe`.
 #[derive(Debug, ClapArgs)]
 pub struct Describe {
     #[command(flatten)]
-    of: Of,
-    /// Only these [default: all that are not at their default]
+    resource: ResourceArgs,
+    /// Config keys to show [default: all configs that are not at their default]
     #[arg(value_name = "KEY")]
     keys: Vec<String>,
-    /// With those at their default
+    /// Include configs that have their default value
     #[arg(short, long)]
     all: bool,
 }
 
+/// The arguments of `chronik config set`.
 #[derive(Debug, ClapArgs)]
 pub struct Set {
     #[command(flatten)]
-    of: Of,
-    #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
+    resource: ResourceArgs,
+    /// Configs to set
+    #[arg(required = true, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     configs: Vec<(String, String)>,
-    /// Only check whether it could be done
+    /// Validate the changes without applying them
     #[arg(long)]
     dry_run: bool,
 }
 
+/// The arguments of `chronik config unset`.
 #[derive(Debug, ClapArgs)]
 pub struct Unset {
     #[command(flatten)]
-    of: Of,
+    resource: ResourceArgs,
+    /// Config keys to reset
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
-    /// Only check whether it could be done
+    /// Validate the changes without applying them
     #[arg(long)]
     dry_run: bool,
 }
 
-pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
+/// Runs a `chronik config` subcommand and prints its result.
+///
+/// # Errors
+///
+/// Fails if the client settings are invalid, a request fails or is rejected, a requested key does not exist, or the
+/// output cannot be written.
+pub async fn run(common: &CommonArgs, command: Command) -> Result<(), CliError> {
     let mut client = common.client()?;
     match command {
         Command::Describe(describe) => run_describe(&mut client, common.output, &describe).await,
         Command::Set(set) => {
             let changes: Vec<_> = set.configs.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect();
-            run_alter(&mut client, common.output, &set.of.resource(), &changes, set.dry_run).await
+            run_alter(&mut client, common.output, &set.resource.resource(), &changes, set.dry_run).await
         }
         Command::Unset(unset) => {
             let changes: Vec<_> = unset.keys.into_iter().map(ConfigChange::Delete).collect();
-            run_alter(&mut client, common.output, &unset.of.resource(), &changes, unset.dry_run).await
+            run_alter(&mut client, common.output, &unset.resource.resource(), &changes, unset.dry_run).await
         }
     }
 }
 
-/// A source in Kafka's words.
+/// Returns Kafka's name for a DescribeConfigs source ID.
 pub fn source_name(source: i8) -> &'static str {
     match source {
         1 => "DYNAMIC_TOPIC_CONFIG",
@@ -125,8 +139,13 @@ pub fn source_name(source: i8) -> &'static str {
     }
 }
 
-/// The configs of something that exists: describing a topic that does not is an error with some brokers only.
-pub async fn described(
+/// Describes a resource's configs. For a topic, first checks that it exists, because not every broker reports an error
+/// for the configs of an unknown topic.
+///
+/// # Errors
+///
+/// Fails if the topic does not exist or a request fails or is rejected.
+pub async fn describe_existing(
     client: &mut Client,
     resource: &Resource,
     keys: Option<&[String]>,
@@ -137,20 +156,20 @@ pub async fn described(
     client.describe_configs(resource, keys).await
 }
 
-async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> Result<(), Failure> {
-    let resource = args.of.resource();
+async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> Result<(), CliError> {
+    let resource = args.resource.resource();
     let keys = (!args.keys.is_empty()).then_some(args.keys.as_slice());
-    let mut entries = described(client, &resource, keys).await?;
+    let mut entries = describe_existing(client, &resource, keys).await?;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     let mut report = Report::new(&["key", "value", "source", "read_only", "sensitive"]);
-    let shown = |entry: &&ConfigEntry| args.all || keys.is_some() || entry.source != DEFAULT_CONFIG;
-    for entry in entries.iter().filter(shown) {
+    let is_visible = |entry: &&ConfigEntry| args.all || keys.is_some() || entry.source != DEFAULT_CONFIG;
+    for entry in entries.iter().filter(is_visible) {
         let value = entry.value.as_ref().map_or(Value::Null, |value| json!(value));
         let source = json!(source_name(entry.source));
-        report.row(vec![json!(entry.name), value, source, json!(entry.read_only), json!(entry.sensitive)]);
+        report.add_row(vec![json!(entry.name), value, source, json!(entry.read_only), json!(entry.sensitive)]);
     }
     for key in args.keys.iter().filter(|key| !entries.iter().any(|entry| entry.name == **key)) {
-        report.failed_because(vec![json!(key)], "no such config");
+        report.add_failure(vec![json!(key)], "no such config");
     }
     report.print(output)
 }
@@ -161,11 +180,11 @@ async fn run_alter(
     resource: &Resource,
     changes: &[ConfigChange],
     dry_run: bool,
-) -> Result<(), Failure> {
-    // All or nothing: one answer for all keys.
+) -> Result<(), CliError> {
+    // The broker applies the changes atomically, so one result covers all keys.
     client.alter_configs(resource, changes, dry_run).await?;
     if !dry_run {
-        warn_without_effect(client, resource, changes).await;
+        warn_if_ignored(client, resource, changes).await;
     }
     let mut report = Report::new(&["key", "value", "result"]);
     for change in changes {
@@ -175,19 +194,20 @@ async fn run_alter(
             }
             ConfigChange::Delete(key) => (key, Value::Null),
         };
-        let done = match (change, dry_run) {
+        let status = match (change, dry_run) {
             (ConfigChange::Delete(_), false) => "unset",
             (ConfigChange::Delete(_), true) => "would be unset",
             (_, false) => "set",
             (_, true) => "would be set",
         };
-        report.row(vec![json!(key), value, json!(done)]);
+        report.add_row(vec![json!(key), value, json!(status)]);
     }
     report.print(output)
 }
 
-/// Tells of what was just set and does nothing: the broker says so where it documents a config.
-pub async fn warn_without_effect(client: &mut Client, resource: &Resource, changes: &[ConfigChange]) {
+/// Prints a warning for each config that was just set but that the broker ignores. The broker marks such configs in
+/// their documentation string.
+pub async fn warn_if_ignored(client: &mut Client, resource: &Resource, changes: &[ConfigChange]) {
     let set = changes.iter().filter_map(|change| match change {
         ConfigChange::Set(key, _) => Some(key.clone()),
         _ => None,
@@ -196,11 +216,11 @@ pub async fn warn_without_effect(client: &mut Client, resource: &Resource, chang
     if keys.is_empty() {
         return;
     }
-    // It is set, whether or not more can be told of it.
+    // The change has already succeeded, so a failure to fetch the documentation only suppresses the warning.
     let entries = client.describe_configs(resource, Some(&keys)).await.unwrap_or_default();
-    let says_so =
-        |entry: &&ConfigEntry| entry.documentation.as_ref().is_some_and(|text| text.ends_with(WITHOUT_EFFECT));
-    for entry in entries.iter().filter(says_so) {
+    let is_ignored =
+        |entry: &&ConfigEntry| entry.documentation.as_ref().is_some_and(|text| text.ends_with(NO_EFFECT_SUFFIX));
+    for entry in entries.iter().filter(is_ignored) {
         eprintln!("chronik: warning: {} is set but has no effect on this broker", entry.name);
     }
 }

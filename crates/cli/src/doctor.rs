@@ -1,6 +1,8 @@
-//! `chronik doctor`: follows a client's way to each broker and says where it ends, also where a broker has no room for records.
+//! `chronik doctor`: connects to the bootstrap server and to each advertised address as a client would, and reports the
+//! step that fails. It also checks each broker's disk space.
 //!
-//! The usual trouble is a broker that is reached by one address and advertises another, which clients then use.
+//! The most common problem is a broker that is reachable at its bootstrap address but advertises an address that
+//! clients cannot reach.
 
 use std::net::SocketAddr;
 
@@ -9,103 +11,121 @@ use chronik_config::HostPort;
 use clap::Args as ClapArgs;
 use serde_json::{Value, json};
 
-use crate::common::Common;
-use crate::failure::Failure;
+use crate::common::CommonArgs;
+use crate::disk_space::DiskUsage;
+use crate::error::CliError;
 use crate::report::{Output, Report};
-use crate::room::Room;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let mut report = Report::new(&["step", "address", "resolves_to", "answers", "finding"]);
     let metadata = match client.metadata(Some(&[]), false).await {
         Ok(metadata) => metadata,
-        Err(e) => return Err(Failure::Failed(format!("{e}. {}", hint_unreachable(&e.to_string())))),
+        Err(e) => return Err(CliError::Failed(format!("{e}. {}", connection_hint(&e.to_string())))),
     };
-    let entry = client.any().await?.address().clone();
-    examine(&client, &mut report, "bootstrap", &entry, None).await;
+    let bootstrap = client.any_broker().await?.address().clone();
+    check_address(&client, &mut report, "bootstrap", &bootstrap, None).await;
     for broker in &metadata.brokers {
         let step = format!("broker {} advertises", broker.id);
-        examine(&client, &mut report, &step, &broker.address, Some(&entry)).await;
+        check_address(&client, &mut report, &step, &broker.address, Some(&bootstrap)).await;
     }
     for broker in &metadata.brokers {
-        // One that is not reached has said so above.
-        if let Ok(room) = Room::of(&mut client, broker.id).await {
-            let name = vec![json!(format!("room of broker {}", broker.id)), json!(broker.address.to_string())];
-            match (room.refusal, room.free_bytes) {
-                (Some(refusal), _) => report.failed_because(name, &refusal),
+        // An unreachable broker has already been reported by the connection checks.
+        if let Ok(disk) = DiskUsage::query(&mut client, broker.id).await {
+            let name = vec![json!(format!("disk space of broker {}", broker.id)), json!(broker.address.to_string())];
+            match (disk.problem, disk.free_bytes) {
+                (Some(problem), _) => report.add_failure(name, &problem),
                 (None, Some(free)) => {
-                    let answer = format!("{free} bytes free");
-                    report.row([name, vec![Value::Null, json!(answer), json!("fine")]].concat());
+                    let summary = format!("{free} bytes free");
+                    report.add_row([name, vec![Value::Null, json!(summary), json!("ok")]].concat());
                 }
                 (None, None) => {}
             }
         }
     }
     if args.common.output == Output::Table && metadata.brokers.is_empty() {
-        return Err(Failure::Failed("the cluster names no broker".into()));
+        return Err(CliError::Failed("the metadata response lists no brokers".into()));
     }
     report.print(args.common.output)
 }
 
-fn hint_unreachable(reason: &str) -> &'static str {
+fn connection_hint(reason: &str) -> &'static str {
     if reason.contains("refused") {
-        "The machine answers but nothing listens on that port: is the broker running, and does it listen on this address?"
+        "The host refused the connection. Check that the broker is running and listening on this address and port."
     } else if reason.contains("resolved") {
-        "The name is unknown here: check its spelling, or use an address."
+        "The host name does not resolve on this machine. Check its spelling, or use an IP address."
     } else {
-        "Is there a firewall between, or does that port speak another protocol, such as TLS?"
+        "Check whether a firewall blocks the connection, or whether the port expects another protocol, such as TLS."
     }
 }
 
-/// Resolves, connects and asks for the versions; a row of what was seen.
-async fn examine(client: &Client, report: &mut Report, step: &str, address: &HostPort, came_by: Option<&HostPort>) {
-    let found = client.net().resolve(&address.host, address.port).await;
+/// Resolves `address`, connects to it, requests its API versions, and adds the outcome to `report`. `bootstrap_address`
+/// is `None` when the bootstrap server itself is being checked.
+async fn check_address(
+    client: &Client,
+    report: &mut Report,
+    step: &str,
+    address: &HostPort,
+    bootstrap_address: Option<&HostPort>,
+) {
+    let resolved = client.net().resolve(&address.host, address.port).await;
     let name = vec![json!(step), json!(address.to_string())];
-    let found = match found {
-        Ok(found) if !found.is_empty() => found,
-        Ok(_) => return report.failed_because(name, "the name has no address"),
+    let resolved = match resolved {
+        Ok(resolved) if !resolved.is_empty() => resolved,
+        Ok(_) => return report.add_failure(name, "the host name resolves to no IP address"),
         Err(e) => {
             let reason = format!(
-                "the name cannot be resolved here ({e}): clients on this machine fail; set advertised.listeners to a name or address they know"
+                "the host name cannot be resolved ({e}), so clients on this machine cannot connect; set \
+                 advertised.listeners to a host name or IP address that clients can reach"
             );
-            return report.failed_because(name, &reason);
+            return report.add_failure(name, &reason);
         }
     };
-    let mut addresses: Vec<String> = found.iter().map(|a| a.ip().to_string()).collect();
+    let mut addresses: Vec<String> = resolved.iter().map(|a| a.ip().to_string()).collect();
     addresses.dedup();
     let name = [name, vec![json!(addresses)]].concat();
     match BrokerConnection::open(client.net(), address, client.options()).await {
         Ok(connection) => {
-            let answer = json!(format!("{} APIs", connection.versions().api_keys.len()));
-            let finding = came_by.and_then(|entry| caution(&found, entry)).map_or(json!("fine"), Value::from);
-            report.row([name, vec![answer, finding]].concat());
+            let summary = json!(format!("{} APIs", connection.versions().api_keys.len()));
+            let finding = bootstrap_address
+                .and_then(|bootstrap| loopback_warning(&resolved, bootstrap))
+                .map_or(json!("ok"), Value::from);
+            report.add_row([name, vec![summary, finding]].concat());
         }
         Err(e) => {
-            let about = match came_by {
-                Some(entry) => format!(
-                    "{e}. Clients that start at {entry} are sent here and fail. {}",
-                    hint_unreachable(&e.to_string())
+            let message = match bootstrap_address {
+                Some(bootstrap) => format!(
+                    "{e}. Clients that bootstrap from {bootstrap} are directed to this advertised address and cannot \
+                     connect. {}",
+                    connection_hint(&e.to_string())
                 ),
-                None => format!("{e}. {}", hint_unreachable(&e.to_string())),
+                None => format!("{e}. {}", connection_hint(&e.to_string())),
             };
-            report.failed_because(name, &about);
+            report.add_failure(name, &message);
         }
     }
 }
 
-/// What works here and not elsewhere.
-fn caution(found: &[SocketAddr], came_by: &HostPort) -> Option<String> {
+/// Returns a warning if an advertised address resolves only to loopback addresses, which clients on other machines
+/// cannot use.
+fn loopback_warning(resolved: &[SocketAddr], bootstrap_address: &HostPort) -> Option<String> {
     let local = |host: &str| matches!(host, "localhost" | "127.0.0.1" | "::1");
-    let loopback = found.iter().all(|address| address.ip().is_loopback());
-    match (loopback, local(&came_by.host)) {
-        (true, false) => Some("a loopback address: works on this machine by accident, on no other".into()),
-        (true, true) => Some("fine on this machine; other machines cannot use a loopback address".into()),
+    let loopback = resolved.iter().all(|address| address.ip().is_loopback());
+    match (loopback, local(&bootstrap_address.host)) {
+        (true, false) => Some(
+            "the broker advertises a loopback address although the bootstrap address is not local; clients on other \
+             machines cannot connect"
+                .into(),
+        ),
+        (true, true) => {
+            Some("ok on this machine, but clients on other machines cannot connect to a loopback address".into())
+        }
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! How a record is printed: kcat's format tokens, and its JSON.
+//! Record output formats, compatible with kcat's `-f` format tokens and its JSON output.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use chronik_protocol::base64;
 use chronik_protocol::records::Record;
 use serde_json::{Map, Value, json};
 
-/// A parsed `-f` format.
+/// A parsed `--format` string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format(Vec<Part>);
 
@@ -21,15 +21,18 @@ enum Part {
     KeyLength,
     Value,
     ValueLength,
-    /// The value's length as four bytes, big-endian, before binary values.
+    /// The value's length as a 4-byte big-endian integer, for framing binary values.
     ValueLengthBinary,
     Timestamp,
     Headers,
 }
 
 impl Format {
-    /// Tokens `%t` topic, `%p` partition, `%o` offset, `%k` key, `%K` its length, `%s` value, `%S` its length, `%R` its
-    /// length in binary, `%T` timestamp, `%h` headers, `%%`; escapes `\n \r \t \0 \\ \xHH`.
+    /// Parses a format string.
+    ///
+    /// The tokens are `%t` topic, `%p` partition, `%o` offset, `%k` key, `%K` key length, `%s` value, `%S` value
+    /// length, `%R` value length in binary, `%T` timestamp, `%h` headers, and `%%` for a percent sign. The escapes are
+    /// `\n \r \t \0 \\ \xHH`.
     pub fn parse(text: &str) -> Result<Format, String> {
         let mut parts = Vec::new();
         let mut literal = Vec::new();
@@ -37,7 +40,8 @@ impl Format {
         while let Some(c) = chars.next() {
             match c {
                 '%' => {
-                    let token = chars.next().ok_or("the format ends in a single %")?;
+                    let token =
+                        chars.next().ok_or("the format ends with an incomplete token; write %% for a percent sign")?;
                     let part = match token {
                         '%' => {
                             literal.push(b'%');
@@ -54,7 +58,9 @@ impl Format {
                         'T' => Part::Timestamp,
                         'h' => Part::Headers,
                         other => {
-                            return Err(format!("%{other} is no token; there are %t %p %o %k %K %s %S %R %T %h %%"));
+                            return Err(format!(
+                                "unknown format token %{other}: expected one of %t %p %o %k %K %s %S %R %T %h %%"
+                            ));
                         }
                     };
                     if !literal.is_empty() {
@@ -62,7 +68,7 @@ impl Format {
                     }
                     parts.push(part);
                 }
-                '\\' => literal.push(escape(&mut chars)?),
+                '\\' => literal.push(parse_escape(&mut chars)?),
                 c => literal.extend(c.encode_utf8(&mut [0; 4]).bytes()),
             }
         }
@@ -95,14 +101,14 @@ impl Format {
     }
 }
 
-/// Bytes; -1 of null.
+/// Returns the length of a key or value in bytes, or -1 if it is null.
 fn length(field: Option<&[u8]>) -> i64 {
     field.map_or(-1, |bytes| bytes.len() as i64)
 }
 
 fn write_headers(out: &mut impl Write, record: &Record) -> io::Result<()> {
-    for (at, header) in record.headers.iter().enumerate() {
-        if at > 0 {
+    for (index, header) in record.headers.iter().enumerate() {
+        if index > 0 {
             out.write_all(b",")?;
         }
         out.write_all(&header.key)?;
@@ -112,9 +118,9 @@ fn write_headers(out: &mut impl Write, record: &Record) -> io::Result<()> {
     Ok(())
 }
 
-/// What follows a backslash.
-fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
-    let c = chars.next().ok_or("the text ends in a single backslash")?;
+/// Parses the escape sequence that follows a backslash and returns the byte that it represents.
+fn parse_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
+    let c = chars.next().ok_or("incomplete escape sequence: the text ends with a backslash")?;
     Ok(match c {
         'n' => b'\n',
         'r' => b'\r',
@@ -124,69 +130,71 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
         'x' => {
             let digits: String = chars.by_ref().take(2).collect();
             let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 2);
-            byte.ok_or_else(|| format!("\\x{digits} is no byte: two hexadecimal digits are"))?
+            byte.ok_or_else(|| format!("invalid escape sequence \\x{digits}: expected two hexadecimal digits"))?
         }
-        other => return Err(format!("\\{other} is no escape; there are \\n \\r \\t \\0 \\\\ \\xHH")),
+        other => return Err(format!("unknown escape sequence \\{other}: expected one of \\n \\r \\t \\0 \\\\ \\xHH")),
     })
 }
 
-/// A delimiter with the same escapes.
-pub fn delimiter(text: &str) -> Result<Vec<u8>, String> {
+/// Parses a non-empty delimiter, which may contain the same escape sequences as a format string.
+pub fn unescape_delimiter(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         match c {
-            '\\' => bytes.push(escape(&mut chars)?),
+            '\\' => bytes.push(parse_escape(&mut chars)?),
             c => bytes.extend(c.encode_utf8(&mut [0; 4]).bytes()),
         }
     }
-    if bytes.is_empty() { Err("an empty delimiter".into()) } else { Ok(bytes) }
+    if bytes.is_empty() { Err("the delimiter must not be empty".into()) } else { Ok(bytes) }
 }
 
-/// A record as one object, with kcat's names.
+/// Converts a record to a JSON object with kcat's field names.
 pub fn json(topic: &str, partition: i32, record: &FetchedRecord) -> Value {
     let mut object = Map::new();
     object.insert("topic".into(), json!(topic));
     object.insert("partition".into(), json!(partition));
     object.insert("offset".into(), json!(record.offset));
-    let stamped = if record.log_append_time { "logappend" } else { "create" };
-    object.insert("tstype".into(), json!(stamped));
+    let timestamp_type = if record.log_append_time { "logappend" } else { "create" };
+    object.insert("tstype".into(), json!(timestamp_type));
     object.insert("ts".into(), json!(record.timestamp));
     object.insert("broker".into(), json!(record.broker));
-    fields(record, &mut object);
+    insert_record_fields(record, &mut object);
     Value::Object(object)
 }
 
-/// Time, headers, key and value of a record, with kcat's names. JSON has text only: where bytes are not UTF-8, replacement characters
-/// stand in their place, and all the bytes are in a field beside it, `payload_base64` for `payload`.
-pub fn fields(record: &Record, object: &mut Map<String, Value>) {
+/// Adds a record's timestamp, headers, key and value to `object`, using kcat's field names.
+///
+/// Invalid UTF-8 is replaced with U+FFFD, and the exact bytes are then added in a Base64 field, such as
+/// `payload_base64` for `payload`.
+pub fn insert_record_fields(record: &Record, object: &mut Map<String, Value>) {
     object.insert("ts".into(), json!(record.timestamp));
     if !record.headers.is_empty() {
-        // A key may occur twice, so not an object.
+        // Headers are a flat array rather than an object because header keys can repeat.
         let pairs = record.headers.iter().flat_map(|h| [Some(&h.key[..]), h.value.as_deref()]);
         let pairs: Vec<Option<&[u8]>> = pairs.collect();
-        object.insert("headers".into(), pairs.iter().map(|field| text(*field)).collect());
-        if !pairs.iter().all(|field| is_text(*field)) {
-            object.insert("headers_base64".into(), pairs.iter().map(|field| encoded(*field)).collect());
+        object.insert("headers".into(), pairs.iter().map(|field| to_json_string(*field)).collect());
+        if !pairs.iter().all(|field| is_utf8(*field)) {
+            object.insert("headers_base64".into(), pairs.iter().map(|field| to_json_base64(*field)).collect());
         }
     }
     for (name, field) in [("key", record.key.as_deref()), ("payload", record.value.as_deref())] {
-        object.insert(name.into(), text(field));
-        if !is_text(field) {
-            object.insert(format!("{name}_base64"), encoded(field));
+        object.insert(name.into(), to_json_string(field));
+        if !is_utf8(field) {
+            object.insert(format!("{name}_base64"), to_json_base64(field));
         }
     }
 }
 
-fn is_text(field: Option<&[u8]>) -> bool {
+fn is_utf8(field: Option<&[u8]>) -> bool {
     field.is_none_or(|bytes| std::str::from_utf8(bytes).is_ok())
 }
 
-fn text(field: Option<&[u8]>) -> Value {
+fn to_json_string(field: Option<&[u8]>) -> Value {
     field.map_or(Value::Null, |bytes| Value::String(String::from_utf8_lossy(bytes).into_owned()))
 }
 
-fn encoded(field: Option<&[u8]>) -> Value {
+fn to_json_base64(field: Option<&[u8]>) -> Value {
     field.map_or(Value::Null, |bytes| Value::String(base64::encode(bytes)))
 }
 
@@ -215,12 +223,12 @@ mod tests {
     fn check(format: &str, record: &Record, expect: &[u8]) {
         let mut out = Vec::new();
         let format = Format::parse(format).expect(format);
-        format.write(&mut out, "topic", 3, record).expect("memory takes it");
+        format.write(&mut out, "topic", 3, record).expect("writing to a Vec should not fail");
         assert_eq!(String::from_utf8_lossy(&out), String::from_utf8_lossy(expect), "{format:?}");
     }
 
     #[test]
-    fn every_token_and_escape() {
+    fn formats_every_token_and_escape() {
         let full = record(Some("key"), Some("value"));
         check("%t", &full, b"topic");
         check("%p", &full, b"3");
@@ -236,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn null_has_no_text_and_the_length_of_none() {
+    fn null_field_prints_as_empty_with_length_minus_one() {
         let null = record(None, None);
         check("%k|%K|%s|%S", &null, b"|-1||-1");
         check("%k|%K", &record(Some(""), None), b"|0");
@@ -245,31 +253,34 @@ mod tests {
     }
 
     #[test]
-    fn json_loses_no_bytes() {
-        let shown = |record: &Record| {
+    fn json_preserves_non_utf8_bytes_as_base64() {
+        let to_json = |record: &Record| {
             let mut object = Map::new();
-            fields(record, &mut object);
+            insert_record_fields(record, &mut object);
             Value::Object(object)
         };
-        let plain = shown(&record(Some("ä"), None));
+        let plain = to_json(&record(Some("ä"), None));
         let expected =
             json!({ "ts": 1_700_000_000_000i64, "headers": ["a", "1", "b", null], "key": "ä", "payload": null });
-        assert_eq!(plain, expected, "as kcat has it");
+        assert_eq!(plain, expected, "the JSON should match kcat's");
         let mut binary = record(None, None);
         binary.value = Some(Bytes::from_static(b"a\xff\0b"));
         binary.headers[0].value = Some(Bytes::from_static(b"\x80"));
-        let told = shown(&binary);
-        assert_eq!((&told["payload"], &told["payload_base64"]), (&json!("a\u{fffd}\0b"), &json!("Yf8AYg==")));
-        assert_eq!((&told["key"], told.get("key_base64")), (&Value::Null, None));
-        assert_eq!(told["headers_base64"], json!(["YQ==", "gA==", "Yg==", null]));
+        let binary_json = to_json(&binary);
+        assert_eq!(
+            (&binary_json["payload"], &binary_json["payload_base64"]),
+            (&json!("a\u{fffd}\0b"), &json!("Yf8AYg=="))
+        );
+        assert_eq!((&binary_json["key"], binary_json.get("key_base64")), (&Value::Null, None));
+        assert_eq!(binary_json["headers_base64"], json!(["YQ==", "gA==", "Yg==", null]));
     }
 
     #[test]
-    fn what_is_not_a_format_is_refused() {
+    fn invalid_formats_and_delimiters_are_rejected() {
         for bad in ["%", "%z", "\\", "\\q", "\\x4", "\\xzz"] {
             assert!(Format::parse(bad).is_err(), "{bad}");
         }
-        assert_eq!(delimiter("\\t"), Ok(vec![b'\t']));
-        assert!(delimiter("").is_err());
+        assert_eq!(unescape_delimiter("\\t"), Ok(vec![b'\t']));
+        assert!(unescape_delimiter("").is_err());
     }
 }

@@ -1,9 +1,27 @@
-//! The commands of the `chronik` binary that speak to a cluster or look into a data directory: one file for each family.
+//! The `chronik` subcommands that administer a cluster, produce and consume records, or inspect a data directory.
 //!
-//! Against any broker of the Kafka protocol. Every command takes `--bootstrap`, `--command-config` and `--output`, and
-//! ends with 0, with 1 when anything failed, with 2 when its arguments make no sense. Called by the name of one of
-//! Kafka's own tools (see [`kafka`]) it takes that tool's flags and prints what that tool prints. This crate never
-//! starts a broker and never writes to a data directory.
+//! The cluster commands work with any broker that implements the Kafka protocol, and accept the flags in
+//! [`CommonArgs`]. A command exits with 0 on success, 1 if anything failed, and 2 if its arguments are invalid. When
+//! the binary is invoked under the name of an Apache Kafka tool, the [`kafka`] module accepts that tool's flags and
+//! reproduces its output. This crate never starts a broker and never writes to a data directory.
+//!
+//! [`Command`] defines the subcommands and [`run`] executes one. A command prints its results as a [`Report`] in the
+//! selected [`Output`] format, and reports errors as a [`CliError`].
+//!
+//! # Examples
+//!
+//! ```
+//! use chronik_cli::Report;
+//! use serde_json::json;
+//!
+//! let mut report = Report::new(&["topic", "partitions"]);
+//! report.add_row(vec![json!("orders"), json!(3)]);
+//! report.add_failure(vec![json!("payments")], "the topic does not exist");
+//!
+//! assert_eq!(report.json()[0]["partitions"], 3);
+//! assert_eq!(report.failure_count(), 1);
+//! assert_eq!(report.result().map_err(|error| error.exit_code()), Err(1));
+//! ```
 
 mod acl;
 mod balance;
@@ -11,13 +29,13 @@ pub mod cluster;
 mod common;
 pub mod config;
 mod consume;
+mod disk_space;
 mod doctor;
-mod failure;
+mod error;
 mod format;
 mod group;
 pub mod kafka;
 mod meta;
-mod moment;
 mod node;
 mod perf;
 mod produce;
@@ -27,47 +45,48 @@ mod quota;
 mod ready;
 mod replicas;
 mod report;
-mod room;
 mod settings;
 mod storage;
+mod timestamp;
 mod topic;
 mod user;
 
 use clap::Subcommand;
 
-pub use crate::common::Common;
-pub use crate::failure::Failure;
+pub use crate::common::CommonArgs;
+pub use crate::error::CliError;
 pub use crate::report::{Output, Report, print_json};
 
+/// The client and offline subcommands of `chronik`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Topics: their partitions, offsets and records
+    /// Manage topics and their partitions, offsets and records
     Topic(topic::Args),
-    /// Send lines of standard input as records
+    /// Produce each line of standard input as a record
     Produce(produce::Args),
-    /// Print records
+    /// Consume records and print them
     Consume(consume::Args),
-    /// Consumer groups: members, lag, offsets
+    /// Manage consumer groups: show members and lag, reset or delete offsets
     Group(group::Args),
-    /// What clients may use: bytes, time, changes of topics, connections
+    /// Manage client quotas: byte rates, request time, partition mutations and connection rates
     Quota(quota::Args),
-    /// Who may log in
+    /// Manage users and their SCRAM passwords
     User(user::Args),
-    /// Who may do what
+    /// Manage access control lists (ACLs)
     Acl(acl::Args),
-    /// Nodes of the cluster: list, drain, remove
+    /// List, drain or remove cluster nodes
     Node(node::Args),
-    /// Even out what nodes hold and lead, with as little copied as that takes
+    /// Rebalance replicas and preferred leaders across nodes while minimizing the data copied
     Balance(balance::Args),
-    /// Wait until a broker answers
+    /// Check that a broker is ready, or wait until it is
     Ready(ready::Args),
-    /// Find out why clients cannot reach a broker
+    /// Diagnose why clients cannot connect or produce to a broker
     Doctor(doctor::Args),
     /// Measure throughput and latency
     Perf(perf::Args),
-    /// Look into a data directory
+    /// Inspect a data directory without starting a broker
     Storage(storage::Args),
-    /// Look into the metadata log of a data directory
+    /// Inspect the metadata log in a data directory without starting a broker
     Meta(meta::Args),
 }
 
@@ -118,43 +137,44 @@ pub fn run(command: Command) -> u8 {
     )
 }
 
-/// Runs a command about the configs of a running cluster and returns its exit code.
-pub fn run_config(common: &Common, command: config::Command) -> u8 {
+/// Runs a `chronik config` subcommand against a running cluster and returns its exit code.
+pub fn run_config(common: &CommonArgs, command: config::Command) -> u8 {
     finish(common.output, block_on(config::run(common, command)))
 }
 
-/// Runs a command about a running cluster and returns its exit code.
-pub fn run_cluster(common: &Common, command: cluster::Command) -> u8 {
+/// Runs a `chronik cluster` subcommand against a running cluster and returns its exit code.
+pub fn run_cluster(common: &CommonArgs, command: cluster::Command) -> u8 {
     finish(common.output, block_on(cluster::run(common, command)))
 }
 
-/// Prints a report of the caller's and returns the exit code.
+/// Prints a report built by the caller and returns the exit code, which is 1 if any row has an error or printing fails.
 pub fn print(report: Report, output: Output) -> u8 {
     finish(output, report.print(output))
 }
 
-/// One thread is enough for one command.
-fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+/// Runs a command to completion on a single-threaded Tokio runtime.
+fn block_on(command: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(command);
-    // A read of standard input or a look-up of a name under way would be waited for otherwise.
+    // Dropping the runtime would block on any pending standard input read or DNS lookup.
     runtime.shutdown_background();
     result
 }
 
-/// Tells how it ended and with which code.
-fn finish(output: Output, result: Result<(), Failure>) -> u8 {
+/// Prints the command's error, unless it has already been reported, and returns the exit code. A closed output pipe
+/// counts as success.
+fn finish(output: Output, result: Result<(), CliError>) -> u8 {
     let Err(failure) = result else { return 0 };
     if failure.is_closed_pipe() {
         return 0;
     }
-    let code = failure.code();
-    if !matches!(failure, Failure::Items(_)) {
+    let code = failure.exit_code();
+    if !matches!(failure, CliError::ItemsFailed(_)) {
         eprintln!("chronik: {failure}");
         if output == Output::Json {
-            // Programs that read the output are told there, too, on a line of its own: records may have gone before. The line
-            // above has gone out whether or not this does.
-            let _ = report::line(&serde_json::json!({ "error": { "message": failure.to_string() } }).to_string());
+            // With JSON output, the error also goes to standard output, on its own line because records may precede it.
+            // A write failure is ignored because the error is already on standard error.
+            let _ = report::print_line(&serde_json::json!({ "error": { "message": failure.to_string() } }).to_string());
         }
     }
     code

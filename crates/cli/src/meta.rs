@@ -1,4 +1,4 @@
-//! `chronik meta`: looks into the metadata log of a data directory, without a broker and without writing.
+//! `chronik meta dump|verify`: inspects the metadata log in a data directory, read-only and without a broker.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -11,19 +11,19 @@ use chronik_protocol::records;
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::json;
 
-use crate::failure::Failure;
-use crate::report::{Output, Report, line, print_json};
-use crate::storage::MAX_BATCH;
-use crate::storage::files::{self, Batch, Batches};
+use crate::error::CliError;
+use crate::report::{Output, Report, print_json, print_line};
+use crate::storage::DECOMPRESSION_LIMITS;
+use crate::storage::files::{self, Batch, BatchReader};
 
-/// The metadata log within a data directory.
-const DIRECTORY: &str = "__meta-0";
-/// The largest snapshot that is loaded, in bytes.
-const MAX_SNAPSHOT: u64 = 16 << 30;
+/// The name of the metadata log's directory within a data directory.
+const METADATA_LOG_DIR: &str = "__meta-0";
+/// The maximum size in bytes of a snapshot file to load.
+const MAX_SNAPSHOT_BYTES: u64 = 16 << 30;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
-    /// How results are told
+    /// Print results in this format
     #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
     pub output: Output,
     #[command(subcommand)]
@@ -32,84 +32,93 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the records of the metadata log; those that were decided together have one offset
+    /// Print the records of the metadata log. Records that were committed atomically share an offset
     Dump(Dump),
-    /// Load the newest snapshot, apply the log after it, and say what comes out; fails when anything does not fit
+    /// Load the latest snapshot, replay the log after it, and print a summary. Exits with 1 if the snapshot or log is
+    /// corrupt or inconsistent
     Verify(Verify),
 }
 
 #[derive(Debug, ClapArgs)]
 struct Dump {
+    /// Data directory, or its __meta-0 subdirectory
     #[arg(default_value = "chronik-data", value_name = "DIR")]
     dir: PathBuf,
-    /// Begin with this offset
+    /// Start at this offset
     #[arg(long, default_value_t = 0)]
     from: i64,
-    /// Only records of this type, such as Topic; all types are named where it is unknown
-    #[arg(long = "type", value_name = "TYPE", value_parser = record_type)]
+    /// Print only records of this type, such as Topic. Pass an unknown type to list the valid ones
+    #[arg(long = "type", value_name = "TYPE", value_parser = parse_record_type)]
     kind: Option<String>,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Verify {
+    /// Data directory, or its __meta-0 subdirectory
     #[arg(default_value = "chronik-data", value_name = "DIR")]
     dir: PathBuf,
 }
 
-fn record_type(text: &str) -> Result<String, String> {
+fn parse_record_type(text: &str) -> Result<String, String> {
     let names: Vec<&str> = Record::TYPES.iter().map(|(name, _)| *name).collect();
     match names.iter().find(|name| name.eq_ignore_ascii_case(text)) {
         Some(name) => Ok((*name).to_owned()),
-        None => Err(format!("no such type; there are {}", names.join(", "))),
+        None => Err(format!("unknown record type: expected one of {}", names.join(", "))),
     }
 }
 
-pub fn run(args: Args) -> Result<(), Failure> {
+pub fn run(args: Args) -> Result<(), CliError> {
     match args.command {
         Command::Dump(dump) => run_dump(&dump, args.output),
         Command::Verify(verify) => run_verify(&verify, args.output),
     }
 }
 
-/// The metadata log's directory, given that or the data directory.
+/// Returns the metadata log's directory. `dir` may be either that directory or the data directory.
 fn log_dir(dir: &Path) -> PathBuf {
-    if dir.file_name().is_some_and(|name| name == DIRECTORY) { dir.to_owned() } else { dir.join(DIRECTORY) }
+    if dir.file_name().is_some_and(|name| name == METADATA_LOG_DIR) {
+        dir.to_owned()
+    } else {
+        dir.join(METADATA_LOG_DIR)
+    }
 }
 
-/// The entries of one batch: their offsets, and the metadata records that were decided together.
+/// Decodes a batch into log entries. Each entry is an offset and the metadata records that were committed atomically at
+/// that offset.
 fn decode(batch: &Batch) -> Result<Vec<(i64, Vec<Record>)>, String> {
-    let found = records::iterate(&batch.header, &batch.bytes.slice(HEADER_LEN..), MAX_BATCH);
+    let log_records = records::iterate(&batch.header, &batch.bytes.slice(HEADER_LEN..), DECOMPRESSION_LIMITS);
     let mut decoded = Vec::new();
-    for record in found.map_err(|e| e.to_string())? {
+    for record in log_records.map_err(|e| e.to_string())? {
         let record = record.map_err(|e| e.to_string())?;
         let value = record.value.ok_or_else(|| format!("the record at offset {} has no value", record.offset))?;
-        let known = entry::decode(&value).map_err(|e| format!("the record at offset {}: {e}", record.offset))?;
-        decoded.push((record.offset, known));
+        let metadata_records =
+            entry::decode(&value).map_err(|e| format!("cannot decode the record at offset {}: {e}", record.offset))?;
+        decoded.push((record.offset, metadata_records));
     }
     Ok(decoded)
 }
 
-/// Hands over every batch of the log in order.
-fn each_batch(
+/// Calls `visit` with each batch of the log and its decoded entries, in offset order.
+fn for_each_batch(
     dir: &Path,
-    mut visit: impl FnMut(&Batch, Vec<(i64, Vec<Record>)>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    for segment in files::segments(dir)? {
-        let at = |position: u64, what: String| {
-            Failure::Failed(format!("{} at byte {position}: {what}", segment.path.display()))
+    mut visit: impl FnMut(&Batch, Vec<(i64, Vec<Record>)>) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    for segment in files::list_segments(dir)? {
+        let error_at = |position: u64, reason: String| {
+            CliError::Failed(format!("{} at byte {position}: {reason}", segment.path.display()))
         };
-        for batch in Batches::open(&segment)? {
-            let batch = batch.map_err(|fault| at(fault.position, fault.what))?;
-            let entries = decode(&batch).map_err(|e| at(batch.position, e))?;
+        for batch in BatchReader::open(&segment)? {
+            let batch = batch.map_err(|fault| error_at(fault.position, fault.reason))?;
+            let entries = decode(&batch).map_err(|e| error_at(batch.position, e))?;
             visit(&batch, entries)?;
         }
     }
     Ok(())
 }
 
-fn run_dump(args: &Dump, output: Output) -> Result<(), Failure> {
+fn run_dump(args: &Dump, output: Output) -> Result<(), CliError> {
     let mut out = BufWriter::new(io::stdout().lock());
-    let result = each_batch(&log_dir(&args.dir), |batch, entries| {
+    let result = for_each_batch(&log_dir(&args.dir), |batch, entries| {
         let epoch = batch.header.partition_leader_epoch;
         for (offset, records) in entries.into_iter().filter(|(offset, _)| *offset >= args.from) {
             if records.is_empty() && args.kind.is_none() {
@@ -125,9 +134,15 @@ fn run_dump(args: &Dump, output: Output) -> Result<(), Failure> {
     result
 }
 
-/// A line for a metadata record, or for an entry that has none.
-fn print_record(out: &mut impl Write, offset: i64, epoch: i32, record: Option<&Record>, to: Output) -> io::Result<()> {
-    match (to, record) {
+/// Prints one line for a metadata record, or for an entry without records if `record` is `None`.
+fn print_record(
+    out: &mut impl Write,
+    offset: i64,
+    epoch: i32,
+    record: Option<&Record>,
+    output: Output,
+) -> io::Result<()> {
+    match (output, record) {
         (Output::Table, Some(record)) => writeln!(out, "{offset:>8}  epoch {epoch}  {record:?}"),
         (Output::Table, None) => writeln!(out, "{offset:>8}  epoch {epoch}  no records"),
         (Output::Json, _) => {
@@ -137,29 +152,35 @@ fn print_record(out: &mut impl Write, offset: i64, epoch: i32, record: Option<&R
     }
 }
 
-fn run_verify(args: &Verify, output: Output) -> Result<(), Failure> {
+fn run_verify(args: &Verify, output: Output) -> Result<(), CliError> {
     let dir = log_dir(&args.dir);
-    let (mut image, snapshot) = newest_snapshot(&dir)?;
+    let (mut image, snapshot) = load_latest_snapshot(&dir)?;
     let snapshot_end = image.offset() + 1;
     let (mut batches, mut applied) = (0u64, 0);
     let mut next = None;
-    each_batch(&dir, |batch, entries| {
+    for_each_batch(&dir, |batch, entries| {
         let header = &batch.header;
         if next.is_some_and(|next| header.base_offset != next) {
-            return Err(Failure::Failed(format!("a gap before offset {}", header.base_offset)));
+            return Err(CliError::Failed(format!(
+                "the metadata log is not contiguous: a batch starts at unexpected offset {}",
+                header.base_offset
+            )));
         }
         if next.is_none() && header.base_offset > snapshot_end {
-            let found = header.base_offset;
-            return Err(Failure::Failed(format!(
-                "the log begins with offset {found}, the snapshot ends at {snapshot_end}"
+            let first_offset = header.base_offset;
+            return Err(CliError::Failed(format!(
+                "metadata records are missing: the log starts at offset {first_offset}, but replay must start at \
+                 offset {snapshot_end}"
             )));
         }
         next = Some(header.next_offset());
         batches += 1;
         for (offset, records) in entries.iter().filter(|(offset, _)| *offset >= snapshot_end) {
             if header.partition_leader_epoch < image.epoch() {
-                let (found, known) = (header.partition_leader_epoch, image.epoch());
-                return Err(Failure::Failed(format!("epoch {found} after {known} at offset {offset}")));
+                let (batch_epoch, previous_epoch) = (header.partition_leader_epoch, image.epoch());
+                return Err(CliError::Failed(format!(
+                    "the leader epoch decreases from {previous_epoch} to {batch_epoch} at offset {offset}"
+                )));
             }
             image.apply(*offset, header.partition_leader_epoch, records);
             applied += records.len();
@@ -167,7 +188,10 @@ fn run_verify(args: &Verify, output: Output) -> Result<(), Failure> {
         Ok(())
     })?;
     if batches == 0 && snapshot.is_none() {
-        return Err(Failure::Failed(format!("{} holds neither a snapshot nor a log", dir.display())));
+        return Err(CliError::Failed(format!(
+            "{} contains no metadata snapshot and no metadata log records",
+            dir.display()
+        )));
     }
     let document = json!({
         "snapshot": snapshot, "batches": batches, "records_applied": applied, "last_offset": image.offset(),
@@ -180,22 +204,24 @@ fn run_verify(args: &Verify, output: Output) -> Result<(), Failure> {
     }
     let mut report = Report::new(&["what", "value"]);
     for (key, value) in document.as_object().into_iter().flatten() {
-        report.row(vec![json!(key), json!(crate::report::shown(value))]);
+        report.add_row(vec![json!(key), json!(crate::report::format_cell(value))]);
     }
     report.print(output)?;
-    line("good")
+    print_line("good")
 }
 
-/// The image of the newest snapshot and its file; an empty image where there is none.
-fn newest_snapshot(dir: &Path) -> Result<(Image, Option<String>), Failure> {
-    let names = RealDisk.names(dir).map_err(|e| Failure::Failed(format!("cannot read {}: {e}", dir.display())))?;
-    // Names sort by age.
+/// Loads the latest snapshot and returns its metadata image and file name. Returns an empty image and `None` if there
+/// is no snapshot.
+fn load_latest_snapshot(dir: &Path) -> Result<(Image, Option<String>), CliError> {
+    let names = RealDisk.names(dir).map_err(|e| CliError::Failed(format!("cannot read {}: {e}", dir.display())))?;
+    // Snapshot file names sort by offset, so the greatest name is the latest snapshot.
     let Some(name) = names.into_iter().filter(|name| name.ends_with(".checkpoint")).max() else {
         return Ok((Image::default(), None));
     };
     let path = dir.join(&name);
-    let wrong = |e: String| Failure::Failed(format!("{}: {e}", path.display()));
-    let bytes = read_file(&RealDisk, &path, MAX_SNAPSHOT).map_err(|e| wrong(e.to_string()))?.unwrap_or_default();
-    let image = snapshot::decode(&bytes).map_err(|e| wrong(e.to_string()))?;
+    let invalid = |e: String| CliError::Failed(format!("{}: {e}", path.display()));
+    let bytes =
+        read_file(&RealDisk, &path, MAX_SNAPSHOT_BYTES).map_err(|e| invalid(e.to_string()))?.unwrap_or_default();
+    let image = snapshot::decode(&bytes).map_err(|e| invalid(e.to_string()))?;
     Ok((image, Some(name)))
 }

@@ -1,4 +1,4 @@
-//! `chronik perf`: how fast a cluster takes and gives records, seen by one client.
+//! `chronik perf`: measures produce and consume throughput and end-to-end latency from a single client.
 
 use std::time::Duration;
 
@@ -9,79 +9,82 @@ use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::common::{Common, duration};
-use crate::failure::Failure;
+use crate::common::{CommonArgs, parse_duration};
+use crate::error::CliError;
 use crate::produce::{AcksArg, Codec, parse_acks};
 use crate::progress::Progress;
 use crate::report::{Output, Report, print_json};
-use crate::topic::{ask_offsets, partitions_of};
+use crate::topic::{query_offsets, resolve_partitions};
 
 const MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Send records as fast as they are acknowledged
+    /// Measure produce throughput and batch latency
     Produce(Produce),
-    /// Read records as fast as they come
+    /// Measure consume throughput from the beginning of a topic
     Consume(Consume),
-    /// Measure the time from sending a record to having it back, one at a time
+    /// Measure end-to-end latency by producing and consuming one record at a time
     E2e(EndToEnd),
 }
 
 #[derive(Debug, ClapArgs)]
 struct Produce {
+    /// Topic to produce to
     topic: String,
-    /// How many
+    /// Produce this many records
     #[arg(short = 'n', long, default_value_t = 1_000_000)]
     records: u64,
-    /// Bytes of each value
+    /// Use values of this size, in bytes
     #[arg(short, long, default_value_t = 100)]
     size: usize,
-    /// Bytes sent at once
+    /// Send a batch when this many bytes are buffered
     #[arg(long, default_value_t = 512 * 1024)]
     batch_bytes: usize,
-    /// How batches are compressed
+    /// Compress batches with this codec
     #[arg(short = 'z', long, value_enum, default_value_t = Codec::None)]
     codec: Codec,
-    /// Whose acknowledgement is waited for: all, 1, 0
+    /// Wait for these acknowledgments: all, 1 or 0
     #[arg(long, value_parser = parse_acks, default_value = "all")]
     acks: AcksArg,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Consume {
+    /// Topic to consume
     topic: String,
-    /// End after so many [default: at the end of the topic]
+    /// Stop after this many records [default: stop at the end of the topic]
     #[arg(short = 'n', long)]
     records: Option<u64>,
-    /// Fail when nothing came for so long
-    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
+    /// Fail if no record arrives for this duration
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
     timeout: Duration,
 }
 
 #[derive(Debug, ClapArgs)]
 struct EndToEnd {
+    /// Topic to produce to and consume from
     topic: String,
-    /// How many
+    /// Measure this many records
     #[arg(short = 'n', long, default_value_t = 1_000)]
     records: u64,
-    /// Bytes of each value
+    /// Use values of this size, in bytes
     #[arg(short, long, default_value_t = 100)]
     size: usize,
-    /// Whose acknowledgement is waited for: all, 1
+    /// Wait for these acknowledgments: all or 1
     #[arg(long, value_parser = parse_acks, default_value = "all")]
     acks: AcksArg,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let measured = match args.command {
         Command::Produce(produce) => run_produce(&mut client, &produce).await?,
@@ -93,7 +96,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     }
     let mut report = Report::new(&["what", "value"]);
     for (key, value) in measured.as_object().into_iter().flatten() {
-        report.row(vec![json!(key), json!(crate::report::shown(value))]);
+        report.add_row(vec![json!(key), json!(crate::report::format_cell(value))]);
     }
     report.print(Output::Table)
 }
@@ -102,38 +105,40 @@ fn rounded(number: f64) -> Value {
     json!((number * 1000.0).round() / 1000.0)
 }
 
-/// Sorts and takes the usual figures, in milliseconds.
-fn latencies(mut taken: Vec<Duration>) -> [(&'static str, Value); 4] {
-    taken.sort_unstable();
+/// Returns the mean, median, 99th percentile and maximum of the latency samples, in milliseconds.
+fn latency_stats(mut samples: Vec<Duration>) -> [(&'static str, Value); 4] {
+    samples.sort_unstable();
     let ms = |d: Duration| rounded(d.as_secs_f64() * 1000.0);
-    let at = |per_mille: usize| taken.get((taken.len() * per_mille / 1000).min(taken.len().saturating_sub(1)));
-    let mean = taken.iter().sum::<Duration>().checked_div(u32::try_from(taken.len()).unwrap_or(u32::MAX));
-    let shown = |d: Option<Duration>| d.map_or(Value::Null, ms);
+    let quantile =
+        |per_mille: usize| samples.get((samples.len() * per_mille / 1000).min(samples.len().saturating_sub(1)));
+    let mean = samples.iter().sum::<Duration>().checked_div(u32::try_from(samples.len()).unwrap_or(u32::MAX));
+    let to_json = |d: Option<Duration>| d.map_or(Value::Null, ms);
     [
-        ("latency_mean_ms", shown(mean)),
-        ("latency_p50_ms", shown(at(500).copied())),
-        ("latency_p99_ms", shown(at(990).copied())),
-        ("latency_max_ms", shown(taken.last().copied())),
+        ("latency_mean_ms", to_json(mean)),
+        ("latency_p50_ms", to_json(quantile(500).copied())),
+        ("latency_p99_ms", to_json(quantile(990).copied())),
+        ("latency_max_ms", to_json(samples.last().copied())),
     ]
 }
 
-fn rates(records: u64, bytes: u64, took: Duration) -> Value {
-    let seconds = took.as_secs_f64().max(1e-9);
+fn throughput_stats(records: u64, bytes: u64, elapsed: Duration) -> Value {
+    let seconds = elapsed.as_secs_f64().max(1e-9);
     json!({
         "records": records, "bytes": bytes, "seconds": rounded(seconds),
         "records_per_second": rounded(records as f64 / seconds), "mib_per_second": rounded(bytes as f64 / MIB / seconds),
     })
 }
 
-fn with(mut measured: Value, more: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+fn with_fields(mut measured: Value, extra: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
     if let Value::Object(fields) = &mut measured {
-        fields.extend(more.into_iter().map(|(key, value)| (key.to_owned(), value)));
+        fields.extend(extra.into_iter().map(|(key, value)| (key.to_owned(), value)));
     }
     measured
 }
 
-/// Letters that compress about as text does, different in each record.
-fn fill(value: &mut [u8], record: u64) {
+/// Fills a record value with pseudo-random letters seeded by the record number, so that it compresses about as well as
+/// text.
+fn fill_value(value: &mut [u8], record: u64) {
     let mut state = record.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     for byte in value {
         state ^= state << 13;
@@ -143,9 +148,9 @@ fn fill(value: &mut [u8], record: u64) {
     }
 }
 
-async fn flush(client: &mut Client, producer: &mut Producer) -> Result<(), Failure> {
+async fn flush(client: &mut Client, producer: &mut Producer) -> Result<(), CliError> {
     for sent in producer.flush(client).await {
-        sent.result.map_err(|e| Failure::Failed(format!("partition {}: {e}", sent.partition)))?;
+        sent.result.map_err(|e| CliError::Failed(format!("partition {}: {e}", sent.partition)))?;
     }
     Ok(())
 }
@@ -154,39 +159,39 @@ fn options(acks: Acks, codec: Codec) -> ProducerOptions {
     ProducerOptions { acks, codec: codec.into(), idempotent: acks == Acks::All, ..ProducerOptions::default() }
 }
 
-async fn run_produce(client: &mut Client, args: &Produce) -> Result<Value, Failure> {
+async fn run_produce(client: &mut Client, args: &Produce) -> Result<Value, CliError> {
     let mut producer = Producer::open(client, &args.topic, options(args.acks, args.codec)).await?;
     let clock = RealClock::default();
     let progress = Progress::until_done("records");
     let mut value = vec![0; args.size];
-    let mut taken = Vec::new();
-    let (mut since, began) = (0, Instant::now());
+    let mut samples = Vec::new();
+    let (mut batch_records, started) = (0, Instant::now());
     for record in 0..args.records {
-        fill(&mut value, record);
+        fill_value(&mut value, record);
         producer.push(None, clock.wall_ms(), None, Some(&value), &[]);
-        since += 1;
+        batch_records += 1;
         if producer.pending_bytes() >= args.batch_bytes || record + 1 == args.records {
             let sent = Instant::now();
             flush(client, &mut producer).await?;
-            taken.push(sent.elapsed());
-            progress.add(since);
-            since = 0;
+            samples.push(sent.elapsed());
+            progress.add(batch_records);
+            batch_records = 0;
         }
     }
     let bytes = args.records * args.size as u64;
-    Ok(with(rates(args.records, bytes, began.elapsed()), latencies(taken)))
+    Ok(with_fields(throughput_stats(args.records, bytes, started.elapsed()), latency_stats(samples)))
 }
 
-async fn run_consume(client: &mut Client, args: &Consume) -> Result<Value, Failure> {
-    let (partitions, missing) = partitions_of(client, std::slice::from_ref(&args.topic)).await?;
+async fn run_consume(client: &mut Client, args: &Consume) -> Result<Value, CliError> {
+    let (partitions, missing) = resolve_partitions(client, std::slice::from_ref(&args.topic)).await?;
     if let Some((topic, e)) = missing.into_iter().next() {
-        return Err(Failure::Failed(format!("topic {topic}: {e}")));
+        return Err(CliError::Failed(format!("topic {topic}: {e}")));
     }
     let mut fetcher = Fetcher::new(Isolation::ReadUncommitted, FetchLimits::default());
     let mut ends = Vec::new();
-    let last = ask_offsets(client, &partitions, OffsetSpec::Latest).await?;
-    for ((topic, partition), first) in ask_offsets(client, &partitions, OffsetSpec::Earliest).await? {
-        let failed = |e| Failure::Failed(format!("{topic} partition {partition}: {e}"));
+    let last = query_offsets(client, &partitions, OffsetSpec::Latest).await?;
+    for ((topic, partition), first) in query_offsets(client, &partitions, OffsetSpec::Earliest).await? {
+        let failed = |e| CliError::Failed(format!("{topic} partition {partition}: {e}"));
         fetcher.seek(&topic, partition, first.map_err(failed)?);
         let key = (topic, partition);
         if let Some(Ok(end)) = last.get(&key) {
@@ -194,35 +199,40 @@ async fn run_consume(client: &mut Client, args: &Consume) -> Result<Value, Failu
         }
     }
     let progress = Progress::until_done("records");
-    let (mut records, mut bytes, began) = (0u64, 0u64, Instant::now());
-    let mut heard = Instant::now();
+    let (mut records, mut bytes, started) = (0u64, 0u64, Instant::now());
+    let mut last_record_time = Instant::now();
     let is_done = |fetcher: &Fetcher, records: u64| match args.records {
-        Some(wanted) => records >= wanted,
+        Some(limit) => records >= limit,
         None => ends.iter().all(|(key, end)| fetcher.positions().get(key).is_some_and(|position| position >= end)),
     };
     while !is_done(&fetcher, records) {
         for part in fetcher.poll(client).await? {
-            let found = part.result.map_err(|e| Failure::Failed(format!("{} {}: {e}", part.topic, part.partition)))?;
-            if !found.is_empty() {
-                heard = Instant::now();
+            let fetched =
+                part.result.map_err(|e| CliError::Failed(format!("{} {}: {e}", part.topic, part.partition)))?;
+            if !fetched.is_empty() {
+                last_record_time = Instant::now();
             }
-            progress.add(found.len() as u64);
-            records += found.len() as u64;
+            progress.add(fetched.len() as u64);
+            records += fetched.len() as u64;
             let size = |field: &Option<bytes::Bytes>| field.as_ref().map_or(0, |bytes| bytes.len() as u64);
-            bytes += found.iter().map(|record| size(&record.key) + size(&record.value)).sum::<u64>();
+            bytes += fetched.iter().map(|record| size(&record.key) + size(&record.value)).sum::<u64>();
         }
-        if heard.elapsed() > args.timeout {
+        if last_record_time.elapsed() > args.timeout {
             let ms = args.timeout.as_millis();
-            return Err(Failure::Failed(format!("{records} records were read, then none for {ms} ms")));
+            return Err(CliError::Failed(format!(
+                "timed out after consuming {records} records: no record arrived for {ms} ms"
+            )));
         }
     }
-    Ok(rates(records, bytes, began.elapsed()))
+    Ok(throughput_stats(records, bytes, started.elapsed()))
 }
 
-async fn run_e2e(client: &mut Client, args: &EndToEnd) -> Result<Value, Failure> {
+async fn run_e2e(client: &mut Client, args: &EndToEnd) -> Result<Value, CliError> {
     if args.acks == Acks::None {
-        return Err(Failure::Usage(
-            "without acknowledgements there is no offset to wait for: take --acks 1 or all".into(),
+        return Err(CliError::Usage(
+            "end-to-end latency cannot be measured with --acks 0 because the broker returns no offset; use --acks 1 \
+             or --acks all"
+                .into(),
         ));
     }
     let mut producer = Producer::open(client, &args.topic, options(args.acks, Codec::None)).await?;
@@ -231,24 +241,34 @@ async fn run_e2e(client: &mut Client, args: &EndToEnd) -> Result<Value, Failure>
     let mut fetcher = Fetcher::new(Isolation::ReadUncommitted, FetchLimits::default());
     let progress = Progress::until_done("records");
     let mut value = vec![0; args.size];
-    let (mut taken, began) = (Vec::new(), Instant::now());
+    let (mut samples, started) = (Vec::new(), Instant::now());
     for record in 0..args.records {
-        fill(&mut value, record);
+        fill_value(&mut value, record);
         let sent_at = Instant::now();
         producer.push(Some(partition), clock.wall_ms(), None, Some(&value), &[]);
-        let sent = producer.flush(client).await.pop().ok_or_else(|| Failure::Failed("nothing was sent".into()))?;
+        let sent = producer
+            .flush(client)
+            .await
+            .pop()
+            .ok_or_else(|| CliError::Failed("the producer returned no result for the record".into()))?;
         let offset = sent.result?;
         fetcher.seek(&args.topic, partition, offset);
         while fetcher.positions().values().any(|position| *position <= offset) {
             for part in fetcher.poll(client).await? {
-                part.result.map_err(|e| Failure::Failed(format!("partition {partition}: {e}")))?;
+                part.result.map_err(|e| CliError::Failed(format!("partition {partition}: {e}")))?;
             }
             if sent_at.elapsed() > client.options().request_timeout {
-                return Err(Failure::Failed(format!("offset {offset} was acknowledged and cannot be read")));
+                return Err(CliError::Failed(format!(
+                    "the record at offset {offset} was acknowledged but could not be consumed within the request \
+                     timeout"
+                )));
             }
         }
-        taken.push(sent_at.elapsed());
+        samples.push(sent_at.elapsed());
         progress.add(1);
     }
-    Ok(with(rates(args.records, args.records * args.size as u64, began.elapsed()), latencies(taken)))
+    Ok(with_fields(
+        throughput_stats(args.records, args.records * args.size as u64, started.elapsed()),
+        latency_stats(samples),
+    ))
 }

@@ -1,9 +1,9 @@
-//! `chronik produce`: lines of standard input become records.
+//! `chronik produce`: produces each line of standard input as a record.
 
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use chronik_client::{Acks, Client, Produced, Producer, ProducerOptions, Resource, ResourceType};
+use chronik_client::{Acks, Client, ProduceResult, Producer, ProducerOptions, Resource, ResourceType};
 use chronik_env::clock::Clock;
 use chronik_env::real::RealClock;
 use chronik_protocol::batch::Compression;
@@ -12,65 +12,67 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::common::{Common, duration, key_value};
-use crate::failure::Failure;
-use crate::format::delimiter;
-use crate::moment;
+use crate::common::{CommonArgs, parse_duration, parse_key_value};
+use crate::error::CliError;
+use crate::format::unescape_delimiter;
 use crate::progress::Progress;
 use crate::report::{Output, Report, partition_list};
+use crate::timestamp;
 
-/// What is waiting is sent when no line comes for this long.
+/// The time without new input after which buffered records are sent.
 const LINGER: Duration = Duration::from_millis(5);
-/// And when there are so many bytes of it.
+/// The maximum number of bytes to buffer before sending. A lower `max.message.bytes` on the topic reduces it.
 const BATCH_BYTES: usize = 512 * 1024;
-/// What a batch takes beside its records: its header, and the lengths and times of each.
+/// The number of bytes reserved for the batch header and record framing when checking whether another line fits in a
+/// batch.
 const BATCH_OVERHEAD: usize = 128;
-/// The longest line, in bytes.
-const MAX_LINE: usize = 256 << 20;
+/// The maximum length of an input line, in bytes.
+const MAX_LINE_BYTES: usize = 256 << 20;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
+    /// Topic to produce to
     topic: String,
-    /// What stands between key and value of a line; \t and \xHH may be written
+    /// Split each line into key and value at this delimiter. Escapes such as \t and \xHH are supported
     #[arg(short = 'K', long, value_name = "DELIMITER", value_parser = parse_delimiter)]
     key_delimiter: Option<Delimiter>,
-    /// The key of all records
+    /// Use this key for all records
     #[arg(short, long, conflicts_with = "key_delimiter")]
     key: Option<String>,
-    /// A header of all records
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = key_value)]
+    /// Add this header to all records
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     headers: Vec<(String, String)>,
-    /// How batches are compressed
+    /// Compress batches with this codec
     #[arg(short = 'z', long, value_enum, default_value_t = Codec::None)]
     codec: Codec,
-    /// Whose acknowledgement is waited for: all in sync, the leader's (1), nobody's (0)
+    /// Wait for these acknowledgments: all (all in-sync replicas), 1 (the leader only) or 0 (none)
     #[arg(long, value_parser = parse_acks, default_value = "all")]
     acks: AcksArg,
-    /// How long a record may take to be acknowledged, as while no broker leads its partition
-    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "30s")]
+    /// Fail if a record is not acknowledged within this duration, including retries while its partition has no leader
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
     timeout: Duration,
-    /// Where the records go [default: where the key belongs, else anywhere]
+    /// Produce to this partition [default: chosen by key hash, or any partition for records without a key]
     #[arg(short, long)]
     partition: Option<i32>,
-    /// An empty value is null: a tombstone
+    /// Send empty values as null (tombstones)
     #[arg(short = 'Z', long)]
     null: bool,
-    /// The time of all records [default: now]
-    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    /// Use this timestamp for all records [default: the current time]
+    #[arg(long, value_name = "TIME", value_parser = timestamp::parse)]
     timestamp: Option<i64>,
 }
 
-/// Bytes between key and value; a type of its own, since clap would take a `Vec` for several values.
+/// The delimiter between key and value. It is a newtype because clap would treat a plain `Vec` as multiple values.
 #[derive(Clone, Debug)]
 pub struct Delimiter(pub Vec<u8>);
 
 fn parse_delimiter(text: &str) -> Result<Delimiter, String> {
-    delimiter(text).map(Delimiter)
+    unescape_delimiter(text).map(Delimiter)
 }
 
-/// [`Acks`] as clap reads it.
+/// The type of the `--acks` flag.
 pub type AcksArg = Acks;
 
 pub fn parse_acks(text: &str) -> Result<Acks, String> {
@@ -78,7 +80,7 @@ pub fn parse_acks(text: &str) -> Result<Acks, String> {
         "all" | "-1" => Acks::All,
         "1" => Acks::Leader,
         "0" => Acks::None,
-        other => return Err(format!("{other:?} is none of all, -1, 1, 0")),
+        other => return Err(format!("invalid acks value {other:?}: expected all, -1, 1 or 0")),
     })
 }
 
@@ -103,33 +105,33 @@ impl From<Codec> for Compression {
     }
 }
 
-/// How a line becomes a record.
+/// The rules for converting an input line to a record.
 #[derive(Debug, Default)]
-pub struct LineShape {
+pub struct LineFormat {
     pub key_delimiter: Option<Vec<u8>>,
     pub key: Option<Vec<u8>>,
     pub headers: Vec<(String, Vec<u8>)>,
-    /// What stands between the headers, the key and the value where each line has headers of its own.
+    /// The delimiters for parsing headers at the start of each line, or `None` if lines have no headers.
     pub header_delimiters: Option<HeaderDelimiters>,
     pub partition: Option<i32>,
-    /// An empty value is null.
+    /// Whether an empty value is sent as null.
     pub empty_is_null: bool,
-    /// This text is null, as key, value or header.
+    /// The text that represents null in a key, value or header value.
     pub null_marker: Option<Vec<u8>>,
-    /// Lines without a delimiter are values without a key, not errors.
+    /// Whether a line may lack the key or header delimiter. If `false`, such a line is an error.
     pub key_optional: bool,
     pub timestamp_ms: Option<i64>,
 }
 
-/// `h1:v1,h2:v2<TAB>key<TAB>value`, with Kafka's defaults.
+/// The delimiters of the header section of a line. With Kafka's defaults, a line is `h1:v1,h2:v2<TAB>key<TAB>value`.
 #[derive(Clone, Debug)]
 pub struct HeaderDelimiters {
-    pub after: Vec<u8>,
-    pub between: Vec<u8>,
-    pub key: Vec<u8>,
+    pub terminator: Vec<u8>,
+    pub separator: Vec<u8>,
+    pub key_separator: Vec<u8>,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let acks: Acks = args.acks;
     let options = ProducerOptions {
@@ -139,7 +141,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         delivery_timeout: args.timeout,
         ..ProducerOptions::default()
     };
-    let shape = LineShape {
+    let format = LineFormat {
         key_delimiter: args.key_delimiter.map(|d| d.0),
         key: args.key.map(String::into_bytes),
         headers: args.headers.into_iter().map(|(key, value)| (key, value.into_bytes())).collect(),
@@ -147,9 +149,9 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         empty_is_null: args.null,
         key_optional: true,
         timestamp_ms: args.timestamp,
-        ..LineShape::default()
+        ..LineFormat::default()
     };
-    let mut lines = Lines::new(&mut client, &args.topic, options, shape).await?;
+    let mut lines = LineProducer::new(&mut client, &args.topic, options, format).await?;
     let result = lines.send_all(tokio::io::stdin()).await;
     if args.common.output == Output::Table {
         return result;
@@ -157,65 +159,73 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let mut report = lines.report(&args.topic);
     if let Err(failure) = result {
         eprintln!("chronik: {failure}");
-        report.failed_because(vec![json!(args.topic)], &failure.to_string());
+        report.add_failure(vec![json!(args.topic)], &failure.to_string());
     }
     report.print(Output::Json)
 }
 
-/// Sends lines as records.
-pub struct Lines<'a> {
+/// A producer that reads lines and sends each as a record.
+pub struct LineProducer<'a> {
     client: &'a mut Client,
     producer: Producer,
-    shape: LineShape,
+    format: LineFormat,
     clock: RealClock,
     progress: Progress,
-    /// By partition: records and the first one's offset.
+    /// The number of acknowledged records and the offset of the first one, by partition.
     sent: BTreeMap<i32, (usize, i64)>,
-    /// By reason: records that were not acknowledged, and their partitions.
-    lost: BTreeMap<String, (usize, BTreeSet<i32>)>,
+    /// The number of unacknowledged records and their partitions, by error message.
+    failed: BTreeMap<String, (usize, BTreeSet<i32>)>,
     line_number: usize,
-    /// Bytes of one batch.
+    /// The number of buffered bytes at which a batch is sent.
     batch_bytes: usize,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LineProducer<'a> {
     pub async fn new(
         client: &'a mut Client,
         topic: &str,
         options: ProducerOptions,
-        shape: LineShape,
-    ) -> Result<Self, Failure> {
+        format: LineFormat,
+    ) -> Result<Self, CliError> {
         let producer = Producer::open(client, topic, options).await?;
-        if let Some(partition) = shape.partition.filter(|p| producer.topic().partition(*p).is_none()) {
+        if let Some(partition) = format.partition.filter(|p| producer.topic().partition(*p).is_none()) {
             let count = producer.topic().partitions.len();
-            return Err(Failure::Failed(format!("topic {topic} has no partition {partition}, only {count}")));
+            return Err(CliError::Failed(format!(
+                "topic {topic} has no partition {partition}: its partition count is {count}"
+            )));
         }
         let progress = Progress::new("records sent");
         let (sent, lost, clock) = (BTreeMap::new(), BTreeMap::new(), RealClock::default());
-        let batch_bytes = batch_bytes(client, topic).await;
-        Ok(Lines { client, producer, shape, clock, progress, sent, lost, line_number: 0, batch_bytes })
+        let batch_bytes = max_batch_bytes(client, topic).await;
+        Ok(LineProducer { client, producer, format, clock, progress, sent, failed: lost, line_number: 0, batch_bytes })
     }
 
-    /// Until the end of the input. A last line needs no line feed.
+    /// Sends every line of `input` and waits for the results. The last line does not need a trailing newline.
     ///
     /// # Errors
-    /// The first that occurs, or which records were not acknowledged. The lines before it are sent all the same.
-    pub async fn send_all(&mut self, input: impl AsyncRead + Unpin) -> Result<(), Failure> {
+    ///
+    /// Fails if the input cannot be read or parsed, or if any records are not acknowledged. The lines before an input
+    /// error are still sent.
+    pub async fn send_all(&mut self, input: impl AsyncRead + Unpin) -> Result<(), CliError> {
         let read = self.read_all(input).await;
-        let done = self.producer.flush(self.client).await;
-        // With all that was lost by now, of which reading may have met a part.
-        self.take(done).and(read)
+        let results = self.producer.flush(self.client).await;
+        // The delivery error takes precedence because it lists all failed records, including any that already stopped
+        // the read loop.
+        self.record_results(results).and(read)
     }
 
-    async fn read_all(&mut self, mut input: impl AsyncRead + Unpin) -> Result<(), Failure> {
+    async fn read_all(&mut self, mut input: impl AsyncRead + Unpin) -> Result<(), CliError> {
         let mut buffer = BytesMut::new();
         loop {
-            if buffer.len() > MAX_LINE {
-                return Err(Failure::Failed(format!("line {} is longer than {MAX_LINE} bytes", self.line_number + 1)));
+            if buffer.len() > MAX_LINE_BYTES {
+                return Err(CliError::Failed(format!(
+                    "line {} exceeds the maximum length of {MAX_LINE_BYTES} bytes",
+                    self.line_number + 1
+                )));
             }
             buffer.reserve(64 * 1024);
             let read = input.read_buf(&mut buffer);
-            let read = match self.producer.is_settled() {
+            let read = match self.producer.is_idle() {
                 true => read.await?,
                 false => match tokio::time::timeout(LINGER, read).await {
                     Ok(read) => read?,
@@ -240,81 +250,83 @@ impl<'a> Lines<'a> {
         Ok(())
     }
 
-    async fn push(&mut self, line: &[u8]) -> Result<(), Failure> {
+    async fn push(&mut self, line: &[u8]) -> Result<(), CliError> {
         let pending = self.producer.pending_bytes();
         if pending > 0 && pending + line.len() + BATCH_OVERHEAD > self.batch_bytes {
             self.send().await?;
         }
         self.line_number += 1;
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let place = || format!("on line number {}: '{}'", self.line_number, String::from_utf8_lossy(line));
-        let parsed = self.shape.parse(line).map_err(|e| Failure::Failed(format!("{e} {}", place())))?;
-        let timestamp_ms = self.shape.timestamp_ms.unwrap_or_else(|| self.clock.wall_ms());
-        let fixed = self.shape.headers.iter().map(|(key, value)| (key.as_str(), Some(value.as_slice())));
+        let location = || format!("on line number {}: '{}'", self.line_number, String::from_utf8_lossy(line));
+        let parsed = self.format.parse(line).map_err(|e| CliError::Failed(format!("{e} {}", location())))?;
+        let timestamp_ms = self.format.timestamp_ms.unwrap_or_else(|| self.clock.wall_ms());
+        let fixed = self.format.headers.iter().map(|(key, value)| (key.as_str(), Some(value.as_slice())));
         let headers: Vec<_> = fixed.chain(parsed.headers.iter().map(|(key, value)| (key.as_str(), *value))).collect();
-        self.producer.push(self.shape.partition, timestamp_ms, parsed.key, parsed.value, &headers);
+        self.producer.push(self.format.partition, timestamp_ms, parsed.key, parsed.value, &headers);
         Ok(())
     }
 
-    async fn send(&mut self) -> Result<(), Failure> {
-        let done = self.producer.send(self.client).await;
-        self.take(done)
+    async fn send(&mut self) -> Result<(), CliError> {
+        let results = self.producer.send(self.client).await;
+        self.record_results(results)
     }
 
-    /// Counts what is settled. An error names all that was lost so far.
-    fn take(&mut self, done: Vec<Produced>) -> Result<(), Failure> {
-        for Produced { partition, records, result } in done {
+    /// Adds completed batches to the totals. If any record has failed so far, returns an error that lists all failures.
+    fn record_results(&mut self, results: Vec<ProduceResult>) -> Result<(), CliError> {
+        for ProduceResult { partition, records, result } in results {
             match result {
                 Ok(offset) => {
                     self.sent.entry(partition).or_insert((0, offset)).0 += records;
                     self.progress.add(records as u64);
                 }
                 Err(e) => {
-                    let (lost, partitions) = self.lost.entry(e.to_string()).or_default();
-                    *lost += records;
+                    let (count, partitions) = self.failed.entry(e.to_string()).or_default();
+                    *count += records;
                     partitions.insert(partition);
                 }
             }
         }
-        let told = self.lost.iter().map(|(reason, (records, partitions))| {
+        let messages = self.failed.iter().map(|(reason, (records, partitions))| {
             let partitions = partition_list(&partitions.iter().copied().collect::<Vec<_>>());
             format!("{records} records for {partitions} were not acknowledged: {reason}")
         });
-        let told: Vec<String> = told.collect();
-        if told.is_empty() { Ok(()) } else { Err(Failure::Failed(told.join("; "))) }
+        let messages: Vec<String> = messages.collect();
+        if messages.is_empty() { Ok(()) } else { Err(CliError::Failed(messages.join("; "))) }
     }
 
-    /// What was stored.
+    /// Returns a report of the acknowledged records in each partition.
     pub fn report(&self, topic: &str) -> Report {
         let mut report = Report::new(&["topic", "partition", "records", "first_offset"]);
         for (partition, (records, offset)) in &self.sent {
-            report.row(vec![json!(topic), json!(partition), json!(records), json!(offset)]);
+            report.add_row(vec![json!(topic), json!(partition), json!(records), json!(offset)]);
         }
         report
     }
 }
 
-/// As much as the topic takes at once, where it tells.
-async fn batch_bytes(client: &mut Client, topic: &str) -> usize {
+/// Returns the batch size limit: the topic's `max.message.bytes`, capped at [`BATCH_BYTES`]. Uses the cap if the config
+/// cannot be read.
+async fn max_batch_bytes(client: &mut Client, topic: &str) -> usize {
     const KEY: &str = "max.message.bytes";
     let resource = Resource { kind: ResourceType::Topic, name: topic.to_owned() };
-    let told = client.describe_configs(&resource, Some(&[KEY.to_owned()])).await;
-    let value = told.ok().and_then(|entries| entries.into_iter().find(|entry| entry.name == KEY)?.value?.parse().ok());
+    let configs = client.describe_configs(&resource, Some(&[KEY.to_owned()])).await;
+    let value =
+        configs.ok().and_then(|entries| entries.into_iter().find(|entry| entry.name == KEY)?.value?.parse().ok());
     value.unwrap_or(BATCH_BYTES).min(BATCH_BYTES)
 }
 
-/// A line taken apart.
+/// The key, value and headers parsed from one input line.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Parsed<'l> {
+pub struct ParsedLine<'l> {
     pub key: Option<&'l [u8]>,
     pub value: Option<&'l [u8]>,
     pub headers: Vec<(String, Option<&'l [u8]>)>,
 }
 
-impl LineShape {
-    pub fn parse<'l>(&'l self, line: &'l [u8]) -> Result<Parsed<'l>, String> {
+impl LineFormat {
+    pub fn parse<'l>(&'l self, line: &'l [u8]) -> Result<ParsedLine<'l>, String> {
         let (headers, rest) = match &self.header_delimiters {
-            Some(delimiters) => self.headers_of(delimiters, line)?,
+            Some(delimiters) => self.parse_headers(delimiters, line)?,
             None => (Vec::new(), line),
         };
         let (key, value) = match &self.key_delimiter {
@@ -326,7 +338,7 @@ impl LineShape {
             },
         };
         let value = self.unless_null(value).filter(|value| !(self.empty_is_null && value.is_empty()));
-        Ok(Parsed { key: key.and_then(|key| self.unless_null(key)), value, headers })
+        Ok(ParsedLine { key: key.and_then(|key| self.unless_null(key)), value, headers })
     }
 
     fn unless_null<'l>(&self, field: &'l [u8]) -> Option<&'l [u8]> {
@@ -334,27 +346,27 @@ impl LineShape {
     }
 
     #[allow(clippy::type_complexity)]
-    fn headers_of<'l>(
+    fn parse_headers<'l>(
         &self,
         delimiters: &HeaderDelimiters,
         line: &'l [u8],
     ) -> Result<(Vec<(String, Option<&'l [u8]>)>, &'l [u8]), String> {
-        let (text, rest) = match split_once(line, &delimiters.after) {
+        let (text, rest) = match split_once(line, &delimiters.terminator) {
             Some(split) => split,
             None if self.key_optional => return Ok((Vec::new(), line)),
             None => return Err("No headers delimiter found".into()),
         };
         let mut headers = Vec::new();
-        let mut left = Some(text).filter(|text| !text.is_empty());
-        while let Some(text) = left {
-            let (one, after) = match split_once(text, &delimiters.between) {
-                Some((one, after)) => (one, Some(after)),
+        let mut remaining = Some(text).filter(|text| !text.is_empty());
+        while let Some(text) = remaining {
+            let (header, after) = match split_once(text, &delimiters.separator) {
+                Some((header, after)) => (header, Some(after)),
                 None => (text, None),
             };
-            let (key, value) = split_once(one, &delimiters.key).ok_or("No header key separator found")?;
-            let key = std::str::from_utf8(key).map_err(|_| "A header's key that is not UTF-8 found")?;
+            let (key, value) = split_once(header, &delimiters.key_separator).ok_or("No header key separator found")?;
+            let key = std::str::from_utf8(key).map_err(|_| "Invalid UTF-8 in header key")?;
             headers.push((key.to_owned(), self.unless_null(value)));
-            left = after;
+            remaining = after;
         }
         Ok((headers, rest))
     }
@@ -370,29 +382,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_become_keys_and_values() {
-        let shape = LineShape { key_delimiter: Some(b": ".to_vec()), key_optional: true, ..LineShape::default() };
-        let parsed = shape.parse(b"key: value: more").expect("a line");
+    fn lines_are_split_into_key_and_value() {
+        let format = LineFormat { key_delimiter: Some(b": ".to_vec()), key_optional: true, ..LineFormat::default() };
+        let parsed = format.parse(b"key: value: more").expect("the line should parse");
         assert_eq!((parsed.key, parsed.value), (Some(&b"key"[..]), Some(&b"value: more"[..])));
-        assert_eq!(shape.parse(b"no delimiter").expect("a line").key, None);
-        let strict = LineShape { key_optional: false, ..shape };
+        assert_eq!(format.parse(b"no delimiter").expect("the line should parse").key, None);
+        let strict = LineFormat { key_optional: false, ..format };
         assert!(strict.parse(b"no delimiter").is_err());
-        let tombstones = LineShape { key_delimiter: Some(b"\t".to_vec()), empty_is_null: true, ..LineShape::default() };
-        assert_eq!(tombstones.parse(b"key\t").expect("a line").value, None);
+        let tombstones =
+            LineFormat { key_delimiter: Some(b"\t".to_vec()), empty_is_null: true, ..LineFormat::default() };
+        assert_eq!(tombstones.parse(b"key\t").expect("the line should parse").value, None);
     }
 
     #[test]
-    fn headers_and_null_as_kafkas_console_producer_reads_them() {
-        let delimiters = HeaderDelimiters { after: b"\t".into(), between: b",".into(), key: b":".into() };
-        let shape = LineShape {
+    fn headers_and_null_marker_parse_as_in_kafka() {
+        let delimiters =
+            HeaderDelimiters { terminator: b"\t".into(), separator: b",".into(), key_separator: b":".into() };
+        let format = LineFormat {
             key_delimiter: Some(b"\t".to_vec()),
             header_delimiters: Some(delimiters),
             null_marker: Some(b"NULL".to_vec()),
-            ..LineShape::default()
+            ..LineFormat::default()
         };
-        let parsed = shape.parse(b"h1:v1,h2:NULL\tkey\tNULL").expect("a line");
+        let parsed = format.parse(b"h1:v1,h2:NULL\tkey\tNULL").expect("the line should parse");
         assert_eq!(parsed.headers, [("h1".to_owned(), Some(&b"v1"[..])), ("h2".to_owned(), None)]);
         assert_eq!((parsed.key, parsed.value), (Some(&b"key"[..]), None));
-        assert!(shape.parse(b"h1\tkey\tvalue").is_err());
+        assert!(format.parse(b"h1\tkey\tvalue").is_err());
     }
 }

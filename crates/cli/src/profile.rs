@@ -1,39 +1,45 @@
-//! Profiles: where a cluster is and how to log in there, in a file that nobody else may read.
+//! Client profiles: properties files that contain a cluster's address and credentials, and that only their owner may
+//! access.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::settings::{self, Settings};
 
-/// Within the home directory.
-const DIRECTORY: &str = ".config/chronik";
+/// The directory of named profiles, relative to the home directory.
+const PROFILE_DIR: &str = ".config/chronik";
 const EXTENSION: &str = "properties";
 
-/// Of the profile with this name, or at this path.
-pub fn settings(name: &str) -> Result<Settings, Failure> {
-    let path = path_of(name)?;
+/// Loads the client settings of a profile, given by name or path. Fails if the file has any group or other permissions.
+pub fn load(name: &str) -> Result<Settings, CliError> {
+    let path = resolve_path(name)?;
     let metadata = path.metadata().map_err(|e| match e.kind() {
-        io::ErrorKind::NotFound => Failure::Usage(format!("there is no profile {name}: no file {}", path.display())),
-        _ => Failure::Usage(format!("cannot read {}: {e}", path.display())),
+        io::ErrorKind::NotFound => {
+            CliError::Usage(format!("profile {name} not found: {} does not exist", path.display()))
+        }
+        _ => CliError::Usage(format!("cannot read {}: {e}", path.display())),
     })?;
     if metadata.is_file() && metadata.permissions().mode() & 0o077 != 0 {
         let path = path.display();
-        return Err(Failure::Usage(format!(
-            "others may read the profile {path}, or write to it. This mends it: chmod 600 {path}"
+        return Err(CliError::Usage(format!(
+            "the profile {path} is accessible to other users; restrict its permissions with: chmod 600 {path}"
         )));
     }
-    settings::of_file(&path)
+    settings::load_file(&path)
 }
 
-fn path_of(name: &str) -> Result<PathBuf, Failure> {
+fn resolve_path(name: &str) -> Result<PathBuf, CliError> {
     let path = Path::new(name);
     if name.contains('/') || path.extension().is_some_and(|extension| extension == EXTENSION) {
         return Ok(path.to_owned());
     }
     let home = std::env::home_dir().ok_or_else(|| {
-        Failure::Usage(format!("--profile {name}: there is no home directory; name the file by its path"))
+        CliError::Usage(format!(
+            "cannot locate profile {name} because the home directory is unknown; pass the path of the file to \
+             --profile"
+        ))
     })?;
-    Ok(home.join(DIRECTORY).join(format!("{name}.{EXTENSION}")))
+    Ok(home.join(PROFILE_DIR).join(format!("{name}.{EXTENSION}")))
 }

@@ -1,32 +1,34 @@
-//! Progress of long work, on standard error and only where a person sees it.
+//! A progress indicator for long-running commands, shown on standard error only if that is a terminal.
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// A running count. It vanishes when dropped.
+/// A running counter that is cleared from the terminal when dropped.
 pub struct Progress(ProgressBar);
 
 impl Progress {
-    /// Nothing is shown unless standard error is a terminal and standard output is not: both would be mixed up.
-    pub fn new(what: &'static str) -> Self {
-        let shown = std::io::stderr().is_terminal() && !std::io::stdin().is_terminal();
-        Progress::shown(what, shown)
+    /// Creates a counter for a command that reads standard input. It is shown only if standard error is a terminal and
+    /// standard input is not, so that it does not interfere with typing.
+    pub fn new(label: &'static str) -> Self {
+        let visible = std::io::stderr().is_terminal() && !std::io::stdin().is_terminal();
+        Progress::with_visibility(label, visible)
     }
 
-    /// For commands that print only at their end.
-    pub fn until_done(what: &'static str) -> Self {
-        Progress::shown(what, std::io::stderr().is_terminal())
+    /// Creates a counter for a command that prints its output only when it finishes. It is shown if standard error is a
+    /// terminal.
+    pub fn until_done(label: &'static str) -> Self {
+        Progress::with_visibility(label, std::io::stderr().is_terminal())
     }
 
-    fn shown(what: &'static str, shown: bool) -> Self {
+    fn with_visibility(label: &'static str, shown: bool) -> Self {
         let target = if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         let bar = ProgressBar::with_draw_target(None, target);
         if let Ok(style) = ProgressStyle::with_template("{human_pos} {msg} ({per_sec}, {elapsed})") {
             bar.set_style(style);
         }
-        bar.set_message(what);
+        bar.set_message(label);
         if shown {
             bar.enable_steady_tick(Duration::from_millis(250));
         }

@@ -1,4 +1,4 @@
-//! `chronik ready`: whether a broker answers, at once or within a time.
+//! `chronik ready`: checks whether a broker serves Metadata requests, optionally retrying until a deadline.
 
 use std::time::Duration;
 
@@ -7,54 +7,54 @@ use clap::Args as ClapArgs;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Common, duration};
-use crate::failure::Failure;
-use crate::report::{Output, line, print_json};
+use crate::common::{CommonArgs, parse_duration};
+use crate::error::CliError;
+use crate::report::{Output, print_json, print_line};
 
-/// Between questions.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// The interval between readiness checks.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
-    /// Keep asking for so long [default: ask once]
-    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s", hide_default_value = true)]
+    pub common: CommonArgs,
+    /// Retry for up to this duration [default: check once]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0s", hide_default_value = true)]
     wait: Duration,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
-    let began = Instant::now();
-    let deadline = began + args.wait;
+    let started = Instant::now();
+    let deadline = started + args.wait;
     loop {
-        let patience = deadline.saturating_duration_since(Instant::now()).max(Duration::from_secs(1));
-        let failed = match tokio::time::timeout(patience, ask(&mut client)).await {
+        let attempt_timeout = deadline.saturating_duration_since(Instant::now()).max(Duration::from_secs(1));
+        let reason = match tokio::time::timeout(attempt_timeout, probe(&mut client)).await {
             Ok(Ok((cluster_id, brokers))) => {
-                let after_ms = began.elapsed().as_millis() as u64;
+                let after_ms = started.elapsed().as_millis() as u64;
                 return match args.common.output {
                     Output::Json => print_json(
                         &json!({ "ready": true, "cluster_id": cluster_id, "brokers": brokers, "after_ms": after_ms }),
                     ),
-                    Output::Table => line(&format!("ready: cluster {cluster_id}, {brokers} brokers")),
+                    Output::Table => print_line(&format!("ready: cluster {cluster_id}, {brokers} brokers")),
                 };
             }
             Ok(Err(e)) => e.to_string(),
-            Err(_) => "no answer in time".to_owned(),
+            Err(_) => "timed out waiting for the broker to respond".to_owned(),
         };
-        if Instant::now() + AGAIN_AFTER > deadline {
-            return Err(Failure::Failed(format!("not ready after {} ms: {failed}", began.elapsed().as_millis())));
+        if Instant::now() + RETRY_INTERVAL > deadline {
+            return Err(CliError::Failed(format!("not ready after {} ms: {reason}", started.elapsed().as_millis())));
         }
         client.disconnect();
-        sleep(AGAIN_AFTER).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// The cluster id and how many brokers there are.
-async fn ask(client: &mut Client) -> Result<(String, usize), ClientError> {
+/// Requests metadata and returns the cluster ID and the number of brokers. Fails if no broker is listed.
+async fn probe(client: &mut Client) -> Result<(String, usize), ClientError> {
     let metadata = client.metadata(Some(&[]), false).await?;
     match metadata.brokers.len() {
-        0 => Err(ClientError::Unanswered("Metadata")),
+        0 => Err(ClientError::IncompleteResponse("Metadata")),
         brokers => Ok((metadata.cluster_id.unwrap_or_default(), brokers)),
     }
 }

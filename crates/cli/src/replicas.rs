@@ -1,17 +1,20 @@
-//! Who is to hold partitions: chosen by the rule by which the cluster places new ones.
+//! Plans replica reassignments, using the same placement algorithm that the controller uses for new partitions.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, ClientError, Metadata, PartitionInfo, Reassignment};
-use chronik_metadata::image::Load;
-use chronik_metadata::placement::{Candidate, Placement, PlacementError};
+use chronik_metadata::image::BrokerLoad;
+use chronik_metadata::placement::{BrokerCandidate, PlacementError, ReplicaPlacer};
 use chronik_protocol::messages::DescribeLogDirsRequest;
 
 use crate::node::{is_drained, partitions};
 
-/// The nodes, what they hold, and whether they take more.
-pub async fn candidates(client: &mut Client, metadata: &Metadata) -> Result<Vec<Candidate>, ClientError> {
-    let mut loads = BTreeMap::<i32, Load>::new();
+/// Returns each registered node with its replica and leader counts, and whether it can accept new replicas.
+pub async fn placement_candidates(
+    client: &mut Client,
+    metadata: &Metadata,
+) -> Result<Vec<BrokerCandidate>, ClientError> {
+    let mut loads = BTreeMap::<i32, BrokerLoad>::new();
     for (_, partition) in partitions(metadata) {
         for id in &partition.replicas {
             loads.entry(*id).or_default().replicas += 1;
@@ -20,10 +23,10 @@ pub async fn candidates(client: &mut Client, metadata: &Metadata) -> Result<Vec<
     }
     let mut candidates = Vec::new();
     for node in client.nodes().await? {
-        candidates.push(Candidate {
+        candidates.push(BrokerCandidate {
             id: node.id,
             load: loads.get(&node.id).copied().unwrap_or_default(),
-            // What is moved has to arrive.
+            // A fenced node cannot copy data, so a reassignment to it would not complete.
             is_available: !node.is_fenced && !is_drained(client, node.id).await,
             is_fenced: node.is_fenced,
             rack: node.rack,
@@ -32,7 +35,7 @@ pub async fn candidates(client: &mut Client, metadata: &Metadata) -> Result<Vec<
     Ok(candidates)
 }
 
-/// The bytes of each partition that a node holds; nothing where it does not tell.
+/// Returns the size in bytes of each partition on a node. Returns an empty map if the DescribeLogDirs request fails.
 pub async fn log_sizes(client: &mut Client, node: i32) -> BTreeMap<(String, i32), u64> {
     let request = DescribeLogDirsRequest::default().with_topics(None);
     let Ok(connection) = client.broker(node).await else { return BTreeMap::new() };
@@ -47,35 +50,36 @@ pub async fn log_sizes(client: &mut Client, node: i32) -> BTreeMap<(String, i32)
     sizes.collect()
 }
 
-/// The partitions of a cluster, and where there is room for more replicas.
-pub struct Replicas {
-    placement: Placement,
-    /// The partitions whose replicas are changing, and which go.
+/// A planner that chooses target replicas from the load of each node and the reassignments in progress.
+pub struct ReplicaPlanner {
+    placement: ReplicaPlacer,
+    /// The replicas being removed, for each partition with a reassignment in progress.
     removing: BTreeMap<(String, i32), Vec<i32>>,
 }
 
-impl Replicas {
-    pub async fn of(client: &mut Client, metadata: &Metadata) -> Result<Self, ClientError> {
-        let placement = Placement::new(candidates(client, metadata).await?.into_iter());
+impl ReplicaPlanner {
+    pub async fn load(client: &mut Client, metadata: &Metadata) -> Result<Self, ClientError> {
+        let placement = ReplicaPlacer::new(placement_candidates(client, metadata).await?.into_iter());
         let moving = client.reassignments().await?.into_iter();
         let removing = moving.map(|Reassignment { topic, partition, removing, .. }| ((topic, partition), removing));
-        Ok(Replicas { placement, removing: removing.collect() })
+        Ok(ReplicaPlanner { placement, removing: removing.collect() })
     }
 
-    /// Whether the replicas of a partition are changing.
-    pub fn are_moving(&self, topic: &str, partition: i32) -> bool {
+    /// Returns whether a partition has a reassignment in progress.
+    pub fn is_reassigning(&self, topic: &str, partition: i32) -> bool {
         self.removing.contains_key(&(topic.to_owned(), partition))
     }
 
-    /// The replicas that a partition has once nothing is under way any more.
+    /// Returns the replicas that a partition will have after any reassignment in progress completes.
     pub fn target(&self, topic: &str, partition: &PartitionInfo) -> Vec<i32> {
-        let going = self.removing.get(&(topic.to_owned(), partition.index));
-        let stays = |id: &&i32| going.is_none_or(|going| !going.contains(id));
+        let removing = self.removing.get(&(topic.to_owned(), partition.index));
+        let stays = |id: &&i32| removing.is_none_or(|removing| !removing.contains(id));
         partition.replicas.iter().filter(stays).copied().collect()
     }
 
-    /// So many replicas, those of now first. Of too many those go first that are not in sync, then the last.
-    pub fn resized(
+    /// Returns the target replicas for a new replication factor, with existing replicas first. When shrinking, drops
+    /// out-of-sync replicas first, then replicas from the end of the list.
+    pub fn resize(
         &mut self,
         topic: &str,
         partition: &PartitionInfo,
@@ -83,14 +87,15 @@ impl Replicas {
     ) -> Result<Vec<i32>, PlacementError> {
         let mut kept = self.target(topic, partition);
         while kept.len() > replication_factor {
-            let lags = kept.iter().rposition(|id| !partition.isr.contains(id));
-            kept.remove(lags.unwrap_or(kept.len() - 1));
+            let out_of_sync = kept.iter().rposition(|id| !partition.isr.contains(id));
+            kept.remove(out_of_sync.unwrap_or(kept.len() - 1));
         }
         self.placement.place(&kept, replication_factor)
     }
 
-    /// As many replicas as now, without one on `node`. `None` where it holds none.
-    pub fn without(
+    /// Returns the target replicas with `node` replaced by another node. Returns `None` if the partition has no replica
+    /// on `node` or is already moving off it.
+    pub fn replace_node(
         &mut self,
         topic: &str,
         partition: &PartitionInfo,

@@ -1,4 +1,4 @@
-//! What a command tells: rows, as a table for people or JSON for programs.
+//! Command output: rows that are printed as a table or as JSON, with an optional error for each row.
 
 use std::io::{self, Write};
 
@@ -6,16 +6,20 @@ use chronik_client::ApiError;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Map, Value, json};
 
-use crate::failure::Failure;
+use crate::error::CliError;
 
+/// The output format of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
+    /// Human-readable table
     #[default]
     Table,
+    /// Machine-readable JSON
     Json,
 }
 
-/// Rows of one shape. In JSON an array of objects, whose `error` is null or says what is wrong with the row's item.
+/// The result rows of a command, one for each item such as a topic or partition. In JSON, each row is an object whose
+/// `error` field is null or describes the item's failure.
 pub struct Report {
     columns: &'static [&'static str],
     rows: Vec<Row>,
@@ -24,54 +28,60 @@ pub struct Report {
 struct Row {
     cells: Vec<Value>,
     error: Option<Value>,
-    /// How many of the cells name the item.
-    named_by: usize,
-    /// Whether there is more to show than a name.
-    is_whole: bool,
+    /// The number of leading cells that identify the item in an error message.
+    id_cells: usize,
+    /// Whether the row has data for all columns. Rows of failed items do not, and are omitted from the table.
+    has_data: bool,
 }
 
 impl Report {
+    /// Creates an empty report. The column names are used as JSON keys and, in uppercase, as table headers.
     pub fn new(columns: &'static [&'static str]) -> Self {
         Report { columns, rows: Vec::new() }
     }
 
-    pub fn row(&mut self, cells: Vec<Value>) {
-        debug_assert_eq!(cells.len(), self.columns.len(), "a cell for each column");
-        self.rows.push(Row { cells, error: None, named_by: 1, is_whole: true });
+    /// Appends a row for a successful item. `cells` must contain one value for each column.
+    pub fn add_row(&mut self, cells: Vec<Value>) {
+        debug_assert_eq!(cells.len(), self.columns.len(), "a row must have one cell for each column");
+        self.rows.push(Row { cells, error: None, id_cells: 1, has_data: true });
     }
 
-    /// The last row's item, which its first cell names, is there and not well.
-    pub fn is_not_well(&mut self, reason: &str) {
+    /// Attaches an error to the last row. The row stays in the table but counts as a failure.
+    pub fn mark_unhealthy(&mut self, reason: &str) {
         if let Some(row) = self.rows.last_mut() {
             row.error = Some(reason_json(reason));
         }
     }
 
-    /// An item that failed. `cells` are those that name it; the others are null.
-    pub fn failed(&mut self, cells: Vec<Value>, error: &ApiError) {
+    /// Appends a row for an item that failed with a Kafka error. `cells` are the leading cells that identify the item;
+    /// the remaining cells are null.
+    pub fn add_api_error(&mut self, cells: Vec<Value>, error: &ApiError) {
         self.push_failed(cells, error_json(error));
     }
 
-    /// An item that failed for a reason that has no code.
-    pub fn failed_because(&mut self, cells: Vec<Value>, reason: &str) {
+    /// Appends a row for an item that failed without a Kafka error code. `cells` are the leading cells that identify
+    /// the item.
+    pub fn add_failure(&mut self, cells: Vec<Value>, reason: &str) {
         self.push_failed(cells, reason_json(reason));
     }
 
     fn push_failed(&mut self, mut cells: Vec<Value>, error: Value) {
-        let named_by = cells.len();
+        let id_cells = cells.len();
         cells.resize(self.columns.len(), Value::Null);
-        self.rows.push(Row { cells, error: Some(error), named_by, is_whole: false });
+        self.rows.push(Row { cells, error: Some(error), id_cells, has_data: false });
     }
 
+    /// Returns whether the report has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Prints the rows.
+    /// Prints the report to standard output. In table format, the errors of failed items go to standard error.
     ///
     /// # Errors
-    /// Some items failed: [`Failure::Items`].
-    pub fn print(self, output: Output) -> Result<(), Failure> {
+    ///
+    /// Returns [`CliError::ItemsFailed`] if any row has an error, or [`CliError::Io`] if the output cannot be written.
+    pub fn print(self, output: Output) -> Result<(), CliError> {
         let mut out = io::stdout().lock();
         match output {
             Output::Json => writeln!(out, "{:#}", self.json())?,
@@ -80,26 +90,31 @@ impl Report {
                 out.flush()?;
                 for row in &self.rows {
                     if let Some(error) = &row.error {
-                        eprintln!("chronik: {}: {}", name_of(&row.cells[..row.named_by]), error_text(error));
+                        eprintln!("chronik: {}: {}", item_name(&row.cells[..row.id_cells]), error_text(error));
                     }
                 }
             }
         }
         out.flush()?;
         drop(out);
-        self.verdict()
+        self.result()
     }
 
-    /// How many items failed.
-    pub fn failures(&self) -> usize {
+    /// Returns the number of rows that have an error.
+    pub fn failure_count(&self) -> usize {
         self.rows.iter().filter(|row| row.error.is_some()).count()
     }
 
-    /// Whether items failed.
-    pub fn verdict(&self) -> Result<(), Failure> {
-        verdict(self.failures())
+    /// Returns the overall result of the report without printing it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CliError::ItemsFailed`] if any row has an error.
+    pub fn result(&self) -> Result<(), CliError> {
+        check_failures(self.failure_count())
     }
 
+    /// Returns the rows as a JSON array of objects, each with one key per column and an `error` key.
     pub fn json(&self) -> Value {
         let object = |row: &Row| {
             let fields = self.columns.iter().zip(&row.cells).map(|(key, cell)| ((*key).to_owned(), cell.clone()));
@@ -110,45 +125,47 @@ impl Report {
         Value::Array(self.rows.iter().map(object).collect())
     }
 
-    /// The rows of which there is more than a name, a line each under a line of headings; nothing where all have failed.
+    /// Formats the rows as a table with a header line, omitting failed items. Returns an empty string if there are rows
+    /// and all of them are omitted.
     pub fn table(&self) -> String {
         let mut table = Table::new();
         table.load_preset(presets::NOTHING);
         table.set_header(self.columns.iter().map(|column| column.to_uppercase().replace('_', "-")));
-        let shown: Vec<_> = self.rows.iter().filter(|row| row.is_whole).map(|row| &row.cells).collect();
-        if shown.is_empty() && !self.rows.is_empty() {
+        let visible_rows: Vec<_> = self.rows.iter().filter(|row| row.has_data).map(|row| &row.cells).collect();
+        if visible_rows.is_empty() && !self.rows.is_empty() {
             return String::new();
         }
         for (index, column) in table.column_iter_mut().enumerate() {
-            let numbers = shown.iter().all(|cells| cells.get(index).is_none_or(|c| c.is_number() || c.is_null()));
+            let is_numeric =
+                visible_rows.iter().all(|cells| cells.get(index).is_none_or(|c| c.is_number() || c.is_null()));
             column.set_padding((0, 2));
-            column.set_cell_alignment(if numbers { CellAlignment::Right } else { CellAlignment::Left });
+            column.set_cell_alignment(if is_numeric { CellAlignment::Right } else { CellAlignment::Left });
         }
-        for cells in shown {
-            table.add_row(cells.iter().map(self::shown));
+        for cells in visible_rows {
+            table.add_row(cells.iter().map(self::format_cell));
         }
         let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned() + "\n").collect();
         lines.concat()
     }
 }
 
-/// What becomes of a command of which so many items failed.
-pub fn verdict(failures: usize) -> Result<(), Failure> {
-    if failures == 0 { Ok(()) } else { Err(Failure::Items(failures)) }
+/// Returns `Ok` if `failures` is zero, and [`CliError::ItemsFailed`] otherwise.
+pub fn check_failures(failures: usize) -> Result<(), CliError> {
+    if failures == 0 { Ok(()) } else { Err(CliError::ItemsFailed(failures)) }
 }
 
-/// A value as a cell of a table.
-pub fn shown(value: &Value) -> String {
+/// Formats a JSON value as a table cell: `-` for null, and comma-separated elements for an array.
+pub fn format_cell(value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
         Value::String(text) => text.clone(),
-        Value::Array(values) => values.iter().map(shown).collect::<Vec<_>>().join(","),
+        Value::Array(values) => values.iter().map(format_cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }
 
-fn name_of(cells: &[Value]) -> String {
-    cells.iter().filter(|cell| !cell.is_null()).map(shown).collect::<Vec<_>>().join(" ")
+fn item_name(cells: &[Value]) -> String {
+    cells.iter().filter(|cell| !cell.is_null()).map(format_cell).collect::<Vec<_>>().join(" ")
 }
 
 fn reason_json(reason: &str) -> Value {
@@ -164,19 +181,23 @@ fn error_text(error: &Value) -> String {
     parts.collect::<Vec<_>>().join(": ")
 }
 
-/// `partition 1`, or `partitions 0, 2`.
+/// Formats partition indexes as `partition 1` or `partitions 0, 2`.
 pub fn partition_list(partitions: &[i32]) -> String {
-    let numbers: Vec<String> = partitions.iter().map(i32::to_string).collect();
-    format!("partition{} {}", if numbers.len() == 1 { "" } else { "s" }, numbers.join(", "))
+    let ids: Vec<String> = partitions.iter().map(i32::to_string).collect();
+    format!("partition{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
 }
 
-/// Prints one line. As `println!`, but a closed pipe is an error and no panic.
-pub fn line(text: &str) -> Result<(), Failure> {
+/// Prints one line to standard output. Unlike `println!`, returns an error instead of panicking if the pipe is closed.
+pub fn print_line(text: &str) -> Result<(), CliError> {
     Ok(writeln!(io::stdout().lock(), "{text}")?)
 }
 
-/// Prints one JSON document.
-pub fn print_json(value: &Value) -> Result<(), Failure> {
+/// Pretty-prints a JSON document to standard output.
+///
+/// # Errors
+///
+/// Returns [`CliError::Io`] if the output cannot be written.
+pub fn print_json(value: &Value) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     writeln!(out, "{value:#}")?;
     Ok(out.flush()?)
@@ -188,11 +209,11 @@ mod tests {
     use chronik_protocol::error::ErrorCode;
 
     #[test]
-    fn rows_are_lined_up_and_failures_kept_apart() {
+    fn table_aligns_columns_and_omits_failed_rows() {
         let mut report = Report::new(&["topic", "end_offset"]);
-        report.row(vec![json!("a-long-name"), json!(7)]);
-        report.row(vec![json!("b"), json!(123_456)]);
-        report.failed(vec![json!("c")], &ErrorCode::UnknownTopicOrPartition.into());
+        report.add_row(vec![json!("a-long-name"), json!(7)]);
+        report.add_row(vec![json!("b"), json!(123_456)]);
+        report.add_api_error(vec![json!("c")], &ErrorCode::UnknownTopicOrPartition.into());
         assert_eq!(report.table(), "TOPIC        END-OFFSET\na-long-name           7\nb                123456\n");
         let json = report.json();
         assert_eq!(json[0]["end_offset"], json!(7));
@@ -201,20 +222,20 @@ mod tests {
     }
 
     #[test]
-    fn headings_tell_what_there_is_none_of() {
+    fn header_is_printed_if_empty_but_not_if_all_rows_failed() {
         let mut report = Report::new(&["topic", "end_offset"]);
         assert_eq!(report.table(), "TOPIC  END-OFFSET\n");
-        report.failed(vec![json!("c")], &ErrorCode::UnknownTopicOrPartition.into());
+        report.add_api_error(vec![json!("c")], &ErrorCode::UnknownTopicOrPartition.into());
         assert_eq!(report.table(), "");
     }
 
     #[test]
-    fn what_is_not_well_is_shown_all_the_same() {
+    fn unhealthy_row_is_shown_and_counts_as_failure() {
         let mut report = Report::new(&["broker", "free_bytes"]);
-        report.row(vec![json!(1), json!(0)]);
-        report.is_not_well("full");
+        report.add_row(vec![json!(1), json!(0)]);
+        report.mark_unhealthy("full");
         assert_eq!(report.table(), "BROKER  FREE-BYTES\n     1           0\n");
         assert_eq!(report.json()[0]["error"]["message"], json!("full"));
-        assert!(matches!(report.verdict(), Err(Failure::Items(1))));
+        assert!(matches!(report.result(), Err(CliError::ItemsFailed(1))));
     }
 }

@@ -1,4 +1,4 @@
-//! `chronik user list|add|remove`: who may log in.
+//! `chronik user list|add|remove`: manages users' SCRAM credentials.
 
 use std::io::{BufRead, stdin};
 
@@ -7,25 +7,25 @@ use chronik_config::Password;
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use serde_json::json;
 
-use crate::common::Common;
-use crate::failure::Failure;
+use crate::common::CommonArgs;
+use crate::error::CliError;
 use crate::report::Report;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show who has a password
+    /// List users and their SCRAM mechanisms
     List,
-    /// Add a user, or give one another password: that on the first line of standard input
+    /// Add a user or change a user's password. Reads the password from the first line of standard input
     Add(Add),
-    /// Take a user's passwords away. Its connections end with their next request
+    /// Delete a user's SCRAM credentials. The user's open connections are closed at their next request
     Remove(Remove),
 }
 
@@ -39,21 +39,23 @@ enum Scram {
 
 #[derive(Debug, ClapArgs)]
 struct Add {
+    /// Name of the user
     name: String,
-    /// How it logs in; can be repeated [default: both]
+    /// Create a credential for this SCRAM mechanism. Can be repeated [default: both]
     #[arg(long, value_name = "MECHANISM", ignore_case = true)]
     mechanism: Vec<Scram>,
-    /// How much work a guess is
+    /// Hash the password with this many iterations, from 4096 to 16384. Higher values slow down password guessing
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(4096..=16_384))]
     iterations: u32,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Remove {
+    /// Name of the user
     name: String,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let mut report = Report::new(&["user", "mechanism", "iterations", "result"]);
     match args.command {
@@ -61,42 +63,46 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             report = Report::new(&["user", "mechanism", "iterations"]);
             for user in client.describe_users(None).await? {
                 for (mechanism, iterations) in &user.mechanisms {
-                    report.row(vec![json!(user.name), json!(mechanism.name()), json!(iterations)]);
+                    report.add_row(vec![json!(user.name), json!(mechanism.name()), json!(iterations)]);
                 }
             }
         }
         Command::Add(Add { name, mechanism, iterations }) => {
-            let chosen = if mechanism.is_empty() { vec![Scram::Sha256, Scram::Sha512] } else { mechanism };
-            let password = password()?;
-            let mechanisms = chosen.into_iter().map(|scram| match scram {
+            let selected = if mechanism.is_empty() { vec![Scram::Sha256, Scram::Sha512] } else { mechanism };
+            let password = read_password()?;
+            let mechanisms = selected.into_iter().map(|scram| match scram {
                 Scram::Sha256 => Mechanism::ScramSha256,
                 Scram::Sha512 => Mechanism::ScramSha512,
             });
             let set = |mechanism| CredentialChange::Set { mechanism, password: password.clone(), iterations };
-            // Apache Kafka takes one change of a user in a request.
+            // Apache Kafka allows only one change per user in a request, so each mechanism is sent separately.
             for mechanism in mechanisms {
                 client.alter_user(&name, &[set(mechanism)]).await?;
-                report.row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("set")]);
+                report.add_row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("set")]);
             }
         }
         Command::Remove(Remove { name }) => {
-            let known = client.describe_users(Some(std::slice::from_ref(&name))).await?;
-            let known: Vec<_> = known.into_iter().flat_map(|user| user.mechanisms).collect();
-            for (mechanism, iterations) in known {
+            let users = client.describe_users(Some(std::slice::from_ref(&name))).await?;
+            let credentials: Vec<_> = users.into_iter().flat_map(|user| user.mechanisms).collect();
+            for (mechanism, iterations) in credentials {
                 client.alter_user(&name, &[CredentialChange::Remove(mechanism)]).await?;
-                report.row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("removed")]);
+                report.add_row(vec![json!(name), json!(mechanism.name()), json!(iterations), json!("removed")]);
             }
         }
     }
     report.print(args.common.output)
 }
 
-/// Not a flag: others on the machine see those.
-fn password() -> Result<Password, Failure> {
+/// Reads the password from the first line of standard input. A flag would expose it to other users in the process list.
+fn read_password() -> Result<Password, CliError> {
     let mut line = String::new();
     stdin().lock().read_line(&mut line)?;
     match line.trim_end_matches(['\r', '\n']) {
-        "" => Err(Failure::Usage("the password comes on standard input: `chronik user add NAME < FILE`".into())),
+        "" => Err(CliError::Usage(
+            "no password on standard input: run `chronik user add NAME < FILE` with the password on the first line \
+             of FILE"
+                .into(),
+        )),
         password => Ok(Password::new(password.to_owned())),
     }
 }

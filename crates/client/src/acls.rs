@@ -1,4 +1,4 @@
-//! ACLs (KIP-140, KIP-290).
+//! Admin requests that describe, create and delete ACLs (KIP-140, KIP-290).
 
 use chronik_protocol::StrBytes;
 use chronik_protocol::messages::create_acls_request::AclCreation;
@@ -11,97 +11,116 @@ use chronik_security::acl::{
 };
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
-use crate::metadata::text;
+use crate::error::{ApiError, ClientError, check_error};
+use crate::metadata::str_bytes;
 
 impl Client {
-    /// The ACLs that fit a filter.
+    /// Returns the ACLs that match `filter`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the broker rejects it. Returns [`ClientError::UnknownAcl`] if a matching ACL
+    /// cannot be parsed.
     pub async fn describe_acls(&mut self, filter: &AclBindingFilter) -> Result<Vec<AclBinding>, ClientError> {
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(filter.resource_type.number())
-            .with_resource_name_filter(filter.name.as_deref().map(text))
+            .with_resource_name_filter(filter.name.as_deref().map(str_bytes))
             .with_pattern_type_filter(filter.pattern_type.number())
-            .with_principal_filter(filter.principal.as_deref().map(text))
-            .with_host_filter(filter.host.as_deref().map(text))
+            .with_principal_filter(filter.principal.as_deref().map(str_bytes))
+            .with_host_filter(filter.host.as_deref().map(str_bytes))
             .with_operation(filter.operation.number())
             .with_permission_type(filter.permission.number());
-        let response = self.any().await?.call(&request).await?;
-        check(response.error_code, response.error_message.as_ref())?;
-        let mut found = Vec::new();
+        let response = self.any_broker().await?.call(&request).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
+        let mut acls = Vec::new();
         for resource in response.resources {
-            let pattern = pattern(resource.resource_type, resource.pattern_type, &resource.resource_name)?;
+            let pattern = parse_pattern(resource.resource_type, resource.pattern_type, &resource.resource_name)?;
             for acl in resource.acls {
-                let entry = entry(&acl.principal, &acl.host, acl.operation, acl.permission_type)?;
-                found.push(AclBinding { pattern: pattern.clone(), entry });
+                let entry = parse_entry(&acl.principal, &acl.host, acl.operation, acl.permission_type)?;
+                acls.push(AclBinding { pattern: pattern.clone(), entry });
             }
         }
-        Ok(found)
+        Ok(acls)
     }
 
-    /// Makes ACLs; how it went with each, in their order.
+    /// Creates ACLs and returns one result for each, in the order of `acls`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the response does not contain exactly one result for each ACL.
     pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<Vec<Result<(), ApiError>>, ClientError> {
         let creation = |AclBinding { pattern, entry }: &AclBinding| {
             AclCreation::default()
                 .with_resource_type(pattern.resource_type.number())
-                .with_resource_name(text(&pattern.name))
+                .with_resource_name(str_bytes(&pattern.name))
                 .with_resource_pattern_type(pattern.pattern_type.number())
-                .with_principal(text(&entry.principal.to_string()))
-                .with_host(text(&entry.host))
+                .with_principal(str_bytes(&entry.principal.to_string()))
+                .with_host(str_bytes(&entry.host))
                 .with_operation(entry.operation.number())
                 .with_permission_type(entry.permission.number())
         };
         let request = CreateAclsRequest::default().with_creations(acls.iter().map(creation).collect());
-        let response = self.administer(&request).await?;
+        let response = self.call_controller(&request).await?;
         if response.results.len() != acls.len() {
-            return Err(ClientError::Unanswered("CreateAcls"));
+            return Err(ClientError::IncompleteResponse("CreateAcls"));
         }
-        Ok(response.results.iter().map(|result| check(result.error_code, result.error_message.as_ref())).collect())
+        Ok(response
+            .results
+            .iter()
+            .map(|result| check_error(result.error_code, result.error_message.as_ref()))
+            .collect())
     }
 
-    /// Deletes the ACLs that fit a filter, and returns them.
+    /// Deletes the ACLs that match `filter` and returns them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the broker rejects the filter or any deletion. Returns [`ClientError::UnknownAcl`]
+    /// if a deleted ACL cannot be parsed.
     pub async fn delete_acls(&mut self, filter: &AclBindingFilter) -> Result<Vec<AclBinding>, ClientError> {
-        let wanted = DeleteAclsFilter::default()
+        let delete_filter = DeleteAclsFilter::default()
             .with_resource_type_filter(filter.resource_type.number())
-            .with_resource_name_filter(filter.name.as_deref().map(text))
+            .with_resource_name_filter(filter.name.as_deref().map(str_bytes))
             .with_pattern_type_filter(filter.pattern_type.number())
-            .with_principal_filter(filter.principal.as_deref().map(text))
-            .with_host_filter(filter.host.as_deref().map(text))
+            .with_principal_filter(filter.principal.as_deref().map(str_bytes))
+            .with_host_filter(filter.host.as_deref().map(str_bytes))
             .with_operation(filter.operation.number())
             .with_permission_type(filter.permission.number());
-        let response = self.administer(&DeleteAclsRequest::default().with_filters(vec![wanted])).await?;
-        let result = response.filter_results.into_iter().next().ok_or(ClientError::Unanswered("DeleteAcls"))?;
-        check(result.error_code, result.error_message.as_ref())?;
+        let response = self.call_controller(&DeleteAclsRequest::default().with_filters(vec![delete_filter])).await?;
+        let result = response.filter_results.into_iter().next().ok_or(ClientError::IncompleteResponse("DeleteAcls"))?;
+        check_error(result.error_code, result.error_message.as_ref())?;
         let deleted = result.matching_acls.into_iter().map(|acl| {
-            check(acl.error_code, acl.error_message.as_ref())?;
+            check_error(acl.error_code, acl.error_message.as_ref())?;
             Ok(AclBinding {
-                pattern: pattern(acl.resource_type, acl.pattern_type, &acl.resource_name)?,
-                entry: entry(&acl.principal, &acl.host, acl.operation, acl.permission_type)?,
+                pattern: parse_pattern(acl.resource_type, acl.pattern_type, &acl.resource_name)?,
+                entry: parse_entry(&acl.principal, &acl.host, acl.operation, acl.permission_type)?,
             })
         });
         deleted.collect()
     }
 }
 
-fn pattern(resource_type: i8, pattern_type: i8, name: &StrBytes) -> Result<ResourcePattern, ClientError> {
+fn parse_pattern(resource_type: i8, pattern_type: i8, name: &StrBytes) -> Result<ResourcePattern, ClientError> {
     Ok(ResourcePattern {
-        resource_type: ResourceType::from_number(resource_type).ok_or_else(unknown)?,
-        pattern_type: PatternType::from_number(pattern_type).ok_or_else(unknown)?,
+        resource_type: ResourceType::from_number(resource_type).ok_or_else(unknown_acl)?,
+        pattern_type: PatternType::from_number(pattern_type).ok_or_else(unknown_acl)?,
         name: name.to_string(),
     })
 }
 
-fn entry(principal: &str, host: &str, operation: i8, permission: i8) -> Result<AccessControlEntry, ClientError> {
-    // Kafka keeps ACLs of principals without a name, too.
-    let (kind, name) = principal.split_once(':').ok_or_else(unknown)?;
+fn parse_entry(principal: &str, host: &str, operation: i8, permission: i8) -> Result<AccessControlEntry, ClientError> {
+    // Kafka also stores ACLs whose principal has an empty name, so the name is not validated here.
+    let (kind, name) = principal.split_once(':').ok_or_else(unknown_acl)?;
     Ok(AccessControlEntry {
         principal: Principal { kind: kind.to_owned(), name: name.to_owned() },
         host: host.to_owned(),
-        operation: Operation::from_number(operation).ok_or_else(unknown)?,
-        permission: PermissionType::from_number(permission).ok_or_else(unknown)?,
+        operation: Operation::from_number(operation).ok_or_else(unknown_acl)?,
+        permission: PermissionType::from_number(permission).ok_or_else(unknown_acl)?,
     })
 }
 
-/// Left out it would be missed by whoever relies on the list.
-fn unknown() -> ClientError {
+/// Returns the error for an ACL that this client cannot parse. Skipping that ACL would give the caller an incomplete
+/// list.
+fn unknown_acl() -> ClientError {
     ClientError::UnknownAcl
 }

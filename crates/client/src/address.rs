@@ -1,20 +1,26 @@
-//! Bootstrap servers as users write them.
+//! Parsing of bootstrap server addresses.
 
 use chronik_config::HostPort;
 
-/// Why a text is not `HOST:PORT`.
+/// The error for an address that is not of the form `HOST:PORT`. Contains the rejected text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not HOST:PORT")]
+#[error("invalid address {0:?}: expected HOST:PORT")]
 pub struct InvalidHostPort(pub String);
 
-/// Reads `HOST:PORT`, an IPv6 address in brackets. What a broker's listener has in front, as `PLAINTEXT://`, is passed over, as by
-/// Kafka's clients: the settings alone say how to connect.
-pub fn bootstrap_server(text: &str) -> Result<HostPort, InvalidHostPort> {
+/// Parses a bootstrap server address of the form `HOST:PORT`, with IPv6 addresses in brackets.
+///
+/// As in Kafka's clients, a listener prefix such as `PLAINTEXT://` is ignored: only the client settings select the
+/// security protocol.
+///
+/// # Errors
+///
+/// Returns [`InvalidHostPort`] if the address is malformed, the host is empty, or the port is not between 1 and 65535.
+pub fn parse_bootstrap_server(text: &str) -> Result<HostPort, InvalidHostPort> {
     let address = match text.trim().split_once("://") {
         Some((name, address)) if name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-%._".contains(&b)) => address,
         _ => text,
     };
-    let server = HostPort::as_written(address).filter(|server| !server.host.is_empty() && server.port > 0);
+    let server = HostPort::parse_verbatim(address).filter(|server| !server.host.is_empty() && server.port > 0);
     server.ok_or_else(|| InvalidHostPort(text.to_owned()))
 }
 
@@ -23,12 +29,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_and_written() {
-        for good in ["localhost:9092", "10.0.0.1:1", "[::1]:9092", "[fe80::1%eth0]:9092", "a.b-c:65535"] {
-            assert_eq!(bootstrap_server(good).map(|a| a.to_string()), Ok(good.to_owned()));
+    fn parses_valid_addresses_and_rejects_invalid_ones() {
+        for valid in ["localhost:9092", "10.0.0.1:1", "[::1]:9092", "[fe80::1%eth0]:9092", "a.b-c:65535"] {
+            assert_eq!(parse_bootstrap_server(valid).map(|a| a.to_string()), Ok(valid.to_owned()));
         }
         for listener in ["PLAINTEXT://a:1", " INTERNAL-2://a:1", "://a:1"] {
-            assert_eq!(bootstrap_server(listener).map(|a| a.to_string()), Ok("a:1".to_owned()), "{listener}");
+            assert_eq!(parse_bootstrap_server(listener).map(|a| a.to_string()), Ok("a:1".to_owned()), "{listener}");
         }
         for bad in [
             "",
@@ -43,7 +49,7 @@ mod tests {
             "[::1:9092",
             "a:b",
         ] {
-            assert!(bootstrap_server(bad).is_err(), "{bad}");
+            assert!(parse_bootstrap_server(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Administrative calls: topics and records. Each item of a call has a result of its own.
+//! Admin requests that create and delete topics, add partitions and delete records. Each topic or partition in a
+//! request has its own result.
 
 use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::messages::create_topics_request::{
@@ -14,24 +15,27 @@ use chronik_protocol::request::Message;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
-use crate::metadata::{TopicInfo, text, topic_name};
-use crate::offsets::{RETRY_AFTER, SETTLES_WITHIN};
+use crate::error::{ApiError, ClientError, check_error};
+use crate::metadata::{TopicInfo, str_bytes, topic_name};
+use crate::offsets::{LEADER_WAIT_TIMEOUT, RETRY_BACKOFF};
 
-/// A topic to be made.
+/// The specification of a topic to create.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
+    /// The topic name.
     pub name: String,
-    /// `None` = the broker's default.
+    /// The number of partitions, or `None` for the broker's default.
     pub partitions: Option<i32>,
-    /// `None` = the broker's default.
+    /// The replication factor, or `None` for the broker's default.
     pub replication_factor: Option<i16>,
-    /// Brokers of each partition, in order; empty = the cluster chooses.
+    /// The broker IDs of each partition's replicas, in partition order. If empty, the controller assigns the replicas.
+    /// Otherwise `partitions` and `replication_factor` are ignored.
     pub assignments: Vec<Vec<i32>>,
+    /// Topic config overrides, as key-value pairs.
     pub configs: Vec<(String, String)>,
 }
 
-/// What was made of one topic.
+/// A topic name and the result of an admin operation on that topic.
 pub type TopicResult<T> = (String, Result<T, ApiError>);
 
 impl Client {
@@ -39,60 +43,80 @@ impl Client {
         i32::try_from(self.options.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// `validate_only` checks and changes nothing. The value of a success is the topic's partitions and replication
-    /// factor, -1 where the broker does not tell.
+    /// Creates topics, or only validates the request if `validate_only` is set.
+    ///
+    /// Each successful result contains the partition count and the replication factor, which are -1 if the broker does
+    /// not report them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request as a whole fails. Errors for individual topics are returned in the list.
     pub async fn create_topics(
         &mut self,
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<Vec<TopicResult<(i32, i16)>>, ClientError> {
         let request = CreateTopicsRequest::default()
-            .with_topics(topics.iter().map(creatable).collect())
+            .with_topics(topics.iter().map(to_creatable_topic).collect())
             .with_timeout_ms(self.admin_timeout_ms())
             .with_validate_only(validate_only);
-        let response = self.administer(&request).await?;
+        let response = self.call_controller(&request).await?;
         let results = response.topics.into_iter().map(|t| {
-            let result = check(t.error_code, t.error_message.as_ref());
+            let result = check_error(t.error_code, t.error_message.as_ref());
             (t.name.to_string(), result.map(|()| (t.num_partitions, t.replication_factor)))
         });
         Ok(results.collect())
     }
 
-    /// Waits, but no longer than a few seconds, until the broker asked knows topics and all their leaders: in a cluster
-    /// that comes after a topic's creation has been answered.
-    pub async fn await_leaders(&mut self, topics: &[&str]) -> Result<(), ClientError> {
-        let deadline = Instant::now() + SETTLES_WITHIN;
+    /// Waits until a broker's metadata lists all of `topics` with a leader for every partition, because new topics can
+    /// reach a broker after the CreateTopics response. Returns `Ok` after 5 seconds even if leaders are still missing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a Metadata request fails.
+    pub async fn wait_for_leaders(&mut self, topics: &[&str]) -> Result<(), ClientError> {
+        let deadline = Instant::now() + LEADER_WAIT_TIMEOUT;
         loop {
             let metadata = self.metadata(Some(topics), false).await?;
-            let settled = |topic: &TopicInfo| topic.partitions.iter().all(|p| p.leader >= 0);
-            let known = metadata.found().filter(|topic| settled(topic)).count();
-            if known == topics.len() || Instant::now() > deadline {
+            let has_leaders = |topic: &TopicInfo| topic.partitions.iter().all(|p| p.leader >= 0);
+            let ready_count = metadata.valid_topics().filter(|topic| has_leaders(topic)).count();
+            if ready_count == topics.len() || Instant::now() > deadline {
                 return Ok(());
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
+    /// Deletes topics by name and returns one result for each.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request as a whole fails. Errors for individual topics are returned in the list.
     pub async fn delete_topics(&mut self, names: &[&str]) -> Result<Vec<TopicResult<()>>, ClientError> {
         let timeout_ms = self.admin_timeout_ms();
-        let ours = <DeleteTopicsRequest as Message>::VERSIONS;
+        let client_versions = <DeleteTopicsRequest as Message>::VERSIONS;
         let request = |version: i16| {
             let request = DeleteTopicsRequest::default().with_timeout_ms(timeout_ms);
-            let named = |name: &&str| DeleteTopicState::default().with_name(Some(topic_name(name)));
+            let topic_state = |name: &&str| DeleteTopicState::default().with_name(Some(topic_name(name)));
             match version {
-                6.. => request.with_topics(names.iter().map(named).collect()),
+                6.. => request.with_topics(names.iter().map(topic_state).collect()),
                 _ => request.with_topic_names(names.iter().map(|name| topic_name(name)).collect()),
             }
         };
-        let response = self.controller().await?.call_with(ours.min..=ours.max, request).await?;
+        let response = self.controller().await?.call_with(client_versions.min..=client_versions.max, request).await?;
         let results = response.responses.into_iter().map(|t| {
             let name = t.name.map(|name| name.to_string()).unwrap_or_default();
-            (name, check(t.error_code, t.error_message.as_ref()))
+            (name, check_error(t.error_code, t.error_message.as_ref()))
         });
         Ok(results.collect())
     }
 
-    /// Raises topics to a number of partitions, each with the brokers of the new ones where given.
+    /// Increases the partition count of each topic to the given total, or only validates the request if `validate_only`
+    /// is set. The controller assigns the replicas of the new partitions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request as a whole fails. Errors for individual topics are returned in the list.
     pub async fn create_partitions(
         &mut self,
         topics: &[(&str, i32)],
@@ -105,39 +129,49 @@ impl Client {
             .with_topics(topics.iter().map(topic).collect())
             .with_timeout_ms(self.admin_timeout_ms())
             .with_validate_only(validate_only);
-        let response = self.administer(&request).await?;
+        let response = self.call_controller(&request).await?;
         let results = response.results.into_iter();
-        Ok(results.map(|t| (t.name.to_string(), check(t.error_code, t.error_message.as_ref()))).collect())
+        Ok(results.map(|t| (t.name.to_string(), check_error(t.error_code, t.error_message.as_ref()))).collect())
     }
 
-    /// Deletes the records below an offset (-1 = all) of partitions of topics. The value is the log's new first offset.
+    /// Deletes the records below an offset, given as (topic, partition, offset). An offset of -1 means the high
+    /// watermark. Returns the new log start offset of each partition, sorted by topic and partition.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Metadata request that locates the leaders fails. Errors for individual partitions, including
+    /// unreachable leaders, are returned in the list.
     pub async fn delete_records(
         &mut self,
         partitions: &[(String, i32, i64)],
     ) -> Result<Vec<(String, i32, Result<i64, ApiError>)>, ClientError> {
         let timeout_ms = self.admin_timeout_ms();
         let mut results = Vec::new();
-        for (leader, mine) in self.by_leader(partitions, &mut results, |(topic, p, _)| (topic.as_str(), *p)).await? {
+        for (leader, leader_partitions) in
+            self.group_by_leader(partitions, &mut results, |(topic, p, _)| (topic.as_str(), *p)).await?
+        {
             let mut topics: Vec<DeleteRecordsTopic> = Vec::new();
-            for (topic, partition, offset) in &mine {
+            for (topic, partition, offset) in &leader_partitions {
                 let entry = DeleteRecordsPartition::default().with_partition_index(*partition).with_offset(*offset);
                 match topics.iter_mut().find(|t| t.name.as_str() == topic.as_str()) {
-                    Some(known) => known.partitions.push(entry),
+                    Some(existing) => existing.partitions.push(entry),
                     None => topics
                         .push(DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![entry])),
                 }
             }
             let request = DeleteRecordsRequest::default().with_topics(topics).with_timeout_ms(timeout_ms);
-            let response = match self.ask(leader, &request).await {
+            let response = match self.call_broker(leader, &request).await {
                 Ok(response) => response,
                 Err(e) => {
-                    results.extend(mine.iter().map(|(topic, p, _)| (topic.clone(), *p, Err(ApiError::from(&e)))));
+                    results.extend(
+                        leader_partitions.iter().map(|(topic, p, _)| (topic.clone(), *p, Err(ApiError::from(&e)))),
+                    );
                     continue;
                 }
             };
             for topic in response.topics {
                 for p in topic.partitions {
-                    let result = check(p.error_code, None).map(|()| p.low_watermark);
+                    let result = check_error(p.error_code, None).map(|()| p.low_watermark);
                     results.push((topic.name.to_string(), p.partition_index, result));
                 }
             }
@@ -147,14 +181,14 @@ impl Client {
     }
 }
 
-fn creatable(topic: &NewTopic) -> CreatableTopic {
+fn to_creatable_topic(topic: &NewTopic) -> CreatableTopic {
     let assignment = |(index, brokers): (usize, &Vec<i32>)| {
         CreatableReplicaAssignment::default()
             .with_partition_index(i32::try_from(index).unwrap_or(i32::MAX))
             .with_broker_ids(brokers.iter().copied().map(BrokerId).collect())
     };
     let config = |(key, value): &(String, String)| {
-        CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
+        CreatableTopicConfig::default().with_name(str_bytes(key)).with_value(Some(str_bytes(value)))
     };
     let manual = !topic.assignments.is_empty();
     CreatableTopic::default()

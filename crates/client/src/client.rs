@@ -1,4 +1,5 @@
-//! The cluster seen from a client: where to begin, who leads what, and a connection to each broker spoken to.
+//! The cluster client: bootstrapping, broker addresses, controller and coordinator lookup, and one connection per
+//! broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,62 +14,74 @@ use chronik_protocol::request::{Message, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::broker::{BrokerConnection, ClientOptions};
-use crate::error::{ApiError, ClientError, check};
-use crate::metadata::{Metadata, TopicInfo, text, topic_name};
+use crate::error::{ApiError, ClientError, check_error};
+use crate::metadata::{Metadata, TopicInfo, str_bytes, topic_name};
 
-/// Between questions for a coordinator that is not there yet.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The backoff between FindCoordinator requests while the coordinator is not available.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A client of one cluster. Connections are opened on first use and again after each failure.
+/// A client for one Kafka cluster. It opens connections on first use and reopens them after a failure.
 pub struct Client {
     pub(crate) net: Arc<dyn Net>,
     pub(crate) options: ClientOptions,
     bootstrap: Vec<HostPort>,
-    /// Who is asked what any broker knows.
-    entry: Option<BrokerConnection>,
+    /// The connection for requests that any broker can handle, such as Metadata.
+    bootstrap_connection: Option<BrokerConnection>,
     brokers: BTreeMap<i32, HostPort>,
     controller_id: i32,
     connections: BTreeMap<i32, BrokerConnection>,
 }
 
 impl Client {
-    /// Connects to nothing yet.
+    /// Creates a client without connecting to any broker.
     pub fn new(net: Arc<dyn Net>, bootstrap: Vec<HostPort>, options: ClientOptions) -> Self {
         let (brokers, connections) = (BTreeMap::new(), BTreeMap::new());
-        Client { net, options, bootstrap, entry: None, brokers, controller_id: -1, connections }
+        Client { net, options, bootstrap, bootstrap_connection: None, brokers, controller_id: -1, connections }
     }
 
+    /// Returns the options that the client was created with.
     pub fn options(&self) -> &ClientOptions {
         &self.options
     }
 
+    /// Returns the network implementation that the client uses to resolve names and open connections.
     pub fn net(&self) -> &dyn Net {
         &*self.net
     }
 
-    /// The first bootstrap server that can be used, or else any broker that they have told of.
-    pub async fn any(&mut self) -> Result<&mut BrokerConnection, ClientError> {
-        if self.entry.as_ref().is_none_or(BrokerConnection::is_broken) {
-            self.entry = None;
+    /// Returns a connection for requests that any broker can handle. Tries the bootstrap servers in order, then the
+    /// brokers discovered from metadata.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::NoBroker`] if no broker can be reached.
+    pub async fn any_broker(&mut self) -> Result<&mut BrokerConnection, ClientError> {
+        if self.bootstrap_connection.as_ref().is_none_or(BrokerConnection::is_broken) {
+            self.bootstrap_connection = None;
             let mut failures = Vec::new();
-            let others = self.brokers.values().filter(|address| !self.bootstrap.contains(address));
-            for address in self.bootstrap.iter().chain(others) {
+            let discovered = self.brokers.values().filter(|address| !self.bootstrap.contains(address));
+            for address in self.bootstrap.iter().chain(discovered) {
                 match BrokerConnection::open(&*self.net, address, &self.options).await {
                     Ok(connection) => {
-                        self.entry = Some(connection);
+                        self.bootstrap_connection = Some(connection);
                         break;
                     }
                     Err(e) => failures.push(e.to_string()),
                 }
             }
-            if self.entry.is_none() {
+            if self.bootstrap_connection.is_none() {
                 return Err(ClientError::NoBroker(failures));
             }
         }
-        self.entry.as_mut().ok_or(ClientError::NoBroker(Vec::new()))
+        self.bootstrap_connection.as_mut().ok_or(ClientError::NoBroker(Vec::new()))
     }
 
-    /// A broker by its id, at the address it advertises.
+    /// Returns a connection to the broker with this ID at its advertised address, connecting if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::UnknownBroker`] if the cluster metadata does not list the broker. Also fails if the
+    /// metadata lookup or the connection attempt fails.
     pub async fn broker(&mut self, id: i32) -> Result<&mut BrokerConnection, ClientError> {
         if self.connections.get(&id).is_none_or(BrokerConnection::is_broken) {
             if !self.brokers.contains_key(&id) {
@@ -81,18 +94,23 @@ impl Client {
         self.connections.get_mut(&id).ok_or(ClientError::UnknownBroker(id))
     }
 
-    /// Asks one broker.
-    pub(crate) async fn ask<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response, ClientError> {
+    /// Sends a request to the broker with this ID and waits for the response.
+    pub(crate) async fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response, ClientError> {
         self.broker(id).await?.call(request).await
     }
 
-    /// Closes the connections, so that the next calls begin anew.
+    /// Closes all connections. Later requests reconnect.
     pub fn disconnect(&mut self) {
-        self.entry = None;
+        self.bootstrap_connection = None;
         self.connections.clear();
     }
 
-    /// Where administrative requests go. Any broker takes them where the controller cannot be reached, as when another is to follow it.
+    /// Returns a connection to the controller for admin requests. Falls back to any broker if the controller is unknown
+    /// or unreachable, for example during a failover.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the metadata lookup fails or no broker can be reached.
     pub async fn controller(&mut self) -> Result<&mut BrokerConnection, ClientError> {
         if self.controller_id < 0 {
             self.metadata(Some(&[]), false).await?;
@@ -102,82 +120,106 @@ impl Client {
             return self.broker(id).await;
         }
         self.controller_id = -1;
-        self.any().await
+        self.any_broker().await
     }
 
-    /// Asks the controller.
-    pub async fn administer<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
+    /// Sends an admin request to the controller, or to any broker if the controller is unreachable, and waits for the
+    /// response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no broker can be reached or the request fails. Error codes in the response are not checked.
+    pub async fn call_controller<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         self.controller().await?.call(request).await
     }
 
-    /// The broker that coordinates a group. A cluster that makes its topic of offsets only now is waited for.
+    /// Returns the broker ID of a group's coordinator. Retries COORDINATOR_NOT_AVAILABLE until the request timeout,
+    /// because the cluster may still be creating the offsets topic.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the FindCoordinator request fails, the broker rejects it, or the coordinator is still unavailable at
+    /// the timeout.
     pub async fn coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
         let deadline = Instant::now() + self.options.request_timeout;
         loop {
-            match self.ask_for_coordinator(group).await {
+            match self.find_coordinator(group).await {
                 Err(e) if e.code() == Some(ErrorCode::CoordinatorNotAvailable) && Instant::now() < deadline => {
-                    sleep(RETRY_AFTER).await;
+                    sleep(RETRY_BACKOFF).await;
                 }
                 result => return result,
             }
         }
     }
 
-    async fn ask_for_coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
-        let key = text(group);
-        let ours = <FindCoordinatorRequest as Message>::VERSIONS;
+    async fn find_coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
+        let key = str_bytes(group);
+        let client_versions = <FindCoordinatorRequest as Message>::VERSIONS;
         let request = |version: i16| match version {
             0..=3 => FindCoordinatorRequest::default().with_key(key),
             _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![key]),
         };
-        let response = self.any().await?.call_with(ours.min..=ours.max, request).await?;
+        let response = self.any_broker().await?.call_with(client_versions.min..=client_versions.max, request).await?;
         let (code, message, id, host, port) = match response.coordinators.into_iter().next() {
             Some(c) => (c.error_code, c.error_message, c.node_id, c.host, c.port),
             None => (response.error_code, response.error_message, response.node_id, response.host, response.port),
         };
-        check(code, message.as_ref())?;
+        check_error(code, message.as_ref())?;
         let port = u16::try_from(port).unwrap_or(0);
-        self.learn(id.0, HostPort { host: host.to_string(), port });
+        self.update_broker_address(id.0, HostPort { host: host.to_string(), port });
         Ok(id.0)
     }
 
-    /// The cluster and the topics named; all topics when `None`. Who leads what is remembered.
+    /// Fetches metadata for the named topics, or for all topics if `topics` is `None`, and caches the broker addresses
+    /// and the controller ID. If `auto_create` is set, the broker may create missing topics.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no broker can be reached or the request fails. Errors for individual topics are returned in
+    /// [`Metadata::topics`].
     pub async fn metadata(&mut self, topics: Option<&[&str]>, auto_create: bool) -> Result<Metadata, ClientError> {
-        let ours = <MetadataRequest as Message>::VERSIONS;
-        let named = topics.map(|names| {
-            let named = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-            names.iter().map(named).collect::<Vec<_>>()
+        let client_versions = <MetadataRequest as Message>::VERSIONS;
+        let request_topics = topics.map(|names| {
+            let request_topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+            names.iter().map(request_topic).collect::<Vec<_>>()
         });
-        // Older versions cannot say that topics are not to be made.
+        // Metadata versions below 4 cannot disable topic auto-creation, so the field must keep its default of `true`.
         let request = |version: i16| {
-            MetadataRequest::default().with_topics(named).with_allow_auto_topic_creation(auto_create || version < 4)
+            MetadataRequest::default()
+                .with_topics(request_topics)
+                .with_allow_auto_topic_creation(auto_create || version < 4)
         };
-        let response = self.any().await?.call_with(1.max(ours.min)..=ours.max, request).await?;
+        let response =
+            self.any_broker().await?.call_with(1.max(client_versions.min)..=client_versions.max, request).await?;
         let metadata = Metadata::from(response);
         for broker in &metadata.brokers {
-            self.learn(broker.id, broker.address.clone());
+            self.update_broker_address(broker.id, broker.address.clone());
         }
         self.controller_id = metadata.controller_id;
         Ok(metadata)
     }
 
-    /// One topic, which must exist.
+    /// Fetches the metadata of one topic without auto-creating it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the broker reports an error for the topic, such as UNKNOWN_TOPIC_OR_PARTITION.
     pub async fn topic(&mut self, name: &str) -> Result<TopicInfo, ClientError> {
         let metadata = self.metadata(Some(&[name]), false).await?;
         let found = metadata.topics.into_iter().find(|(found, _)| found == name);
-        let (_, topic) = found.ok_or(ClientError::Unanswered("Metadata"))?;
+        let (_, topic) = found.ok_or(ClientError::IncompleteResponse("Metadata"))?;
         topic.map_err(|e| ApiError { message: e.message.or_else(|| Some(format!("topic {name}"))), ..e }.into())
     }
 
-    fn learn(&mut self, id: i32, address: HostPort) {
-        let known = self.brokers.insert(id, address.clone());
-        if known.is_some_and(|known| known != address) {
+    fn update_broker_address(&mut self, id: i32, address: HostPort) {
+        let previous = self.brokers.insert(id, address.clone());
+        if previous.is_some_and(|previous| previous != address) {
             self.connections.remove(&id);
         }
     }
 
-    /// Closes the connection to a broker, after a call on it failed half way.
-    pub(crate) fn drop_broker(&mut self, id: i32) {
+    /// Closes the connection to a broker after a failed request, which may have left a partial response in the stream.
+    pub(crate) fn disconnect_broker(&mut self, id: i32) {
         self.connections.remove(&id);
     }
 }

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, and those of them that keep its metadata log.
+//! Admin requests that list registered brokers, describe the metadata quorum, and unregister a broker.
 
 use chronik_config::HostPort;
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -9,45 +9,54 @@ use chronik_protocol::replica_image::ReplicaImage;
 use chronik_protocol::request::Message;
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
+use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::topic_name;
 
-/// Kafka's name of the metadata log.
+/// The topic name of the metadata log in DescribeQuorum requests.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
-/// The first version of DescribeCluster that tells of fenced brokers (KIP-1073).
-const FIRST_WITH_FENCED: i16 = 2;
+/// The first DescribeCluster version that can include fenced brokers (KIP-1073).
+const MIN_FENCED_BROKERS_VERSION: i16 = 2;
 
-/// A registered broker.
+/// A broker that is registered with the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeInfo {
+    /// The broker ID.
     pub id: i32,
+    /// The advertised host and port.
     pub address: HostPort,
+    /// The rack (`broker.rack`), if one is configured.
     pub rack: Option<String>,
-    /// It is away, or not ready.
+    /// Whether the controller has fenced the broker, for example because it is offline or still starting.
     pub is_fenced: bool,
 }
 
-/// Who keeps the metadata log, as the controller knows.
+/// The state of the metadata quorum, as reported by the active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
-    /// The controller.
+    /// The node ID of the active controller.
     pub leader_id: i32,
+    /// The current leader epoch of the metadata log.
     pub leader_epoch: i32,
+    /// The high watermark of the metadata log.
     pub high_watermark: i64,
-    /// Voters first.
+    /// The voters, followed by the observers.
     pub members: Vec<QuorumMember>,
 }
 
+/// The replication state of one voter or observer of the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumMember {
+    /// The node ID.
     pub node_id: i32,
-    /// Whether it is a voter, and no observer.
-    pub votes: bool,
-    /// `None` = not known.
+    /// Whether the node is a voter rather than an observer.
+    pub is_voter: bool,
+    /// The log end offset of the node's metadata log, or `None` if unknown.
     pub log_end_offset: Option<i64>,
-    /// When it last had all that there was, by the leader's clock in milliseconds since the Unix epoch; `None` = not known.
-    pub caught_up_ms: Option<i64>,
-    /// What it has made of the log; `None` = not known.
+    /// The time at which the node was last caught up with the leader, in milliseconds since the Unix epoch on the
+    /// leader's clock, or `None` if unknown.
+    pub last_caught_up_ms: Option<i64>,
+    /// The node's applied metadata offset and the hash of a recent metadata image, or `None` if not reported. This is a
+    /// Chronik extension.
     pub image: Option<ReplicaImage>,
 }
 
@@ -56,25 +65,31 @@ impl Quorum {
         self.members.iter().find(|member| member.node_id == self.leader_id)
     }
 
-    /// Entries that a member lacks.
+    /// Returns the number of offsets by which a member's log end offset trails the leader's, or `None` if either is
+    /// unknown.
     pub fn lag(&self, member: &QuorumMember) -> Option<i64> {
         Some(self.leader()?.log_end_offset? - member.log_end_offset?)
     }
 
-    /// How long a member has been away or behind, in milliseconds.
-    pub fn behind_ms(&self, member: &QuorumMember) -> Option<i64> {
-        Some(self.leader()?.caught_up_ms? - member.caught_up_ms?)
+    /// Returns the time in milliseconds since a member was last caught up with the leader, or `None` if unknown.
+    pub fn lag_ms(&self, member: &QuorumMember) -> Option<i64> {
+        Some(self.leader()?.last_caught_up_ms? - member.last_caught_up_ms?)
     }
 }
 
 impl Client {
-    /// All registered brokers, by id; of older clusters those alone that are up.
+    /// Returns all registered brokers, sorted by ID. Clusters without KIP-1073 omit fenced brokers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the DescribeCluster request fails or the broker rejects it.
     pub async fn nodes(&mut self) -> Result<Vec<NodeInfo>, ClientError> {
-        let ours = <DescribeClusterRequest as Message>::VERSIONS;
-        let request =
-            |version| DescribeClusterRequest::default().with_include_fenced_brokers(version >= FIRST_WITH_FENCED);
-        let response = self.any().await?.call_with(ours.min..=ours.max, request).await?;
-        check(response.error_code, response.error_message.as_ref())?;
+        let client_versions = <DescribeClusterRequest as Message>::VERSIONS;
+        let request = |version| {
+            DescribeClusterRequest::default().with_include_fenced_brokers(version >= MIN_FENCED_BROKERS_VERSION)
+        };
+        let response = self.any_broker().await?.call_with(client_versions.min..=client_versions.max, request).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
         let node = |broker: DescribeClusterBroker| NodeInfo {
             id: broker.broker_id.0,
             address: HostPort { host: broker.host.to_string(), port: u16::try_from(broker.port).unwrap_or(0) },
@@ -86,24 +101,29 @@ impl Client {
         Ok(nodes)
     }
 
-    /// Who keeps the metadata log (KIP-595).
+    /// Describes the metadata quorum: its leader, voters and observers (KIP-595).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the DescribeQuorum request is unsupported, fails, or is rejected, for example because there is no
+    /// active controller.
     pub async fn quorum(&mut self) -> Result<Quorum, ClientError> {
         let partitions = vec![PartitionData::default().with_partition_index(0)];
         let topic = TopicData::default().with_topic_name(topic_name(CLUSTER_METADATA)).with_partitions(partitions);
         let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-        let response = self.any().await?.call(&request).await?;
-        check(response.error_code, response.error_message.as_ref())?;
+        let response = self.any_broker().await?.call(&request).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
         let partition = response.topics.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-        let log = partition.ok_or(ClientError::Unanswered("DescribeQuorum"))?;
-        check(log.error_code, log.error_message.as_ref())?;
-        let known = |number: i64| Some(number).filter(|number| *number >= 0);
-        let member = |votes| {
+        let log = partition.ok_or(ClientError::IncompleteResponse("DescribeQuorum"))?;
+        check_error(log.error_code, log.error_message.as_ref())?;
+        let non_negative = |number: i64| Some(number).filter(|number| *number >= 0);
+        let member = |is_voter| {
             move |replica: ReplicaState| QuorumMember {
                 node_id: replica.replica_id.0,
-                votes,
-                log_end_offset: known(replica.log_end_offset),
-                caught_up_ms: known(replica.last_caught_up_timestamp),
-                image: ReplicaImage::told(&replica),
+                is_voter,
+                log_end_offset: non_negative(replica.log_end_offset),
+                last_caught_up_ms: non_negative(replica.last_caught_up_timestamp),
+                image: ReplicaImage::from_state(&replica),
             }
         };
         let voters = log.current_voters.into_iter().map(member(true));
@@ -115,10 +135,14 @@ impl Client {
         })
     }
 
-    /// Removes a broker for good.
+    /// Permanently removes a broker's registration from the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the UnregisterBroker request fails or the controller rejects it.
     pub async fn unregister_broker(&mut self, id: i32) -> Result<(), ClientError> {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
-        let response = self.administer(&request).await?;
-        check(response.error_code, response.error_message.as_ref()).map_err(ApiError::into)
+        let response = self.call_controller(&request).await?;
+        check_error(response.error_code, response.error_message.as_ref()).map_err(ApiError::into)
     }
 }

@@ -1,56 +1,78 @@
-//! Configs of topics, brokers and groups.
+//! Admin requests that describe and alter the configs of topics, brokers, broker loggers, client metrics subscriptions
+//! and groups.
 
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
-use crate::metadata::text;
+use crate::error::{ApiError, ClientError, check_error};
+use crate::metadata::str_bytes;
 
+/// The type of a config resource. The discriminants are the Kafka protocol's IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceType {
+    /// A topic.
     Topic = 2,
+    /// One broker, or the cluster-wide defaults for all brokers.
     Broker = 4,
+    /// The log levels of one broker (KIP-412).
     BrokerLogger = 8,
+    /// A client metrics subscription (KIP-714).
     ClientMetrics = 16,
+    /// A consumer group.
     Group = 32,
 }
 
-/// What carries configs: its type and name. A broker's name is its id; all brokers together have the empty one.
+/// A resource that has configs, identified by type and name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resource {
+    /// The resource type.
     pub kind: ResourceType,
+    /// The resource name. For a broker this is its ID, or the empty string for the cluster-wide defaults.
     pub name: String,
 }
 
+/// One config in a DescribeConfigs response.
 #[derive(Clone, Debug)]
 pub struct ConfigEntry {
+    /// The config key.
     pub name: String,
-    /// `None` = null, or not told.
+    /// The config value, or `None` if it is unset or withheld because it is sensitive.
     pub value: Option<String>,
-    /// As DescribeConfigs numbers it: 1 topic, 2 broker, 3 cluster, 4 static, 5 default, 6 logger,
-    /// 7 subscription to clients' metrics, 8 group.
+    /// The source of the value, as a DescribeConfigs ID: 1 topic, 2 dynamic broker, 3 dynamic cluster-wide default, 4
+    /// static broker, 5 default, 6 broker logger, 7 client metrics subscription, 8 group.
     pub source: i8,
+    /// Whether the config cannot be changed at runtime.
     pub read_only: bool,
+    /// Whether the value is a secret, such as a password.
     pub sensitive: bool,
-    /// Where values come from, the winner first: name, value, source.
+    /// The config's synonyms as (name, value, source), highest precedence first.
     pub synonyms: Vec<(String, Option<String>, i8)>,
-    /// What the broker says of it.
+    /// The broker's documentation for the config, if it provides any.
     pub documentation: Option<String>,
 }
 
-/// One change of IncrementalAlterConfigs.
+/// One operation in an IncrementalAlterConfigs request (KIP-339).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
+    /// Sets a key to a value.
     Set(String, String),
+    /// Removes the override for a key, which reverts it to its default.
     Delete(String),
+    /// Adds a value to a list-valued key.
     Append(String, String),
+    /// Removes a value from a list-valued key.
     Subtract(String, String),
 }
 
 impl Client {
-    /// The configs of one resource, all or those named, in the broker's order.
+    /// Returns the configs of a resource that are named in `keys`, or all of them if `keys` is `None`, in response
+    /// order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the DescribeConfigs request fails or the broker reports an error for the resource.
     pub async fn describe_configs(
         &mut self,
         resource: &Resource,
@@ -58,15 +80,15 @@ impl Client {
     ) -> Result<Vec<ConfigEntry>, ClientError> {
         let entry = DescribeConfigsResource::default()
             .with_resource_type(resource.kind as i8)
-            .with_resource_name(text(&resource.name))
-            .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()));
+            .with_resource_name(str_bytes(&resource.name))
+            .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| str_bytes(key)).collect()));
         let request = DescribeConfigsRequest::default()
             .with_resources(vec![entry])
             .with_include_synonyms(true)
             .with_include_documentation(true);
-        let response = self.holder(resource).await?.call(&request).await?;
-        let result = response.results.into_iter().next().ok_or(ClientError::Unanswered("DescribeConfigs"))?;
-        check(result.error_code, result.error_message.as_ref())?;
+        let response = self.connection_for(resource).await?.call(&request).await?;
+        let result = response.results.into_iter().next().ok_or(ClientError::IncompleteResponse("DescribeConfigs"))?;
+        check_error(result.error_code, result.error_message.as_ref())?;
         let entries = result.configs.into_iter().map(|c| ConfigEntry {
             name: c.name.to_string(),
             value: c.value.map(|v| v.to_string()),
@@ -83,7 +105,11 @@ impl Client {
         Ok(entries.collect())
     }
 
-    /// Changes configs of one resource, all together or not at all.
+    /// Applies `changes` to one resource atomically, or only validates them if `validate_only` is set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the IncrementalAlterConfigs request fails or the broker rejects any of the changes.
     pub async fn alter_configs(
         &mut self,
         resource: &Resource,
@@ -98,39 +124,47 @@ impl Client {
                 ConfigChange::Subtract(name, value) => (name, Some(value), 3),
             };
             AlterableConfig::default()
-                .with_name(text(name))
-                .with_value(value.map(|value| text(value)))
+                .with_name(str_bytes(name))
+                .with_value(value.map(|value| str_bytes(value)))
                 .with_config_operation(operation)
         };
         let entry = AlterConfigsResource::default()
             .with_resource_type(resource.kind as i8)
-            .with_resource_name(text(&resource.name))
+            .with_resource_name(str_bytes(&resource.name))
             .with_configs(changes.iter().map(change).collect());
         let request =
             IncrementalAlterConfigsRequest::default().with_resources(vec![entry]).with_validate_only(validate_only);
         let response = match resource.kind {
-            ResourceType::Broker | ResourceType::BrokerLogger => self.holder(resource).await?.call(&request).await?,
-            _ => self.administer(&request).await?,
+            ResourceType::Broker | ResourceType::BrokerLogger => {
+                self.connection_for(resource).await?.call(&request).await?
+            }
+            _ => self.call_controller(&request).await?,
         };
-        let result = response.responses.into_iter().next().ok_or(ClientError::Unanswered("IncrementalAlterConfigs"))?;
-        check(result.error_code, result.error_message.as_ref()).map_err(ApiError::into)
+        let result =
+            response.responses.into_iter().next().ok_or(ClientError::IncompleteResponse("IncrementalAlterConfigs"))?;
+        check_error(result.error_code, result.error_message.as_ref()).map_err(ApiError::into)
     }
 
-    /// The names of all that carry configs of this type, ascending.
+    /// Returns the sorted names of all config resources of one type.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ListConfigResources request fails or the broker rejects it.
     pub async fn config_resources(&mut self, kind: ResourceType) -> Result<Vec<String>, ClientError> {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![kind as i8]);
-        let response = self.any().await?.call(&request).await?;
-        check(response.error_code, None)?;
+        let response = self.any_broker().await?.call(&request).await?;
+        check_error(response.error_code, None)?;
         let mut names: Vec<_> = response.config_resources.into_iter().map(|r| r.resource_name.to_string()).collect();
         names.sort();
         Ok(names)
     }
 
-    /// A broker's own configs are known to it alone.
-    async fn holder(&mut self, resource: &Resource) -> Result<&mut crate::BrokerConnection, ClientError> {
+    /// Returns the connection for a config request. Requests about one broker's configs or loggers must go to that
+    /// broker, and any broker can handle the rest.
+    async fn connection_for(&mut self, resource: &Resource) -> Result<&mut crate::BrokerConnection, ClientError> {
         match (resource.kind, resource.name.parse::<i32>()) {
             (ResourceType::Broker | ResourceType::BrokerLogger, Ok(id)) => self.broker(id).await,
-            _ => self.any().await,
+            _ => self.any_broker().await,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One connection to a broker.
+//! A low-level broker connection: request framing, correlation IDs and response decoding.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,66 +10,107 @@ use chronik_protocol::request::{self, Request};
 use chronik_tls::Connector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The largest response taken, in bytes: a broker is trusted no more than a client.
-const MAX_RESPONSE: usize = 256 * 1024 * 1024;
+/// The maximum response size in bytes. It limits the memory that a faulty or malicious broker can make the client
+/// allocate.
+const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 
-/// Why a call has no response. After any of these the connection is of no more use.
+/// An error in sending a request or reading its response. The connection must not be reused afterward.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
+    /// Reading from or writing to the socket failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the broker ended the connection, as it does where a client has to log in and does not; its log says why")]
-    Ended,
-    #[error("the request cannot be encoded: {0}")]
+    /// The broker closed the connection instead of responding.
+    #[error(
+        "the broker closed the connection, possibly because it requires authentication; check the broker's log for \
+         the reason"
+    )]
+    Closed,
+    /// The request cannot be encoded in the chosen API version.
+    #[error("cannot encode the request: {0}")]
     Encode(String),
-    #[error("the response cannot be decoded: {0}")]
+    /// The response cannot be decoded.
+    #[error("cannot decode the response: {0}")]
     Decode(String),
-    #[error("a response of {0} bytes")]
-    Length(i32),
-    #[error("this port speaks HTTP, not Kafka's protocol")]
+    /// The size prefix of the response is below 4 bytes or above 256 MiB.
+    #[error("invalid response size: {0} bytes")]
+    InvalidSize(i32),
+    /// The server replied with HTTP.
+    #[error("this port serves HTTP, not the Kafka protocol")]
     Http,
-    #[error("this port speaks TLS: security.protocol has to be SSL or SASL_SSL")]
+    /// The server replied to a plaintext request with a TLS alert.
+    #[error("this port requires TLS: set security.protocol to SSL or SASL_SSL")]
     Tls,
-    #[error("the response answers request {found}, not {expected}")]
-    Order { expected: i32, found: i32 },
-    #[error("nothing was asked")]
-    NothingAsked,
+    /// The correlation ID of the response does not match the oldest in-flight request.
+    #[error("the response has correlation ID {found}, expected {expected}")]
+    CorrelationMismatch {
+        /// The correlation ID of the oldest in-flight request.
+        expected: i32,
+        /// The correlation ID in the response.
+        found: i32,
+    },
+    /// [`Connection::receive`] was called with no request in flight.
+    #[error("cannot read a response because no request is in flight")]
+    NoRequestInFlight,
 }
 
-/// A connection. Requests are answered in their order.
+/// A connection to one broker, without timeouts or version negotiation. Requests can be pipelined, and responses arrive
+/// in request order.
 pub struct Connection {
     stream: Box<dyn Stream>,
     client_id: String,
     next_correlation_id: i32,
-    asked: VecDeque<i32>,
+    in_flight: VecDeque<i32>,
 }
 
 impl Connection {
+    /// Opens a plaintext connection to `address`. `client_id` is sent in every request header.
+    ///
+    /// # Errors
+    ///
+    /// Returns the I/O error if the connection attempt fails.
     pub async fn connect(net: &dyn Net, address: SocketAddr, client_id: &str) -> io::Result<Self> {
         let stream = net.connect(address).await?;
-        Ok(Connection { stream, client_id: client_id.to_owned(), next_correlation_id: 1, asked: VecDeque::new() })
+        Ok(Connection { stream, client_id: client_id.to_owned(), next_correlation_id: 1, in_flight: VecDeque::new() })
     }
 
-    /// The same with TLS, before anything is asked. `host` is what the broker's certificate has to name.
-    pub async fn secured(self, tls: &Connector, host: &str) -> io::Result<Self> {
+    /// Performs a TLS handshake and returns the encrypted connection. Must be called before the first request. `host`
+    /// is the name to verify against the broker's certificate.
+    ///
+    /// # Errors
+    ///
+    /// Returns an I/O error if the TLS handshake fails.
+    pub async fn with_tls(self, tls: &Connector, host: &str) -> io::Result<Self> {
         Ok(Connection { stream: tls.connect(self.stream, host).await?, ..self })
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a request in the given API version and waits for the response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Connection::send`] or [`Connection::receive`] fails.
     pub async fn call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, CallError> {
         self.send(request, version).await?;
         self.receive::<R>(version).await
     }
 
-    /// Sends a request whose answer is taken later with [`Connection::receive`].
+    /// Sends a request without waiting for the response. Use [`Connection::receive`] to read the response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request cannot be encoded or written.
     pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<(), CallError> {
-        self.send_unanswered(request, version).await?;
-        self.asked.push_back(self.next_correlation_id.wrapping_sub(1));
+        self.send_one_way(request, version).await?;
+        self.in_flight.push_back(self.next_correlation_id.wrapping_sub(1));
         Ok(())
     }
 
-    /// Sends a request that is not answered: a produce with acks=0.
-    pub async fn send_unanswered<R: Request>(&mut self, request: &R, version: i16) -> Result<(), CallError> {
+    /// Sends a request to which the broker does not respond, such as Produce with `acks=0`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request cannot be encoded or written.
+    pub async fn send_one_way<R: Request>(&mut self, request: &R, version: i16) -> Result<(), CallError> {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
         let frame =
@@ -79,34 +120,40 @@ impl Connection {
         Ok(())
     }
 
-    /// The answer to the oldest request not yet answered, which was an `R` of this version.
+    /// Reads the response to the oldest in-flight request, which must have been sent with type `R` and this version.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no request is in flight, the connection is closed, or the response is malformed or has the wrong
+    /// correlation ID.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, CallError> {
-        let expected = self.asked.pop_front().ok_or(CallError::NothingAsked)?;
-        let frame = self.frame().await?;
+        let expected = self.in_flight.pop_front().ok_or(CallError::NoRequestInFlight)?;
+        let frame = self.read_frame().await?;
         let (found, response) =
             request::decode_response::<R>(frame, version).map_err(|e| CallError::Decode(e.to_string()))?;
-        if found == expected { Ok(response) } else { Err(CallError::Order { expected, found }) }
+        if found == expected { Ok(response) } else { Err(CallError::CorrelationMismatch { expected, found }) }
     }
 
-    /// The next frame, without its length.
-    async fn frame(&mut self) -> Result<Bytes, CallError> {
+    /// Reads the next response frame and returns it without its size prefix.
+    async fn read_frame(&mut self) -> Result<Bytes, CallError> {
         let length = self.stream.read_i32().await.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => CallError::Ended,
+            io::ErrorKind::UnexpectedEof => CallError::Closed,
             _ => error.into(),
         })?;
-        let size = usize::try_from(length).ok().filter(|size| (4..=MAX_RESPONSE).contains(size));
+        let size = usize::try_from(length).ok().filter(|size| (4..=MAX_RESPONSE_BYTES).contains(size));
         let size = size.ok_or_else(|| match length.to_be_bytes() {
             [b'H', b'T', b'T', b'P'] => CallError::Http,
-            // An alert: a request is no greeting there.
+            // These bytes start a TLS alert record, which a TLS server sends when it receives a plaintext request
+            // instead of a ClientHello.
             [21, 3, ..] => CallError::Tls,
-            _ => CallError::Length(length),
+            _ => CallError::InvalidSize(length),
         })?;
         let mut frame = BytesMut::new();
-        // Grows with what arrives.
+        // The buffer grows as data arrives, so that a bogus size prefix cannot cause a large allocation.
         while frame.len() < size {
-            let rest = size - frame.len();
-            frame.reserve(rest.min(1 << 20));
-            let mut limited = (&mut self.stream).take(rest as u64);
+            let remaining = size - frame.len();
+            frame.reserve(remaining.min(1 << 20));
+            let mut limited = (&mut self.stream).take(remaining as u64);
             if limited.read_buf(&mut frame).await? == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }

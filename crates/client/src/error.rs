@@ -1,4 +1,4 @@
-//! What goes wrong between a client and a cluster.
+//! The client's error types: connection and protocol failures, and Kafka error codes returned by brokers.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,37 +9,76 @@ use chronik_protocol::error::{ErrorCode, name_of};
 
 use crate::connection::CallError;
 
-/// Why a call to the cluster has no result.
+/// An error from a client operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
+    /// A connection to a broker could not be established.
     #[error("cannot reach {address}: {reason}")]
-    Unreachable { address: HostPort, reason: String },
-    /// None of the bootstrap servers can be used; the reasons, one for each.
+    Unreachable {
+        /// The broker's address.
+        address: HostPort,
+        /// A description of the failure.
+        reason: String,
+    },
+    /// No bootstrap server or known broker could be reached. Contains one error message for each address tried.
     #[error("no broker can be reached: {}", .0.join("; "))]
     NoBroker(Vec<String>),
-    #[error("{address} did not answer {api} within {} ms", .within.as_millis())]
-    Timeout { address: HostPort, api: &'static str, within: Duration },
-    #[error("{address}: {api}: {source}")]
-    Call { address: HostPort, api: &'static str, source: CallError },
-    #[error("{address} answers no version of {api} that this client asks for")]
-    Version { address: HostPort, api: &'static str },
-    #[error("the cluster does not know broker {0}")]
+    /// A request timed out.
+    #[error("{api} request to {address} timed out after {} ms", .within.as_millis())]
+    Timeout {
+        /// The broker's address.
+        address: HostPort,
+        /// The name of the request's API.
+        api: &'static str,
+        /// The timeout that expired.
+        within: Duration,
+    },
+    /// A request could not be sent, or its response could not be read.
+    #[error("{api} request to {address} failed: {source}")]
+    Call {
+        /// The broker's address.
+        address: HostPort,
+        /// The name of the request's API.
+        api: &'static str,
+        /// The underlying connection error.
+        source: CallError,
+    },
+    /// The client and the broker have no version of an API in common.
+    #[error("the broker at {address} supports no version of {api} that this client can send")]
+    UnsupportedVersion {
+        /// The broker's address.
+        address: HostPort,
+        /// The name of the API.
+        api: &'static str,
+    },
+    /// The cluster metadata does not list a broker with this ID.
+    #[error("broker {0} is not in the cluster metadata")]
     UnknownBroker(i32),
-    #[error("the answer to {0} does not speak of what was asked")]
-    Unanswered(&'static str),
-    #[error("there are ACLs of a kind that is not known here: the cluster is of a newer version")]
+    /// A response lacks the result for an item in the request. Contains the name of the API.
+    #[error("the {0} response is missing a requested result")]
+    IncompleteResponse(&'static str),
+    /// A response contains an ACL with a malformed principal or an unknown resource type, pattern type, operation or
+    /// permission type.
+    #[error("the broker returned an ACL that this client cannot parse; the broker may be newer than this client")]
     UnknownAcl,
+    /// A record batch or a group assignment could not be encoded or decoded.
     #[error("{0}")]
     Records(String),
-    /// Records waited for this long, in the end for this reason.
-    #[error("given up after {} ms: {reason}", .after.as_millis())]
-    Undelivered { after: Duration, reason: ApiError },
+    /// The producer's delivery timeout expired.
+    #[error("delivery timed out after {} ms: {reason}", .after.as_millis())]
+    DeliveryTimeout {
+        /// The delivery timeout that expired.
+        after: Duration,
+        /// The error from the last attempt.
+        reason: ApiError,
+    },
+    /// The broker responded with an error code.
     #[error(transparent)]
     Api(#[from] ApiError),
 }
 
 impl ClientError {
-    /// The broker's error code, where it answered with one.
+    /// Returns the Kafka error code if the broker responded with one that this client knows.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Api(error) => ErrorCode::from_code(error.code),
@@ -47,32 +86,38 @@ impl ClientError {
         }
     }
 
-    /// Whether the connection was lost, or never was.
+    /// Returns whether the error is a connection failure: the broker was unreachable, or a request timed out or failed
+    /// in transit.
     pub fn is_disconnect(&self) -> bool {
         use ClientError::{Call, NoBroker, Timeout, Unreachable};
         matches!(self, Unreachable { .. } | NoBroker(_) | Timeout { .. } | Call { .. })
     }
 }
 
-/// An error code a broker answered with, and what it said about it.
+/// A Kafka error code with an optional message, usually taken from a broker's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
+    /// The numeric Kafka error code.
     pub code: i16,
+    /// The detail message, if there is one.
     pub message: Option<String>,
 }
 
 impl ApiError {
+    /// Returns the name of the error code, such as `UNKNOWN_TOPIC_OR_PARTITION`.
     pub fn name(&self) -> String {
         name_of(self.code)
     }
 
+    /// Returns whether this error has the given code.
     pub fn is(&self, code: ErrorCode) -> bool {
         self.code == code.code()
     }
 
-    /// Whether it is of a cluster in motion: the same request may do well a moment later.
-    pub fn is_passing(&self) -> bool {
-        const PASSING: [ErrorCode; 10] = [
+    /// Returns whether the error is transient, such as a leader change or a network failure, so that a retry may
+    /// succeed.
+    pub fn is_retriable(&self) -> bool {
+        const RETRIABLE: [ErrorCode; 10] = [
             ErrorCode::UnknownTopicOrPartition,
             ErrorCode::UnknownTopicId,
             ErrorCode::LeaderNotAvailable,
@@ -84,16 +129,16 @@ impl ApiError {
             ErrorCode::RequestTimedOut,
             ErrorCode::NetworkException,
         ];
-        PASSING.iter().any(|code| self.is(*code))
+        RETRIABLE.iter().any(|code| self.is(*code))
     }
 
-    /// Of a partition that is there, and that nobody leads.
+    /// Returns the LEADER_NOT_AVAILABLE error for a partition that exists but has no leader.
     pub(crate) fn no_leader() -> Self {
-        ApiError { message: Some("no broker leads it now".into()), ..ErrorCode::LeaderNotAvailable.into() }
+        ApiError { message: Some("the partition has no leader".into()), ..ErrorCode::LeaderNotAvailable.into() }
     }
 }
 
-/// What a failed call means for each of the partitions that it was about.
+/// Converts the failure of a whole request into the error to report for each partition in that request.
 impl From<&ClientError> for ApiError {
     fn from(error: &ClientError) -> Self {
         let code = match error {
@@ -124,8 +169,8 @@ impl fmt::Display for ApiError {
 
 impl std::error::Error for ApiError {}
 
-/// The result of one item of a response: an error unless its code is 0.
-pub(crate) fn check(code: i16, message: Option<&StrBytes>) -> Result<(), ApiError> {
+/// Converts an error code and message from a response into a `Result`. Code 0 means success.
+pub(crate) fn check_error(code: i16, message: Option<&StrBytes>) -> Result<(), ApiError> {
     match code {
         0 => Ok(()),
         code => Err(ApiError { code, message: message.map(|m| m.to_string()) }),

@@ -1,4 +1,4 @@
-//! Fetching: from the leaders of all positions that have one, records out, positions moved on.
+//! The fetcher, which reads records from partition leaders and tracks the fetch position of each partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,30 +13,38 @@ use chronik_protocol::records::{self, Limits, Record};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
+use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::{TopicInfo, topic_name};
 
-/// A topic and a partition.
-pub type Position = (String, i32);
+/// A topic name and a partition index.
+pub type PartitionId = (String, i32);
 
-/// Between attempts while a leader is being found.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The first version of Fetch that names topics by id alone.
-const TOPIC_IDS: i16 = 13;
-/// The most that one compressed batch may hold, in bytes.
-const MAX_BATCH: Limits = Limits { max_output_bytes: 1 << 30 };
+/// The backoff between leader lookups for unavailable partitions.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The first Fetch version that identifies topics by ID instead of by name (KIP-516).
+const MIN_TOPIC_ID_VERSION: i16 = 13;
+/// The limit on the decompressed size of one record batch (1 GiB).
+const DECOMPRESSION_LIMITS: Limits = Limits { max_output_bytes: 1 << 30 };
 
+/// The isolation level (`isolation.level`), which controls the visibility of transactional records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
+    /// Returns all records up to the high watermark, including those of open and aborted transactions.
     ReadUncommitted = 0,
+    /// Returns records up to the last stable offset and skips those of aborted transactions.
     ReadCommitted = 1,
 }
 
+/// The wait time and size limits of a Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
+    /// The maximum time that the broker waits for `min_bytes` of data (`fetch.max.wait.ms`).
     pub max_wait: Duration,
+    /// The number of bytes that the broker waits for before it responds (`fetch.min.bytes`).
     pub min_bytes: i32,
+    /// The maximum number of bytes to fetch in one request (`fetch.max.bytes`).
     pub max_bytes: i32,
+    /// The maximum number of bytes to fetch for each partition (`max.partition.fetch.bytes`).
     pub partition_max_bytes: i32,
 }
 
@@ -47,24 +55,29 @@ impl Default for FetchLimits {
     }
 }
 
-/// What one fetch brought of one partition.
+/// The result of one fetch for one partition.
 #[derive(Debug)]
-pub struct Fetched {
+pub struct FetchedPartition {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
-    /// How far this reader may read: the high watermark, or the last stable offset.
+    /// The end of the readable log: the high watermark, or the last stable offset with [`Isolation::ReadCommitted`].
     pub end: i64,
+    /// The fetched records, or a non-retriable error for the partition.
     pub result: Result<Vec<FetchedRecord>, ApiError>,
 }
 
-/// A record, and what only its batch knows.
+/// A fetched record, with metadata from its batch and the broker that served it.
 #[derive(Clone, Debug)]
 pub struct FetchedRecord {
+    /// The record's offset, timestamp, key, value and headers.
     pub record: Record,
-    /// The timestamp is the broker's, not the producer's.
+    /// Whether the timestamp was set by the broker (`LogAppendTime`) rather than by the producer (`CreateTime`).
     pub log_append_time: bool,
+    /// The partition leader epoch of the record's batch.
     pub leader_epoch: i32,
-    /// Who gave it.
+    /// The ID of the broker that the record was fetched from.
     pub broker: i32,
 }
 
@@ -76,157 +89,181 @@ impl std::ops::Deref for FetchedRecord {
     }
 }
 
-/// A partition that cannot be read for now.
+/// The start time and cause of a partition's temporary unavailability.
 #[derive(Clone, Debug)]
-pub struct Absence {
+pub struct Unavailability {
+    /// The time of the first failed attempt.
     pub since: Instant,
+    /// The error from the most recent attempt.
     pub reason: ApiError,
 }
 
-/// Reads partitions from where it is told on.
+/// A consumer of manually assigned partitions. Assign partitions with [`Fetcher::seek`], then read them with
+/// [`Fetcher::poll`].
 pub struct Fetcher {
+    /// The limits for each Fetch request.
     pub limits: FetchLimits,
     isolation: Isolation,
-    positions: BTreeMap<Position, i64>,
+    positions: BTreeMap<PartitionId, i64>,
     topics: BTreeMap<String, TopicInfo>,
-    absent: BTreeMap<Position, Absence>,
-    /// When leaders were asked for last.
-    looked: Instant,
+    unavailable: BTreeMap<PartitionId, Unavailability>,
+    /// The time of the last metadata refresh.
+    last_refresh: Instant,
 }
 
 impl Fetcher {
+    /// Creates a fetcher with no assigned partitions.
     pub fn new(isolation: Isolation, limits: FetchLimits) -> Self {
-        let (positions, topics, absent) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Fetcher { limits, isolation, positions, topics, absent, looked: Instant::now() }
+        let (positions, topics, unavailable) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Fetcher { limits, isolation, positions, topics, unavailable, last_refresh: Instant::now() }
     }
 
-    /// Begins to read a partition, or goes on elsewhere.
+    /// Sets the fetch position of a partition to `offset`, and assigns the partition if it is new.
     pub fn seek(&mut self, topic: &str, partition: i32, offset: i64) {
-        // A topic that has grown since is asked for again.
+        // The cached metadata is stale if it lacks this partition. Removing it forces a refresh.
         if self.topics.get(topic).is_some_and(|info| info.partition(partition).is_none()) {
             self.topics.remove(topic);
         }
-        let position = (topic.to_owned(), partition);
-        self.absent.remove(&position);
-        self.positions.insert(position, offset);
+        let tp = (topic.to_owned(), partition);
+        self.unavailable.remove(&tp);
+        self.positions.insert(tp, offset);
     }
 
-    /// Notes that a partition cannot be read for now, whether or not it has a position.
-    pub fn miss(&mut self, position: Position, reason: ApiError) {
-        let absence =
-            self.absent.entry(position).or_insert_with(|| Absence { since: Instant::now(), reason: reason.clone() });
-        absence.reason = reason;
+    /// Marks a partition as temporarily unavailable, whether or not it has a fetch position. If it is already marked,
+    /// only the reason is updated.
+    pub fn mark_unavailable(&mut self, tp: PartitionId, reason: ApiError) {
+        let unavailability = self
+            .unavailable
+            .entry(tp)
+            .or_insert_with(|| Unavailability { since: Instant::now(), reason: reason.clone() });
+        unavailability.reason = reason;
     }
 
-    /// The partitions that cannot be read for now.
-    pub fn absent(&self) -> &BTreeMap<Position, Absence> {
-        &self.absent
+    /// Returns the partitions that are temporarily unavailable.
+    pub fn unavailable(&self) -> &BTreeMap<PartitionId, Unavailability> {
+        &self.unavailable
     }
 
-    /// Stops reading.
+    /// Unassigns all partitions.
     pub fn clear(&mut self) {
         self.positions.clear();
-        self.absent.clear();
+        self.unavailable.clear();
     }
 
-    /// The next offset of each partition.
-    pub fn positions(&self) -> &BTreeMap<Position, i64> {
+    /// Returns the next offset to fetch for each assigned partition.
+    pub fn positions(&self) -> &BTreeMap<PartitionId, i64> {
         &self.positions
     }
 
-    /// One fetch from every leader that is there. Partitions without one hold up no other: they are [`Fetcher::absent`], and tried
-    /// again at later calls.
+    /// Sends one Fetch request to each leader, returns the records, and advances the fetch positions.
+    ///
+    /// A partition with a retriable error, such as a missing leader, does not block the other partitions. It is listed
+    /// in [`Fetcher::unavailable`] and retried in later calls.
     ///
     /// # Errors
-    /// Of what does not pass, as records that cannot be read.
-    pub async fn poll(&mut self, client: &mut Client) -> Result<Vec<Fetched>, ClientError> {
-        let by_leader = self.by_leader(client).await?;
+    ///
+    /// Fails on a non-retriable error for a whole request or topic, or if a record batch cannot be decoded.
+    pub async fn poll(&mut self, client: &mut Client) -> Result<Vec<FetchedPartition>, ClientError> {
+        let by_leader = self.group_by_leader(client).await?;
         if by_leader.is_empty() {
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
         }
         let mut sent = Vec::new();
-        for (leader, mine) in by_leader {
-            let version = self.ask(client, leader, &mine).await;
-            sent.push((leader, mine, version));
+        for (leader, partitions) in by_leader {
+            let version = self.send_fetch(client, leader, &partitions).await;
+            sent.push((leader, partitions, version));
         }
-        // Every answer is taken: the next calls are not to find it.
-        let (mut fetched, mut failed) = (Vec::new(), None);
-        for (leader, mine, version) in sent {
-            let answer = match version {
+        // Every response must be read, even after an error, so that a later request does not receive a stale response.
+        let (mut fetched, mut fatal_error) = (Vec::new(), None);
+        for (leader, partitions, version) in sent {
+            let response = match version {
                 Ok(version) => receive(client, leader, version).await,
                 Err(e) => Err(e),
             };
-            if answer.is_err() {
-                client.drop_broker(leader);
+            if response.is_err() {
+                client.disconnect_broker(leader);
             }
-            if let Err(e) = answer.and_then(|answer| self.take_all(answer, leader, &mut fetched)) {
+            if let Err(e) = response.and_then(|response| self.handle_response(response, leader, &mut fetched)) {
                 let reason = ApiError::from(&e);
-                match reason.is_passing() {
-                    true => mine.into_iter().for_each(|position| self.miss(position, reason.clone())),
-                    false => failed = Some(e),
+                match reason.is_retriable() {
+                    true => partitions.into_iter().for_each(|tp| self.mark_unavailable(tp, reason.clone())),
+                    false => fatal_error = Some(e),
                 }
             }
         }
-        failed.map_or(Ok(fetched), Err)
+        fatal_error.map_or(Ok(fetched), Err)
     }
 
-    /// The partitions to ask each leader for. Those that are absent are among them only where leaders have been asked for again.
-    async fn by_leader(&mut self, client: &mut Client) -> Result<BTreeMap<i32, Vec<Position>>, ClientError> {
-        let looks_again = !self.absent.is_empty() && self.looked.elapsed() >= RETRY_AFTER;
-        let wanted = self.positions.keys().filter(|position| looks_again || !self.absent.contains_key(*position));
-        let wanted: Vec<Position> = wanted.cloned().collect();
-        let mut names: Vec<&str> = wanted.iter().map(|(topic, _)| topic.as_str()).collect();
+    /// Groups the partitions to fetch by leader, refreshing metadata as needed. Unavailable partitions are included
+    /// only after the retry backoff has elapsed.
+    async fn group_by_leader(&mut self, client: &mut Client) -> Result<BTreeMap<i32, Vec<PartitionId>>, ClientError> {
+        let should_retry = !self.unavailable.is_empty() && self.last_refresh.elapsed() >= RETRY_BACKOFF;
+        let fetchable = self.positions.keys().filter(|tp| should_retry || !self.unavailable.contains_key(*tp));
+        let fetchable: Vec<PartitionId> = fetchable.cloned().collect();
+        let mut names: Vec<&str> = fetchable.iter().map(|(topic, _)| topic.as_str()).collect();
         names.dedup();
-        names.retain(|name| looks_again || !self.topics.contains_key(*name));
-        let mut unknown = BTreeMap::new();
+        names.retain(|name| should_retry || !self.topics.contains_key(*name));
+        let mut topic_errors = BTreeMap::new();
         if !names.is_empty() {
-            self.looked = Instant::now();
+            self.last_refresh = Instant::now();
             match client.metadata(Some(&names), false).await {
                 Ok(metadata) => {
                     for (name, topic) in metadata.topics {
                         match topic {
                             Ok(info) => drop(self.topics.insert(name, info)),
-                            Err(e) if e.is_passing() => drop(unknown.insert(name, e)),
+                            Err(e) if e.is_retriable() => drop(topic_errors.insert(name, e)),
                             Err(e) => return Err(e.into()),
                         }
                     }
                 }
                 Err(e) if e.is_disconnect() => {
                     let reason = ApiError::from(&e);
-                    unknown.extend(names.iter().map(|name| ((*name).to_owned(), reason.clone())));
+                    topic_errors.extend(names.iter().map(|name| ((*name).to_owned(), reason.clone())));
                 }
                 Err(e) => return Err(e),
             }
         }
-        let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
-        for position in wanted {
-            let leader = match (unknown.get(&position.0), self.topics.get(&position.0)) {
+        let mut by_leader: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
+        for tp in fetchable {
+            let leader = match (topic_errors.get(&tp.0), self.topics.get(&tp.0)) {
                 (Some(e), _) => Err(e.clone()),
-                (None, Some(info)) => info.leader(position.1),
+                (None, Some(info)) => info.leader(tp.1),
                 (None, None) => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
             match leader {
-                Ok(leader) => by_leader.entry(leader).or_default().push(position),
-                Err(e) => self.miss(position, e),
+                Ok(leader) => by_leader.entry(leader).or_default().push(tp),
+                Err(e) => self.mark_unavailable(tp, e),
             }
         }
         Ok(by_leader)
     }
 
-    /// Sends one leader a fetch. Returns its version.
-    async fn ask(&self, client: &mut Client, leader: i32, partitions: &[Position]) -> Result<i16, ClientError> {
+    /// Sends a Fetch request to one leader without waiting for the response. Returns the API version used.
+    async fn send_fetch(
+        &self,
+        client: &mut Client,
+        leader: i32,
+        partitions: &[PartitionId],
+    ) -> Result<i16, ClientError> {
         let broker = client.broker(leader).await?;
-        let newest = broker.version_of::<FetchRequest>()?;
-        let is_named = |(topic, _): &Position| self.topics.get(topic).is_none_or(|info| info.id.is_nil());
-        let version = if partitions.iter().any(is_named) { newest.min(TOPIC_IDS - 1) } else { newest };
-        broker.send(&self.request(partitions, version), version).await?;
+        let max_version = broker.negotiated_version::<FetchRequest>()?;
+        let lacks_topic_id = |(topic, _): &PartitionId| self.topics.get(topic).is_none_or(|info| info.id.is_nil());
+        let version =
+            if partitions.iter().any(lacks_topic_id) { max_version.min(MIN_TOPIC_ID_VERSION - 1) } else { max_version };
+        broker.send(&self.build_request(partitions, version), version).await?;
         Ok(version)
     }
 
-    /// Takes what a leader answers of its partitions.
-    fn take_all(&mut self, answer: FetchResponse, leader: i32, fetched: &mut Vec<Fetched>) -> Result<(), ClientError> {
-        check(answer.error_code, None)?;
-        for topic in answer.responses {
+    /// Appends the results in a leader's response to `fetched`. Partitions with a retriable error are marked as
+    /// unavailable instead.
+    fn handle_response(
+        &mut self,
+        response: FetchResponse,
+        leader: i32,
+        fetched: &mut Vec<FetchedPartition>,
+    ) -> Result<(), ClientError> {
+        check_error(response.error_code, None)?;
+        for topic in response.responses {
             let name = match topic.topic.is_empty() {
                 false => topic.topic.to_string(),
                 true => match self.topics.values().find(|info| info.id == topic.topic_id) {
@@ -235,12 +272,12 @@ impl Fetcher {
                 },
             };
             for data in topic.partitions {
-                let part = self.take(&name, data, leader)?;
-                let position = (part.topic.clone(), part.partition);
+                let part = self.handle_partition(&name, data, leader)?;
+                let tp = (part.topic.clone(), part.partition);
                 match &part.result {
-                    Err(e) if e.is_passing() => self.miss(position, e.clone()),
+                    Err(e) if e.is_retriable() => self.mark_unavailable(tp, e.clone()),
                     _ => {
-                        self.absent.remove(&position);
+                        self.unavailable.remove(&tp);
                         fetched.push(part);
                     }
                 }
@@ -249,28 +286,28 @@ impl Fetcher {
         Ok(())
     }
 
-    fn request(&self, partitions: &[Position], version: i16) -> FetchRequest {
+    fn build_request(&self, partitions: &[PartitionId], version: i16) -> FetchRequest {
         let mut topics: Vec<FetchTopic> = Vec::new();
-        let mut last: Option<&str> = None;
-        for position in partitions {
-            let (name, partition) = position;
+        let mut last_topic: Option<&str> = None;
+        for tp in partitions {
+            let (name, partition) = tp;
             let entry = FetchPartition::default()
                 .with_partition(*partition)
                 .with_current_leader_epoch(-1)
-                .with_fetch_offset(self.positions.get(position).copied().unwrap_or_default())
+                .with_fetch_offset(self.positions.get(tp).copied().unwrap_or_default())
                 .with_last_fetched_epoch(-1)
                 .with_log_start_offset(-1)
                 .with_partition_max_bytes(self.limits.partition_max_bytes);
             match topics.last_mut() {
-                Some(topic) if last == Some(name) => topic.partitions.push(entry),
+                Some(topic) if last_topic == Some(name) => topic.partitions.push(entry),
                 _ => {
                     let topic = FetchTopic::default().with_partitions(vec![entry]);
                     let id = self.topics.get(name).map(|info| info.id).unwrap_or_default();
                     topics.push(match version {
-                        TOPIC_IDS.. => topic.with_topic_id(id),
+                        MIN_TOPIC_ID_VERSION.. => topic.with_topic_id(id),
                         _ => topic.with_topic(topic_name(name)),
                     });
-                    last = Some(name);
+                    last_topic = Some(name);
                 }
             }
         }
@@ -285,15 +322,20 @@ impl Fetcher {
             .with_topics(topics)
     }
 
-    /// Takes the records of a partition and moves its position past them.
-    fn take(&mut self, topic: &str, data: PartitionData, broker: i32) -> Result<Fetched, ClientError> {
+    /// Decodes one partition's records and advances its fetch position past them.
+    fn handle_partition(
+        &mut self,
+        topic: &str,
+        data: PartitionData,
+        broker: i32,
+    ) -> Result<FetchedPartition, ClientError> {
         let end = match self.isolation {
             Isolation::ReadCommitted if data.last_stable_offset >= 0 => data.last_stable_offset,
             _ => data.high_watermark,
         };
         let partition = data.partition_index;
-        let fetched = |result| Fetched { topic: topic.to_owned(), partition, end, result };
-        if let Err(e) = check(data.error_code, None) {
+        let fetched = |result| FetchedPartition { topic: topic.to_owned(), partition, end, result };
+        if let Err(e) = check_error(data.error_code, None) {
             return Ok(fetched(Err(e)));
         }
         let aborted = match self.isolation {
@@ -303,9 +345,9 @@ impl Fetcher {
         let Some(position) = self.positions.get_mut(&(topic.to_owned(), partition)) else {
             return Ok(fetched(Ok(Vec::new())));
         };
-        let found = read(data.records.unwrap_or_default(), position, aborted, broker)
+        let fetched_records = decode_batches(data.records.unwrap_or_default(), position, aborted, broker)
             .map_err(|e| ClientError::Records(format!("{topic}-{partition} at offset {position}: {e}")))?;
-        Ok(fetched(Ok(found)))
+        Ok(fetched(Ok(fetched_records)))
     }
 }
 
@@ -313,36 +355,37 @@ async fn receive(client: &mut Client, leader: i32, version: i16) -> Result<Fetch
     client.broker(leader).await?.receive::<FetchRequest>(version).await
 }
 
-/// The records of whole batches from `position` on, without markers and what was aborted. `position` moves past them.
-fn read(
+/// Decodes the records at or after `position` from the complete batches in `bytes`, and advances `position` past those
+/// batches. Skips control batches and the records of the `aborted` transactions.
+fn decode_batches(
     mut bytes: Bytes,
     position: &mut i64,
     mut aborted: Vec<AbortedTransaction>,
     broker: i32,
 ) -> Result<Vec<FetchedRecord>, String> {
     aborted.sort_by_key(|a| std::cmp::Reverse(a.first_offset));
-    // Producers within an aborted transaction.
-    let mut open: Vec<i64> = Vec::new();
-    let mut found = Vec::new();
+    // These producers have an aborted transaction that has started but whose abort marker has not been read yet.
+    let mut aborted_producers: Vec<i64> = Vec::new();
+    let mut fetched_records = Vec::new();
     while let Some(header) = BatchHeader::parse(&bytes) {
-        let size = header.size().ok_or("a batch of impossible length")?;
-        // A response may end within a batch.
+        let size = header.size().ok_or("invalid record batch length")?;
+        // The broker may truncate the last batch of a response at the size limit.
         if bytes.len() < size {
             break;
         }
         let batch = bytes.split_to(size);
         while aborted.last().is_some_and(|a| a.first_offset <= header.last_offset()) {
-            open.extend(aborted.pop().map(|a| a.producer_id.0));
+            aborted_producers.extend(aborted.pop().map(|a| a.producer_id.0));
         }
         if header.is_control() {
-            open.retain(|producer| *producer != header.producer_id);
-        } else if !(header.is_transactional() && open.contains(&header.producer_id)) {
-            let records = records::iterate(&header, &batch.slice(HEADER_LEN..), MAX_BATCH);
+            aborted_producers.retain(|producer| *producer != header.producer_id);
+        } else if !(header.is_transactional() && aborted_producers.contains(&header.producer_id)) {
+            let records = records::iterate(&header, &batch.slice(HEADER_LEN..), DECOMPRESSION_LIMITS);
             for record in records.map_err(|e| e.to_string())? {
                 let record = record.map_err(|e| e.to_string())?;
                 if record.offset >= *position {
                     let log_append_time = header.is_log_append_time();
-                    found.push(FetchedRecord {
+                    fetched_records.push(FetchedRecord {
                         record,
                         log_append_time,
                         leader_epoch: header.partition_leader_epoch,
@@ -353,7 +396,7 @@ fn read(
         }
         *position = (*position).max(header.next_offset());
     }
-    Ok(found)
+    Ok(fetched_records)
 }
 
 #[cfg(test)]
@@ -363,7 +406,7 @@ mod tests {
 
     use super::*;
 
-    /// Two records at an offset; of a transaction where there is a producer.
+    /// Builds a batch of two records at `base_offset`. The batch is transactional if a producer ID is given.
     fn batch(base_offset: i64, producer: Option<i64>) -> Bytes {
         let mut builder = BatchBuilder::new().base_offset(base_offset);
         if let Some(producer) = producer {
@@ -371,40 +414,41 @@ mod tests {
         }
         builder.push(0, None, Some(b"a"), &[]);
         builder.push(0, None, Some(b"b"), &[]);
-        builder.build().expect("a small batch")
+        builder.build().expect("the batch should encode")
     }
 
     fn marker(base_offset: i64, producer: i64) -> Bytes {
         let mut builder =
             BatchBuilder::new().base_offset(base_offset).producer(producer, 0, -1).transactional().control();
         builder.push(0, Some(&[0, 0, 0, 0]), Some(&[0; 6]), &[]);
-        builder.build().expect("a small batch")
+        builder.build().expect("the control batch should encode")
     }
 
     fn offsets(bytes: &[Bytes], position: &mut i64, aborted: &[(i64, i64)]) -> Vec<i64> {
         let aborted = aborted.iter().map(|(producer, first)| {
             AbortedTransaction::default().with_producer_id(ProducerId(*producer)).with_first_offset(*first)
         });
-        let found = read(bytes.concat().into(), position, aborted.collect(), 1).expect("whole batches");
-        found.iter().map(|record| record.offset).collect()
+        let fetched_records =
+            decode_batches(bytes.concat().into(), position, aborted.collect(), 1).expect("the batches should decode");
+        fetched_records.iter().map(|record| record.offset).collect()
     }
 
     #[test]
-    fn what_was_aborted_is_left_out_until_its_marker() {
+    fn aborted_records_are_skipped_until_abort_marker() {
         let log = [batch(0, Some(7)), batch(2, Some(8)), marker(4, 7), batch(5, Some(7)), marker(7, 7), batch(8, None)];
         let mut position = 0;
         assert_eq!(offsets(&log, &mut position, &[(7, 0)]), [2, 3, 5, 6, 8, 9]);
         assert_eq!(position, 10);
-        // To who reads everything only markers are no records.
+        // With read_uncommitted there is no list of aborted transactions, so only the control records are skipped.
         assert_eq!(offsets(&log, &mut 0, &[]), [0, 1, 2, 3, 5, 6, 8, 9]);
     }
 
     #[test]
-    fn reading_begins_and_ends_within_batches() {
+    fn skips_records_before_position_and_partial_last_batch() {
         let second = batch(2, None);
-        let torn = [batch(0, None), second.slice(..second.len() - 1)];
+        let truncated = [batch(0, None), second.slice(..second.len() - 1)];
         let mut position = 1;
-        assert_eq!(offsets(&torn, &mut position, &[]), [1]);
+        assert_eq!(offsets(&truncated, &mut position, &[]), [1]);
         assert_eq!(position, 2);
         let mut position = 0;
         assert!(offsets(&[marker(0, 7)], &mut position, &[]).is_empty());

@@ -1,4 +1,4 @@
-//! Consumer groups seen from outside: which there are, who is in them, where they are.
+//! Admin requests that list, describe and delete consumer groups, and that fetch, commit and delete their offsets.
 
 use std::collections::BTreeMap;
 
@@ -16,66 +16,93 @@ use chronik_protocol::messages::{
 
 use crate::assignment::decode_assignment;
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
-use crate::fetch::Position;
-use crate::metadata::{text, topic_name};
+use crate::error::{ApiError, ClientError, check_error};
+use crate::fetch::PartitionId;
+use crate::metadata::{str_bytes, topic_name};
 
+/// One group in a ListGroups response.
 #[derive(Clone, Debug)]
 pub struct ListedGroup {
+    /// The group ID.
     pub group: String,
-    /// `classic`, `consumer`, `share`; empty where the broker is too old to tell.
+    /// The group type, such as `classic`, `consumer` or `share`. Empty if the broker is too old to report it.
     pub group_type: String,
+    /// The protocol type, such as `consumer` or `connect`. May be empty for a group that only stores offsets.
     pub protocol_type: String,
+    /// The group state, such as `Stable` or `Empty`. An empty string if the broker is too old to report it.
     pub state: String,
+    /// The broker ID of the group coordinator.
     pub coordinator: i32,
 }
 
+/// The state and members of a group.
 #[derive(Clone, Debug)]
 pub struct GroupDescription {
+    /// The group ID.
     pub group: String,
+    /// The group type: `classic`, or `consumer` (KIP-848).
     pub group_type: &'static str,
+    /// The group state, such as `Stable` or `Empty`.
     pub state: String,
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// The assignor.
+    /// The name of the partition assignor, such as `range`.
     pub protocol: String,
+    /// The broker ID of the group coordinator.
     pub coordinator: i32,
-    /// Of the group and of the assignment its members are brought to; only the consumer protocol has them.
+    /// The group epoch and the target assignment epoch (KIP-848), or `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
+    /// The current members.
     pub members: Vec<MemberDescription>,
 }
 
+/// One member of a described group.
 #[derive(Clone, Debug)]
 pub struct MemberDescription {
+    /// The member ID.
     pub member_id: String,
+    /// The `group.instance.id` of a static member (KIP-345), or `None` for a dynamic member.
     pub instance_id: Option<String>,
+    /// The member's client ID.
     pub client_id: String,
+    /// The host that the member connected from.
     pub host: String,
-    pub assignment: Vec<Position>,
-    /// Its epoch and what it is to have; only the consumer protocol has them.
-    pub target: Option<(i32, Vec<Position>)>,
+    /// The partitions currently assigned to the member.
+    pub assignment: Vec<PartitionId>,
+    /// The member epoch and the member's target assignment (KIP-848), or `None` in a classic group.
+    pub target: Option<(i32, Vec<PartitionId>)>,
 }
 
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug)]
 pub struct CommittedOffset {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
-    /// -1 = none.
+    /// The next offset to consume, or -1 if no offset is committed.
     pub offset: i64,
+    /// The leader epoch that was committed with the offset, or -1 if unknown.
     pub leader_epoch: i32,
+    /// The metadata string that was committed with the offset. Empty if there is none.
     pub metadata: String,
 }
 
-/// The result of one partition of a commit or of its deletion.
+/// A topic name, a partition index, and the result of committing or deleting that partition's offset.
 pub type PartitionResult = (String, i32, Result<(), ApiError>);
 
 impl Client {
-    /// All groups of all brokers, by name.
+    /// Lists the groups of all brokers, sorted by group ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any broker is unreachable or rejects the ListGroups request.
     pub async fn list_groups(&mut self) -> Result<Vec<ListedGroup>, ClientError> {
         let brokers = self.metadata(Some(&[]), false).await?.brokers;
         let mut groups = Vec::new();
         for broker in brokers {
             let response = self.broker(broker.id).await?.call(&ListGroupsRequest::default()).await?;
-            check(response.error_code, None)?;
+            check_error(response.error_code, None)?;
             groups.extend(response.groups.into_iter().map(|g| ListedGroup {
                 group: g.group_id.to_string(),
                 group_type: g.group_type.to_lowercase(),
@@ -88,75 +115,86 @@ impl Client {
         Ok(groups)
     }
 
-    /// One group, of either protocol. A group that does not exist is GROUP_ID_NOT_FOUND.
+    /// Describes a group that uses either the classic protocol or the consumer protocol (KIP-848).
+    ///
+    /// # Errors
+    ///
+    /// Returns GROUP_ID_NOT_FOUND if the group does not exist. Also fails if the coordinator cannot be reached or
+    /// rejects the request.
     pub async fn describe_group(&mut self, group: &str) -> Result<GroupDescription, ClientError> {
         let coordinator = self.coordinator(group).await?;
         let broker = self.broker(coordinator).await?;
-        let id = GroupId(text(group));
-        if broker.version_of::<ConsumerGroupDescribeRequest>().is_ok() {
+        let id = GroupId(str_bytes(group));
+        if broker.negotiated_version::<ConsumerGroupDescribeRequest>().is_ok() {
             let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
-            let found = broker.call(&request).await?.groups.into_iter().next();
-            if let Some(found) = found.filter(|found| found.error_code == 0) {
-                let members = found.members.into_iter().map(|m| MemberDescription {
+            let described = broker.call(&request).await?.groups.into_iter().next();
+            if let Some(described) = described.filter(|described| described.error_code == 0) {
+                let members = described.members.into_iter().map(|m| MemberDescription {
                     member_id: m.member_id.to_string(),
                     instance_id: m.instance_id.map(|id| id.to_string()),
                     client_id: m.client_id.to_string(),
                     host: m.client_host.to_string(),
-                    assignment: positions(m.assignment),
-                    target: Some((m.member_epoch, positions(m.target_assignment))),
+                    assignment: assigned_partitions(m.assignment),
+                    target: Some((m.member_epoch, assigned_partitions(m.target_assignment))),
                 });
                 return Ok(GroupDescription {
                     group: group.to_owned(),
                     group_type: "consumer",
-                    state: found.group_state.to_string(),
+                    state: described.group_state.to_string(),
                     protocol_type: "consumer".into(),
-                    protocol: found.assignor_name.to_string(),
+                    protocol: described.assignor_name.to_string(),
                     coordinator,
-                    epochs: Some((found.group_epoch, found.assignment_epoch)),
+                    epochs: Some((described.group_epoch, described.assignment_epoch)),
                     members: members.collect(),
                 });
             }
         }
         let request = DescribeGroupsRequest::default().with_groups(vec![id]);
-        let found = broker.call(&request).await?.groups.into_iter().next();
-        let found = found.ok_or(ClientError::Unanswered("DescribeGroups"))?;
-        check(found.error_code, found.error_message.as_ref())?;
-        // So older versions tell of a group that does not exist.
-        if found.group_state.as_str() == "Dead" {
+        let described = broker.call(&request).await?.groups.into_iter().next();
+        let described = described.ok_or(ClientError::IncompleteResponse("DescribeGroups"))?;
+        check_error(described.error_code, described.error_message.as_ref())?;
+        // Older DescribeGroups versions report a nonexistent group as `Dead` instead of returning an error.
+        if described.group_state.as_str() == "Dead" {
             return Err(ApiError::from(ErrorCode::GroupIdNotFound).into());
         }
-        let members = found.members.into_iter().map(|m| MemberDescription {
+        let members = described.members.into_iter().map(|m| MemberDescription {
             member_id: m.member_id.to_string(),
             instance_id: m.group_instance_id.map(|id| id.to_string()),
             client_id: m.client_id.to_string(),
             host: m.client_host.to_string(),
-            // Members of other protocols have assignments in a form of their own.
+            // Groups with another protocol type, such as Kafka Connect, use their own assignment format. An assignment
+            // that does not decode is shown as empty.
             assignment: decode_assignment(m.member_assignment).unwrap_or_default(),
             target: None,
         });
         Ok(GroupDescription {
             group: group.to_owned(),
             group_type: "classic",
-            state: found.group_state.to_string(),
-            protocol_type: found.protocol_type.to_string(),
-            protocol: found.protocol_data.to_string(),
+            state: described.group_state.to_string(),
+            protocol_type: described.protocol_type.to_string(),
+            protocol: described.protocol_data.to_string(),
             coordinator,
             epochs: None,
             members: members.collect(),
         })
     }
 
-    /// What a group has committed: for some partitions, or for all it has.
+    /// Returns a group's committed offsets for `partitions`, or all of them if `partitions` is `None`, sorted by topic
+    /// and partition.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator cannot be reached or reports an error for the group or for any partition.
     pub async fn committed_offsets(
         &mut self,
         group: &str,
-        partitions: Option<&[Position]>,
+        partitions: Option<&[PartitionId]>,
     ) -> Result<Vec<CommittedOffset>, ClientError> {
-        let by_topic = partitions.map(by_topic);
+        let by_topic = partitions.map(group_by_topic);
         let coordinator = self.coordinator(group).await?;
-        let id = GroupId(text(group));
+        let id = GroupId(str_bytes(group));
         let request = |version: i16| match version {
-            // From version 8 on several groups go into one request (KIP-709).
+            // OffsetFetch v8 and later take a list of groups (KIP-709).
             8.. => {
                 let topics = by_topic.as_ref().map(|topics| {
                     let entry = |(topic, partitions): (&String, &Vec<i32>)| {
@@ -182,10 +220,10 @@ impl Client {
             }
         };
         let response = self.broker(coordinator).await?.call_with(2..=9, request).await?;
-        check(response.error_code, None)?;
+        check_error(response.error_code, None)?;
         let mut offsets = Vec::new();
-        let mut take = |topic: &str, partition, code, offset, leader_epoch, metadata: Option<String>| {
-            check(code, None)?;
+        let mut add_offset = |topic: &str, partition, code, offset, leader_epoch, metadata: Option<String>| {
+            check_error(code, None)?;
             let metadata = metadata.unwrap_or_default();
             offsets.push(CommittedOffset { topic: topic.to_owned(), partition, offset, leader_epoch, metadata });
             Ok::<_, ApiError>(())
@@ -194,16 +232,16 @@ impl Client {
             for p in topic.partitions {
                 let metadata = p.metadata.map(|m| m.to_string());
                 let (epoch, offset) = (p.committed_leader_epoch, p.committed_offset);
-                take(&topic.name, p.partition_index, p.error_code, offset, epoch, metadata)?;
+                add_offset(&topic.name, p.partition_index, p.error_code, offset, epoch, metadata)?;
             }
         }
         for group in response.groups {
-            check(group.error_code, None)?;
+            check_error(group.error_code, None)?;
             for topic in group.topics {
                 for p in topic.partitions {
                     let metadata = p.metadata.map(|m| m.to_string());
                     let (epoch, offset) = (p.committed_leader_epoch, p.committed_offset);
-                    take(&topic.name, p.partition_index, p.error_code, offset, epoch, metadata)?;
+                    add_offset(&topic.name, p.partition_index, p.error_code, offset, epoch, metadata)?;
                 }
             }
         }
@@ -211,7 +249,13 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Commits offsets for a group. From outside (`generation` -1, no member) only an empty group takes them.
+    /// Commits offsets, given as (topic, partition, offset), for a group. A caller that is not a member passes
+    /// generation -1 and an empty member ID, which the coordinator accepts only if the group is empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator cannot be found or the request fails. Errors for individual partitions are returned in
+    /// the list.
     pub async fn commit_offsets(
         &mut self,
         group: &str,
@@ -226,7 +270,7 @@ impl Client {
                 .with_partition_index(*partition)
                 .with_committed_offset(*offset)
                 .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(text("")));
+                .with_committed_metadata(Some(str_bytes("")));
             topics.entry(topic).or_default().push(entry);
         }
         let entry = |(topic, partitions): (&str, Vec<_>)| {
@@ -234,33 +278,47 @@ impl Client {
         };
         let topics = topics.into_iter().map(entry).collect();
         let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(group)))
+            .with_group_id(GroupId(str_bytes(group)))
             .with_generation_id_or_member_epoch(generation)
-            .with_member_id(text(member_id))
+            .with_member_id(str_bytes(member_id))
             .with_retention_time_ms(-1)
             .with_topics(topics);
         let response = self.broker(coordinator).await?.call_with(2..=9, |_| request).await?;
         let results = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
-            topic.partitions.into_iter().map(move |p| (name.clone(), p.partition_index, check(p.error_code, None)))
+            topic
+                .partitions
+                .into_iter()
+                .map(move |p| (name.clone(), p.partition_index, check_error(p.error_code, None)))
         });
         Ok(results.collect())
     }
 
-    /// Deletes a group with all it has committed. It must be empty.
+    /// Deletes an empty group and all of its committed offsets.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator cannot be reached or rejects the deletion, for example with NON_EMPTY_GROUP or
+    /// GROUP_ID_NOT_FOUND.
     pub async fn delete_group(&mut self, group: &str) -> Result<(), ClientError> {
         let coordinator = self.coordinator(group).await?;
-        let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]);
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(group))]);
         let response = self.broker(coordinator).await?.call(&request).await?;
-        let result = response.results.into_iter().next().ok_or(ClientError::Unanswered("DeleteGroups"))?;
-        Ok(check(result.error_code, None)?)
+        let result = response.results.into_iter().next().ok_or(ClientError::IncompleteResponse("DeleteGroups"))?;
+        Ok(check_error(result.error_code, None)?)
     }
 
-    /// Deletes what a group has committed for partitions. Topics it is subscribed to are refused.
+    /// Deletes a group's committed offsets for `partitions` (KIP-496). The coordinator rejects partitions of topics
+    /// that the group is still subscribed to.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator cannot be reached or reports an error for the group. Errors for individual partitions
+    /// are returned in the list.
     pub async fn delete_offsets(
         &mut self,
         group: &str,
-        partitions: &[Position],
+        partitions: &[PartitionId],
     ) -> Result<Vec<PartitionResult>, ClientError> {
         let coordinator = self.coordinator(group).await?;
         let entry = |(topic, partitions): (String, Vec<i32>)| {
@@ -270,24 +328,27 @@ impl Client {
                 .with_partitions(partitions.into_iter().map(partition).collect())
         };
         let request = OffsetDeleteRequest::default()
-            .with_group_id(GroupId(text(group)))
-            .with_topics(by_topic(partitions).into_iter().map(entry).collect());
+            .with_group_id(GroupId(str_bytes(group)))
+            .with_topics(group_by_topic(partitions).into_iter().map(entry).collect());
         let response = self.broker(coordinator).await?.call(&request).await?;
-        check(response.error_code, None)?;
+        check_error(response.error_code, None)?;
         let results = response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
-            topic.partitions.into_iter().map(move |p| (name.clone(), p.partition_index, check(p.error_code, None)))
+            topic
+                .partitions
+                .into_iter()
+                .map(move |p| (name.clone(), p.partition_index, check_error(p.error_code, None)))
         });
         Ok(results.collect())
     }
 }
 
-fn positions(assignment: Assignment) -> Vec<Position> {
-    let each = assignment.topic_partitions.into_iter();
-    each.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic_name.to_string(), p))).collect()
+fn assigned_partitions(assignment: Assignment) -> Vec<PartitionId> {
+    let topics = assignment.topic_partitions.into_iter();
+    topics.flat_map(|t| t.partitions.into_iter().map(move |p| (t.topic_name.to_string(), p))).collect()
 }
 
-fn by_topic(partitions: &[Position]) -> BTreeMap<String, Vec<i32>> {
+fn group_by_topic(partitions: &[PartitionId]) -> BTreeMap<String, Vec<i32>> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic.clone()).or_default().push(*partition);

@@ -1,4 +1,4 @@
-//! A member of a consumer group by the classic protocol: joins, is given partitions, says that it lives, commits, leaves.
+//! Consumer group membership with the classic protocol: join, sync, heartbeat, offset commit and leave.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,29 +16,34 @@ use crate::assignment::{
     assign_ranges, decode_assignment, decode_subscription, encode_assignment, encode_subscription,
 };
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
-use crate::fetch::Position;
+use crate::error::{ApiError, ClientError, check_error};
+use crate::fetch::PartitionId;
 use crate::groups::PartitionResult;
-use crate::metadata::text;
+use crate::metadata::str_bytes;
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// The assignor this client knows.
-const PROTOCOL: &str = "range";
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The only partition assignor that this client supports.
+const ASSIGNOR: &str = "range";
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The configuration of a [`GroupMember`].
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
+    /// The group ID.
     pub group: String,
-    /// Whether topics that are not there are made, where the broker makes topics on demand.
+    /// Whether the broker may auto-create subscribed topics that do not exist (`allow.auto.create.topics`).
     pub create_topics: bool,
-    /// A member silent for so long is taken for dead.
+    /// The time without a heartbeat after which the coordinator removes the member (`session.timeout.ms`).
     pub session_timeout: Duration,
-    /// How long members have to come back when partitions are distributed anew.
+    /// The maximum time that the coordinator waits for the member to rejoin during a rebalance.
     pub rebalance_timeout: Duration,
+    /// The interval between heartbeats (`heartbeat.interval.ms`).
     pub heartbeat_interval: Duration,
 }
 
 impl GroupOptions {
+    /// Returns the default options for `group`: a 45 s session timeout, a 60 s rebalance timeout, a 3 s heartbeat
+    /// interval, and no topic auto-creation.
     pub fn new(group: String) -> Self {
         GroupOptions {
             group,
@@ -50,21 +55,24 @@ impl GroupOptions {
     }
 }
 
+/// A member of a classic consumer group. It has no background task, so the caller must call [`GroupMember::heartbeat`]
+/// regularly.
 pub struct GroupMember {
     options: GroupOptions,
-    /// What it asks for when it joins.
+    /// The subscribed topics, which are sent in the next JoinGroup request.
     topics: Vec<String>,
-    /// Empty until the coordinator has given one.
+    /// The member ID. Empty until the coordinator assigns one.
     member_id: String,
     generation: i32,
-    assignment: Vec<Position>,
-    /// How many partitions the group's topics had when this member distributed them; `None` where another did.
-    distributed: Option<BTreeMap<String, i32>>,
-    heard: Instant,
+    assignment: Vec<PartitionId>,
+    /// The partition count of each topic when this member, as group leader, computed the assignment. `None` if it is
+    /// not the leader.
+    partition_counts: Option<BTreeMap<String, i32>>,
+    last_heartbeat: Instant,
 }
 
 impl GroupMember {
-    /// Of no group until it joins.
+    /// Creates a member that has not joined its group yet.
     pub fn new(options: GroupOptions) -> Self {
         GroupMember {
             options,
@@ -72,154 +80,172 @@ impl GroupMember {
             member_id: String::new(),
             generation: -1,
             assignment: Vec::new(),
-            distributed: None,
-            heard: Instant::now(),
+            partition_counts: None,
+            last_heartbeat: Instant::now(),
         }
     }
 
+    /// Returns the group ID.
     pub fn group(&self) -> &str {
         &self.options.group
     }
 
-    pub fn assignment(&self) -> &[Position] {
+    /// Returns the partitions assigned in the last successful join.
+    pub fn assignment(&self) -> &[PartitionId] {
         &self.assignment
     }
 
-    /// The topics it asks for when it joins next. True when they are others.
+    /// Sets the topics to subscribe to at the next join. Returns `true` if the subscription changed.
     pub fn subscribe(&mut self, topics: Vec<String>) -> bool {
-        let others = self.topics != topics;
+        let changed = self.topics != topics;
         self.topics = topics;
-        others
+        changed
     }
 
-    /// Joins and waits for partitions; again, where a rebalance asks for it. A coordinator that is not there yet is waited for.
+    /// Joins or rejoins the group and waits for an assignment. Retries if another rebalance starts or the coordinator
+    /// is unavailable.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a non-retriable error, or with the last error if the join does not complete within the rebalance
+    /// timeout plus the request timeout.
     pub async fn join(&mut self, client: &mut Client) -> Result<(), ClientError> {
         let deadline = Instant::now() + self.options.rebalance_timeout + client.options.request_timeout;
         loop {
-            let failed = match self.join_and_sync(client).await {
+            let error = match self.join_and_sync(client).await {
                 Ok(assignment) => {
                     self.assignment = assignment;
-                    self.heard = Instant::now();
+                    self.last_heartbeat = Instant::now();
                     return Ok(());
                 }
                 Err(e) => e,
             };
-            match failed.code() {
+            match error.code() {
                 Some(ErrorCode::UnknownMemberId) => self.member_id.clear(),
                 Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration) => {}
                 Some(
                     ErrorCode::CoordinatorNotAvailable
                     | ErrorCode::CoordinatorLoadInProgress
                     | ErrorCode::NotCoordinator,
-                ) => sleep(RETRY_AFTER).await,
-                // Who has never been a member is told at once that nobody is there.
-                _ if failed.is_disconnect() && !self.member_id.is_empty() => {
+                ) => sleep(RETRY_BACKOFF).await,
+                // Only an existing member retries connection errors. On the first join, an unreachable cluster is
+                // reported immediately.
+                _ if error.is_disconnect() && !self.member_id.is_empty() => {
                     client.disconnect();
-                    sleep(RETRY_AFTER).await;
+                    sleep(RETRY_BACKOFF).await;
                 }
-                _ => return Err(failed),
+                _ => return Err(error),
             }
             if Instant::now() > deadline {
-                return Err(failed);
+                return Err(error);
             }
         }
     }
 
-    async fn join_and_sync(&mut self, client: &mut Client) -> Result<Vec<Position>, ClientError> {
+    async fn join_and_sync(&mut self, client: &mut Client) -> Result<Vec<PartitionId>, ClientError> {
         let coordinator = client.coordinator(&self.options.group).await?;
-        let joined = self.ask_to_join(client, coordinator).await?;
+        let joined = self.send_join_group(client, coordinator).await?;
         self.member_id = joined.member_id.to_string();
-        check(joined.error_code, None)?;
+        check_error(joined.error_code, None)?;
         self.generation = joined.generation_id;
-        self.distributed = None;
-        let given =
+        self.partition_counts = None;
+        let member_assignments =
             if joined.leader == joined.member_id { self.assign(client, &joined).await? } else { BTreeMap::new() };
-        let entry = |(member, partitions): (String, Vec<Position>)| {
+        let entry = |(member, partitions): (String, Vec<PartitionId>)| {
             SyncGroupRequestAssignment::default()
-                .with_member_id(text(&member))
+                .with_member_id(str_bytes(&member))
                 .with_assignment(encode_assignment(&partitions))
         };
-        let assignments: Vec<_> = given.into_iter().map(entry).collect();
+        let assignments: Vec<_> = member_assignments.into_iter().map(entry).collect();
         let request = |version: i16| {
             let request = SyncGroupRequest::default()
                 .with_group_id(self.group_id())
                 .with_generation_id(self.generation)
-                .with_member_id(text(&self.member_id))
+                .with_member_id(str_bytes(&self.member_id))
                 .with_assignments(assignments);
             match version {
-                5.. => request.with_protocol_type(Some(text(PROTOCOL_TYPE))).with_protocol_name(Some(text(PROTOCOL))),
+                5.. => request
+                    .with_protocol_type(Some(str_bytes(PROTOCOL_TYPE)))
+                    .with_protocol_name(Some(str_bytes(ASSIGNOR))),
                 _ => request,
             }
         };
         let response = client.broker(coordinator).await?.call_with(0..=5, request).await?;
-        check(response.error_code, None)?;
-        decode_assignment(response.assignment)
-            .ok_or_else(|| ClientError::Records("an assignment no client reads".into()))
+        check_error(response.error_code, None)?;
+        decode_assignment(response.assignment).ok_or_else(|| {
+            ClientError::Records("cannot decode the partition assignment in the SyncGroup response".into())
+        })
     }
 
-    async fn ask_to_join(&self, client: &mut Client, coordinator: i32) -> Result<JoinGroupResponse, ClientError> {
+    async fn send_join_group(&self, client: &mut Client, coordinator: i32) -> Result<JoinGroupResponse, ClientError> {
         let ms = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         let protocol = JoinGroupRequestProtocol::default()
-            .with_name(text(PROTOCOL))
+            .with_name(str_bytes(ASSIGNOR))
             .with_metadata(encode_subscription(&self.topics));
         let request = JoinGroupRequest::default()
             .with_group_id(self.group_id())
             .with_session_timeout_ms(ms(self.options.session_timeout))
             .with_rebalance_timeout_ms(ms(self.options.rebalance_timeout))
-            .with_member_id(text(&self.member_id))
-            .with_protocol_type(text(PROTOCOL_TYPE))
+            .with_member_id(str_bytes(&self.member_id))
+            .with_protocol_type(str_bytes(PROTOCOL_TYPE))
             .with_protocols(vec![protocol]);
-        let patience = self.options.rebalance_timeout + client.options.request_timeout;
+        let timeout = self.options.rebalance_timeout + client.options.request_timeout;
         let broker = client.broker(coordinator).await?;
-        let version = broker.version_of::<JoinGroupRequest>()?;
-        broker.call_at(&request, version, patience).await
+        let version = broker.negotiated_version::<JoinGroupRequest>()?;
+        broker.call_at(&request, version, timeout).await
     }
 
     fn group_id(&self) -> GroupId {
-        GroupId(text(&self.options.group))
+        GroupId(str_bytes(&self.options.group))
     }
 
-    /// Says that this member lives, where it is time to. True when it must join again.
+    /// Sends a heartbeat if the heartbeat interval has elapsed. Returns `true` if the member must rejoin, for example
+    /// after a rebalance has started or the coordinator connection was lost.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator returns an error that rejoining cannot resolve.
     pub async fn heartbeat(&mut self, client: &mut Client) -> Result<bool, ClientError> {
-        if self.heard.elapsed() < self.options.heartbeat_interval {
+        if self.last_heartbeat.elapsed() < self.options.heartbeat_interval {
             return Ok(false);
         }
         let request = HeartbeatRequest::default()
             .with_group_id(self.group_id())
             .with_generation_id(self.generation)
-            .with_member_id(text(&self.member_id));
-        let asked = async {
+            .with_member_id(str_bytes(&self.member_id));
+        let pending = async {
             let coordinator = client.coordinator(&self.options.group).await?;
             client.broker(coordinator).await?.call(&request).await
         };
-        let response = match asked.await {
+        let response = match pending.await {
             Err(e) if e.is_disconnect() => return Ok(true),
             response => response?,
         };
-        self.heard = Instant::now();
-        let Err(e) = check(response.error_code, None) else { return self.has_outgrown_its_assignment(client).await };
-        const AGAIN: [ErrorCode; 5] = [
+        self.last_heartbeat = Instant::now();
+        let Err(e) = check_error(response.error_code, None) else { return self.partition_counts_changed(client).await };
+        const REJOIN_ERRORS: [ErrorCode; 5] = [
             ErrorCode::RebalanceInProgress,
             ErrorCode::IllegalGeneration,
             ErrorCode::UnknownMemberId,
             ErrorCode::NotCoordinator,
             ErrorCode::CoordinatorNotAvailable,
         ];
-        if AGAIN.iter().any(|code| e.is(*code)) { Ok(true) } else { Err(e.into()) }
+        if REJOIN_ERRORS.iter().any(|code| e.is(*code)) { Ok(true) } else { Err(e.into()) }
     }
 
-    /// Whether topics have come, grown or gone since this member distributed them: nobody else sees to it.
-    async fn has_outgrown_its_assignment(&self, client: &mut Client) -> Result<bool, ClientError> {
-        let Some(distributed) = &self.distributed else { return Ok(false) };
-        let topics: Vec<&str> = distributed.keys().map(String::as_str).collect();
+    /// Returns whether any topic's partition count has changed since this member computed the assignment. In the
+    /// classic protocol the coordinator does not detect such changes, so the group leader must trigger the rebalance.
+    async fn partition_counts_changed(&self, client: &mut Client) -> Result<bool, ClientError> {
+        let Some(partition_counts) = &self.partition_counts else { return Ok(false) };
+        let topics: Vec<&str> = partition_counts.keys().map(String::as_str).collect();
         match self.count_partitions(client, &topics).await {
-            // The next request tells whether the cluster is gone.
+            // If the cluster stays unreachable, the next request reports the error.
             Err(e) if e.is_disconnect() => Ok(false),
-            counts => Ok(counts? != *distributed),
+            counts => Ok(counts? != *partition_counts),
         }
     }
 
-    /// How many partitions each topic has; 0 where it is not there.
+    /// Returns the partition count of each topic, which is 0 if the topic does not exist.
     async fn count_partitions(
         &self,
         client: &mut Client,
@@ -227,31 +253,36 @@ impl GroupMember {
     ) -> Result<BTreeMap<String, i32>, ClientError> {
         let metadata = client.metadata(Some(topics), self.options.create_topics).await?;
         let mut counts: BTreeMap<String, i32> = topics.iter().map(|topic| ((*topic).to_owned(), 0)).collect();
-        for topic in metadata.found() {
+        for topic in metadata.valid_topics() {
             counts.insert(topic.name.clone(), i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
         }
         Ok(counts)
     }
 
-    /// The leader's part: partitions for everybody.
+    /// Computes the assignment for all members. Only the group leader calls this.
     async fn assign(
         &mut self,
         client: &mut Client,
         joined: &JoinGroupResponse,
-    ) -> Result<BTreeMap<String, Vec<Position>>, ClientError> {
-        let wants = |metadata: &bytes::Bytes| decode_subscription(metadata.clone()).unwrap_or_default();
+    ) -> Result<BTreeMap<String, Vec<PartitionId>>, ClientError> {
+        let subscription = |metadata: &bytes::Bytes| decode_subscription(metadata.clone()).unwrap_or_default();
         let members: Vec<(String, Vec<String>)> =
-            joined.members.iter().map(|m| (m.member_id.to_string(), wants(&m.metadata))).collect();
+            joined.members.iter().map(|m| (m.member_id.to_string(), subscription(&m.metadata))).collect();
         let mut topics: Vec<&str> = members.iter().flat_map(|(_, topics)| topics.iter().map(String::as_str)).collect();
         topics.sort_unstable();
         topics.dedup();
         let counts = self.count_partitions(client, &topics).await?;
-        let given = assign_ranges(&members, &counts);
-        self.distributed = Some(counts);
-        Ok(given)
+        let member_assignments = assign_ranges(&members, &counts);
+        self.partition_counts = Some(counts);
+        Ok(member_assignments)
     }
 
-    /// Commits the next offsets to read.
+    /// Commits offsets, given as (topic, partition, next offset to consume), in the member's current generation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator cannot be found or the request fails. Errors for individual partitions are returned in
+    /// the list.
     pub async fn commit(
         &mut self,
         client: &mut Client,
@@ -263,13 +294,18 @@ impl GroupMember {
         client.commit_offsets(&self.options.group, self.generation, &self.member_id, offsets).await
     }
 
-    /// Leaves, so that others get the partitions at once.
+    /// Leaves the group, so that its partitions are reassigned without waiting for the session timeout. Does nothing if
+    /// the member never joined.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator cannot be reached or rejects the request.
     pub async fn leave(self, client: &mut Client) -> Result<(), ClientError> {
         if self.member_id.is_empty() {
             return Ok(());
         }
         let coordinator = client.coordinator(&self.options.group).await?;
-        let id = text(&self.member_id);
+        let id = str_bytes(&self.member_id);
         let request = |version: i16| {
             let request = LeaveGroupRequest::default().with_group_id(self.group_id());
             match version {
@@ -278,8 +314,8 @@ impl GroupMember {
             }
         };
         let response = client.broker(coordinator).await?.call_with(0..=5, request).await?;
-        match check(response.error_code, None) {
-            // Given up for dead already.
+        match check_error(response.error_code, None) {
+            // The coordinator has already removed this member.
             Err(ApiError { code, .. }) if code == ErrorCode::UnknownMemberId.code() => Ok(()),
             result => Ok(result?),
         }

@@ -1,4 +1,4 @@
-//! What a cluster consists of, as its brokers tell.
+//! Cluster metadata from a Metadata response: brokers, topics and partitions.
 
 use chronik_config::HostPort;
 use chronik_protocol::StrBytes;
@@ -6,62 +6,82 @@ use chronik_protocol::Uuid;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{MetadataResponse, TopicName};
 
-use crate::error::{ApiError, check};
+use crate::error::{ApiError, check_error};
 
+/// A broker in a Metadata response.
 #[derive(Clone, Debug)]
 pub struct BrokerInfo {
+    /// The broker ID.
     pub id: i32,
+    /// The advertised host and port.
     pub address: HostPort,
+    /// The rack (`broker.rack`), if one is configured.
     pub rack: Option<String>,
 }
 
+/// The leader and replicas of one partition.
 #[derive(Clone, Debug)]
 pub struct PartitionInfo {
+    /// The partition index.
     pub index: i32,
-    /// -1 = none.
+    /// The leader's broker ID, or -1 if the partition has no leader.
     pub leader: i32,
-    /// -1 = unknown.
+    /// The leader epoch, or -1 if unknown.
     pub leader_epoch: i32,
+    /// The broker IDs of all replicas, preferred leader first.
     pub replicas: Vec<i32>,
+    /// The broker IDs of the in-sync replicas.
     pub isr: Vec<i32>,
+    /// The broker IDs of the offline replicas.
     pub offline: Vec<i32>,
 }
 
+/// The metadata of one topic.
 #[derive(Clone, Debug)]
 pub struct TopicInfo {
+    /// The topic name.
     pub name: String,
-    /// Nil where the broker is too old to tell.
+    /// The topic ID (KIP-516), or the nil UUID if the broker is too old to report it.
     pub id: Uuid,
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub internal: bool,
-    /// By index.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionInfo>,
 }
 
 impl TopicInfo {
+    /// Returns the partition with this index, if it exists.
     pub fn partition(&self, index: i32) -> Option<&PartitionInfo> {
         self.partitions.iter().find(|p| p.index == index)
     }
 
-    /// The leader of a partition.
+    /// Returns the broker ID of a partition's leader.
+    ///
+    /// # Errors
+    ///
+    /// Returns UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist, or LEADER_NOT_AVAILABLE if it has no leader.
     pub fn leader(&self, index: i32) -> Result<i32, ApiError> {
         let partition = self.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         if partition.leader >= 0 { Ok(partition.leader) } else { Err(ApiError::no_leader()) }
     }
 }
 
+/// The brokers and topics of a cluster, as reported in one Metadata response.
 #[derive(Clone, Debug)]
 pub struct Metadata {
+    /// The cluster ID, or `None` if the broker does not report one.
     pub cluster_id: Option<String>,
-    /// Where administrative requests go; -1 = unknown.
+    /// The ID of the broker that receives admin requests, or -1 if unknown.
     pub controller_id: i32,
+    /// The live brokers.
     pub brokers: Vec<BrokerInfo>,
-    /// By name. Topics that were asked for by name and have an error carry it.
+    /// Each topic's name with its metadata or its error, sorted by name.
     pub topics: Vec<(String, Result<TopicInfo, ApiError>)>,
 }
 
 impl Metadata {
-    /// The topics without an error.
-    pub fn found(&self) -> impl Iterator<Item = &TopicInfo> {
+    /// Returns the topics for which the broker reported no error.
+    pub fn valid_topics(&self) -> impl Iterator<Item = &TopicInfo> {
         self.topics.iter().filter_map(|(_, topic)| topic.as_ref().ok())
     }
 }
@@ -90,7 +110,7 @@ impl From<MetadataResponse> for Metadata {
                 .collect();
             partitions.sort_by_key(|p| p.index);
             let info = TopicInfo { name: name.clone(), id: topic.topic_id, internal: topic.is_internal, partitions };
-            (name, check(topic.error_code, None).map(|()| info))
+            (name, check_error(topic.error_code, None).map(|()| info))
         });
         let mut topics: Vec<_> = topics.collect();
         topics.sort_by(|a, b| a.0.cmp(&b.0));
@@ -103,11 +123,11 @@ impl From<MetadataResponse> for Metadata {
     }
 }
 
-/// A topic's name as messages carry it.
+/// Converts a topic name to its protocol message type.
 pub(crate) fn topic_name(name: &str) -> TopicName {
-    TopicName(text(name))
+    TopicName(str_bytes(name))
 }
 
-pub(crate) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+pub(crate) fn str_bytes(str_bytes: &str) -> StrBytes {
+    StrBytes::from_string(str_bytes.to_owned())
 }

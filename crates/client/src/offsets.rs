@@ -1,4 +1,4 @@
-//! Questions about offsets, each put to the leader of its partition.
+//! Offset lookups with ListOffsets requests, each sent to the leader of the partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,28 +10,31 @@ use chronik_protocol::messages::{BrokerId, ListOffsetsRequest};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
+use crate::error::{ApiError, ClientError, check_error};
 use crate::fetch::Isolation;
 use crate::metadata::topic_name;
 
-/// Partitions of a new topic have leaders that know it after this long.
-pub(crate) const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// The maximum time to wait for partitions to have a ready leader, for example after topic creation.
+pub(crate) const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Which offset is asked for.
+/// The offset to look up in a ListOffsets request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
+    /// The log start offset.
     Earliest,
+    /// The high watermark, or the last stable offset with [`Isolation::ReadCommitted`].
     Latest,
-    /// The record with the highest timestamp (KIP-734).
+    /// The offset of the record with the highest timestamp (KIP-734).
     MaxTimestamp,
-    /// The first record at or after a time, in milliseconds.
+    /// The offset of the first record at or after this timestamp, in milliseconds since the Unix epoch.
     At(i64),
-    /// A timestamp of the protocol that is none of the above, such as -4, the earliest local offset.
+    /// Any other special timestamp value of the protocol, such as -4 for the earliest local offset.
     Other(i64),
 }
 
 impl OffsetSpec {
+    /// Returns the value for the `timestamp` field of a ListOffsets request.
     pub fn timestamp(self) -> i64 {
         match self {
             OffsetSpec::Latest => -1,
@@ -42,49 +45,61 @@ impl OffsetSpec {
     }
 }
 
-/// An offset of a partition; -1 where there is none.
+/// A topic name, a partition index, and the result of an offset lookup. The offset is -1 if no record matches.
 pub type PartitionOffset = (String, i32, Result<i64, ApiError>);
 
 impl Client {
-    /// The offsets of partitions, sorted by topic and partition. For [`Isolation::ReadCommitted`] the latest is the last stable one.
-    /// A leader that has only just become one is asked again.
+    /// Looks up offsets and returns them sorted by topic and partition. Retries for up to 5 seconds while a partition
+    /// has no leader or its leader is not ready.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Metadata request that locates the leaders fails. Errors for individual partitions are returned in
+    /// the list.
     pub async fn list_offsets(
         &mut self,
         partitions: &[(String, i32, OffsetSpec)],
         isolation: Isolation,
     ) -> Result<Vec<PartitionOffset>, ClientError> {
-        let deadline = Instant::now() + SETTLES_WITHIN;
+        let deadline = Instant::now() + LEADER_WAIT_TIMEOUT;
         loop {
-            let results = self.ask_for_offsets(partitions, isolation).await?;
-            let moving = |e: &ApiError| {
+            let results = self.list_offsets_once(partitions, isolation).await?;
+            let is_leader_error = |e: &ApiError| {
                 e.is(ErrorCode::NotLeaderOrFollower)
                     || e.is(ErrorCode::LeaderNotAvailable)
                     || e.is(ErrorCode::UnknownLeaderEpoch)
             };
-            let unsettled = results.iter().any(|(_, _, result)| result.as_ref().is_err_and(moving));
-            if !unsettled || Instant::now() > deadline {
+            let should_retry = results.iter().any(|(_, _, result)| result.as_ref().is_err_and(is_leader_error));
+            if !should_retry || Instant::now() > deadline {
                 return Ok(results);
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// As [`Client::list_offsets`], but asks once: what cannot be told now is the caller's to ask for again.
-    pub async fn ask_for_offsets(
+    /// Looks up offsets as [`Client::list_offsets`] does, but without retrying.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Metadata request that locates the leaders fails. Errors for individual partitions, including
+    /// unreachable leaders, are returned in the list.
+    pub async fn list_offsets_once(
         &mut self,
         partitions: &[(String, i32, OffsetSpec)],
         isolation: Isolation,
     ) -> Result<Vec<PartitionOffset>, ClientError> {
         let mut results = Vec::new();
-        for (leader, mine) in self.by_leader(partitions, &mut results, |(topic, p, _)| (topic.as_str(), *p)).await? {
+        for (leader, leader_partitions) in
+            self.group_by_leader(partitions, &mut results, |(topic, p, _)| (topic.as_str(), *p)).await?
+        {
             let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-            for (topic, partition, spec) in &mine {
+            for (topic, partition, spec) in &leader_partitions {
                 let entry = ListOffsetsPartition::default()
                     .with_partition_index(*partition)
                     .with_current_leader_epoch(-1)
                     .with_timestamp(spec.timestamp());
                 match topics.iter_mut().find(|t| t.name.as_str() == topic.as_str()) {
-                    Some(known) => known.partitions.push(entry),
+                    Some(existing) => existing.partitions.push(entry),
                     None => topics
                         .push(ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![entry])),
                 }
@@ -93,17 +108,20 @@ impl Client {
                 .with_replica_id(BrokerId(-1))
                 .with_isolation_level(isolation as i8)
                 .with_topics(topics);
-            let response = match self.ask(leader, &request).await {
+            let response = match self.call_broker(leader, &request).await {
                 Ok(response) => response,
                 Err(e) => {
-                    results.extend(mine.iter().map(|(topic, p, _)| (topic.clone(), *p, Err(ApiError::from(&e)))));
+                    results.extend(
+                        leader_partitions.iter().map(|(topic, p, _)| (topic.clone(), *p, Err(ApiError::from(&e)))),
+                    );
                     continue;
                 }
             };
             for topic in response.topics {
                 for p in topic.partitions {
-                    let result = match check(p.error_code, None) {
-                        // It is there, and its leader has not heard of it yet.
+                    let result = match check_error(p.error_code, None) {
+                        // The metadata lists this partition, so its leader has not learned about it yet. The error is
+                        // mapped to one that is retried.
                         Err(e) if e.is(ErrorCode::UnknownTopicOrPartition) => {
                             Err(ErrorCode::NotLeaderOrFollower.into())
                         }
@@ -117,8 +135,9 @@ impl Client {
         Ok(results)
     }
 
-    /// Sorts items by the leader of their partition. Items whose partition does not exist or has no leader go to `results`.
-    pub(crate) async fn by_leader<'a, T, V>(
+    /// Fetches metadata and groups `items` by partition leader. Items whose partition does not exist or has no leader
+    /// are added to `results` as errors.
+    pub(crate) async fn group_by_leader<'a, T, V>(
         &mut self,
         items: &'a [T],
         results: &mut Vec<(String, i32, Result<V, ApiError>)>,
@@ -131,8 +150,8 @@ impl Client {
         let mut by_leader: BTreeMap<i32, Vec<&T>> = BTreeMap::new();
         for item in items {
             let (topic, index) = partition_of(item);
-            let known = metadata.topics.iter().find(|(name, _)| name == topic).map(|(_, topic)| topic);
-            let failed = match known {
+            let existing = metadata.topics.iter().find(|(name, _)| name == topic).map(|(_, topic)| topic);
+            let error = match existing {
                 Some(Ok(info)) => match info.leader(index) {
                     Ok(leader) => {
                         by_leader.entry(leader).or_default().push(item);
@@ -143,7 +162,7 @@ impl Client {
                 Some(Err(e)) => e.clone(),
                 None => ErrorCode::UnknownTopicOrPartition.into(),
             };
-            results.push((topic.to_owned(), index, Err(failed)));
+            results.push((topic.to_owned(), index, Err(error)));
         }
         Ok(by_leader)
     }

@@ -1,12 +1,13 @@
-//! Which partition a key belongs to, as Kafka's own producers decide.
+//! Key-based partitioning that is compatible with Kafka's Java producer.
 
-/// The partition of a key: murmur2, as Kafka's `BuiltInPartitioner.partitionForKey`. `partitions` is at least 1.
+/// Returns the partition for a record key, using murmur2 as Kafka's `BuiltInPartitioner.partitionForKey` does. A
+/// partition count below 1 is treated as 1.
 pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     let positive = (murmur2(key) & 0x7fff_ffff) as i32;
     positive % partitions.max(1)
 }
 
-/// 32-bit murmur2 with Kafka's seed (`Utils.murmur2`).
+/// Computes the 32-bit murmur2 hash with Kafka's seed, as `Utils.murmur2` does.
 fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
@@ -20,8 +21,8 @@ fn murmur2(data: &[u8]) -> u32 {
     }
     let rest = words.remainder();
     if !rest.is_empty() {
-        for (at, byte) in rest.iter().enumerate() {
-            h ^= u32::from(*byte) << (8 * at);
+        for (index, byte) in rest.iter().enumerate() {
+            h ^= u32::from(*byte) << (8 * index);
         }
         h = h.wrapping_mul(M);
     }
@@ -35,8 +36,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_kafkas() {
-        // Pinned from `UtilsTest.testMurmur2` of Apache Kafka.
+    fn murmur2_matches_kafka_test_vectors() {
+        // The expected values are from `UtilsTest.testMurmur2` in Apache Kafka.
         for (text, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

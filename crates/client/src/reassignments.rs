@@ -1,40 +1,58 @@
-//! Which brokers are to hold partitions (KIP-455).
+//! Admin requests that start, cancel and list partition reassignments (KIP-455).
 
 use chronik_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest};
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
+use crate::error::{ApiError, ClientError, check_error};
 use crate::metadata::topic_name;
 
-/// One request is one decision, which has a limit.
-const PARTITIONS_A_REQUEST: usize = 5_000;
+/// The maximum number of partitions per request. The controller commits each request as one metadata log entry, whose
+/// size is limited.
+const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
 
-/// A partition whose replicas are changing.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
-    /// All that hold it now, those that are to go last.
+    /// The broker IDs of all current replicas, with those being removed listed last.
     pub replicas: Vec<i32>,
+    /// The broker IDs of the replicas being added.
     pub adding: Vec<i32>,
+    /// The broker IDs of the replicas being removed.
     pub removing: Vec<i32>,
 }
 
-/// A partition and who is to hold it, preferred leader first; with `None` those that held it before the change that is under way.
-pub type Wanted = (String, i32, Option<Vec<i32>>);
+/// A topic name, a partition index, and the target replicas with the preferred leader first. `None` cancels the
+/// reassignment in progress.
+pub type ReassignmentTarget = (String, i32, Option<Vec<i32>>);
 
 impl Client {
-    /// Has brokers hold partitions. Returns what could not be begun; the rest goes on by itself.
-    pub async fn reassign(&mut self, partitions: &[Wanted]) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
+    /// Starts or cancels reassignments without waiting for them to complete. Returns the partitions that the controller
+    /// rejected, each with its error.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request as a whole fails. Long lists are split into several requests, so some reassignments may
+    /// already have started.
+    pub async fn reassign(
+        &mut self,
+        partitions: &[ReassignmentTarget],
+    ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
         let mut failed = Vec::new();
-        for some in partitions.chunks(PARTITIONS_A_REQUEST) {
-            failed.extend(self.reassign_some(some).await?);
+        for chunk in partitions.chunks(MAX_PARTITIONS_PER_REQUEST) {
+            failed.extend(self.reassign_chunk(chunk).await?);
         }
         Ok(failed)
     }
 
-    async fn reassign_some(&mut self, partitions: &[Wanted]) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
+    async fn reassign_chunk(
+        &mut self,
+        partitions: &[ReassignmentTarget],
+    ) -> Result<Vec<(String, i32, ApiError)>, ClientError> {
         let mut topics: Vec<ReassignableTopic> = Vec::new();
         for (topic, partition, replicas) in partitions {
             let replicas = replicas.as_ref().map(|replicas| replicas.iter().copied().map(BrokerId).collect());
@@ -47,12 +65,12 @@ impl Client {
             }
         }
         let request = AlterPartitionReassignmentsRequest::default().with_topics(topics);
-        let response = self.administer(&request).await?;
-        check(response.error_code, response.error_message.as_ref())?;
+        let response = self.call_controller(&request).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
         let mut failed = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
-                if let Err(e) = check(partition.error_code, partition.error_message.as_ref()) {
+                if let Err(e) = check_error(partition.error_code, partition.error_message.as_ref()) {
                     failed.push((topic.name.to_string(), partition.partition_index, e));
                 }
             }
@@ -60,12 +78,16 @@ impl Client {
         Ok(failed)
     }
 
-    /// The partitions whose replicas are changing.
+    /// Lists the partition reassignments in progress.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ListPartitionReassignments request fails or the controller rejects it.
     pub async fn reassignments(&mut self) -> Result<Vec<Reassignment>, ClientError> {
-        let response = self.administer(&ListPartitionReassignmentsRequest::default().with_topics(None)).await?;
-        check(response.error_code, response.error_message.as_ref())?;
+        let response = self.call_controller(&ListPartitionReassignmentsRequest::default().with_topics(None)).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
         let ids = |ids: Vec<BrokerId>| ids.into_iter().map(|id| id.0).collect();
-        let of_topic = response.topics.into_iter().flat_map(|topic| {
+        let reassignments = response.topics.into_iter().flat_map(|topic| {
             topic.partitions.into_iter().map(move |partition| Reassignment {
                 topic: topic.name.to_string(),
                 partition: partition.partition_index,
@@ -74,6 +96,6 @@ impl Client {
                 removing: ids(partition.removing_replicas),
             })
         });
-        Ok(of_topic.collect())
+        Ok(reassignments.collect())
     }
 }

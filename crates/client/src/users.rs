@@ -1,4 +1,4 @@
-//! Users and their passwords (KIP-554).
+//! Admin requests that describe and alter users' SCRAM credentials (KIP-554).
 
 use chronik_config::Password;
 use chronik_env::random::Random;
@@ -11,71 +11,96 @@ use chronik_security::sasl::Mechanism;
 use chronik_security::scram::{Hash, SALT_BYTES};
 
 use crate::client::Client;
-use crate::error::{ApiError, ClientError, check};
-use crate::metadata::text;
+use crate::error::{ApiError, ClientError, check_error};
+use crate::metadata::str_bytes;
 
-/// What changes of a user.
+/// A change to one SCRAM credential of a user.
 #[derive(Clone, Debug)]
 pub enum CredentialChange {
-    Set { mechanism: Mechanism, password: Password, iterations: u32 },
+    /// Creates or replaces the credential for a mechanism.
+    Set {
+        /// The mechanism, which must be SCRAM-SHA-256 or SCRAM-SHA-512.
+        mechanism: Mechanism,
+        /// The new password.
+        password: Password,
+        /// The number of PBKDF2 iterations used to salt the password.
+        iterations: u32,
+    },
+    /// Deletes the credential for a mechanism.
     Remove(Mechanism),
 }
 
-/// A user with the mechanisms by which it may log in, and the iterations of each.
+/// A user and its SCRAM credentials, without any secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserInfo {
+    /// The user name.
     pub name: String,
+    /// Each SCRAM mechanism for which the user has a credential, with its iteration count.
     pub mechanisms: Vec<(Mechanism, u32)>,
 }
 
-/// Kafka's number of a SCRAM mechanism; 0 stands for one that has none.
-fn number(mechanism: Mechanism) -> i8 {
+/// Returns the Kafka protocol's ID for a SCRAM mechanism, or 0 (unknown) for any other mechanism.
+fn scram_mechanism_id(mechanism: Mechanism) -> i8 {
     mechanism.hash().map_or(0, Hash::mechanism_number)
 }
 
 impl Client {
-    /// All users, or those named.
+    /// Describes the SCRAM credentials of the named users, or of all users if `names` is `None`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or the broker reports an error for any user, for example because a named user does
+    /// not exist.
     pub async fn describe_users(&mut self, names: Option<&[String]>) -> Result<Vec<UserInfo>, ClientError> {
-        let named = |names: &[String]| names.iter().map(|name| UserName::default().with_name(text(name))).collect();
-        let request = DescribeUserScramCredentialsRequest::default().with_users(names.map(named));
-        let response = self.any().await?.call(&request).await?;
-        check(response.error_code, response.error_message.as_ref())?;
+        let user_names =
+            |names: &[String]| names.iter().map(|name| UserName::default().with_name(str_bytes(name))).collect();
+        let request = DescribeUserScramCredentialsRequest::default().with_users(names.map(user_names));
+        let response = self.any_broker().await?.call(&request).await?;
+        check_error(response.error_code, response.error_message.as_ref())?;
         let user = |result: chronik_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult| {
-            check(result.error_code, result.error_message.as_ref())?;
-            let known = |of: i8| Mechanism::ALL.into_iter().find(|mechanism| of != 0 && number(*mechanism) == of);
+            check_error(result.error_code, result.error_message.as_ref())?;
+            let mechanism_for_id = |id: i8| Mechanism::ALL.into_iter().find(|mechanism| id != 0 && scram_mechanism_id(*mechanism) == id);
             let infos = result.credential_infos.iter();
-            let mechanisms = infos.filter_map(|info| Some((known(info.mechanism)?, info.iterations.unsigned_abs())));
+            let mechanisms = infos.filter_map(|info| Some((mechanism_for_id(info.mechanism)?, info.iterations.unsigned_abs())));
             Ok(UserInfo { name: result.user.to_string(), mechanisms: mechanisms.collect() })
         };
         response.results.into_iter().map(user).collect()
     }
 
-    /// Changes passwords of one user, all of them or none. The password itself does not leave this process.
+    /// Applies `changes` to one user's SCRAM credentials atomically. Only the salted password is sent to the broker,
+    /// never the plaintext.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a password is set for a mechanism other than SCRAM, the request fails, or the broker rejects a change.
     pub async fn alter_user(&mut self, name: &str, changes: &[CredentialChange]) -> Result<(), ClientError> {
         let (mut upsertions, mut deletions) = (Vec::new(), Vec::new());
         for change in changes {
             match change {
                 CredentialChange::Set { mechanism, password, iterations } => {
                     let salt = Random::from_os().bytes(SALT_BYTES);
-                    let hash = mechanism.hash().ok_or(ClientError::Unanswered("passwords of PLAIN"))?;
+                    let hash = mechanism.hash().ok_or(ClientError::IncompleteResponse("passwords of PLAIN"))?;
                     let salted_password = hash.salted_password(password.reveal(), &salt, *iterations);
                     upsertions.push(
                         ScramCredentialUpsertion::default()
-                            .with_name(text(name))
-                            .with_mechanism(number(*mechanism))
+                            .with_name(str_bytes(name))
+                            .with_mechanism(scram_mechanism_id(*mechanism))
                             .with_iterations(i32::try_from(*iterations).unwrap_or(i32::MAX))
                             .with_salt(salt.into())
                             .with_salted_password(salted_password.into()),
                     );
                 }
-                CredentialChange::Remove(mechanism) => deletions
-                    .push(ScramCredentialDeletion::default().with_name(text(name)).with_mechanism(number(*mechanism))),
+                CredentialChange::Remove(mechanism) => deletions.push(
+                    ScramCredentialDeletion::default()
+                        .with_name(str_bytes(name))
+                        .with_mechanism(scram_mechanism_id(*mechanism)),
+                ),
             }
         }
         let request = AlterUserScramCredentialsRequest::default().with_upsertions(upsertions).with_deletions(deletions);
-        let response = self.administer(&request).await?;
+        let response = self.call_controller(&request).await?;
         let result = response.results.into_iter().next();
-        let result = result.ok_or(ClientError::Unanswered("AlterUserScramCredentials"))?;
-        check(result.error_code, result.error_message.as_ref()).map_err(ApiError::into)
+        let result = result.ok_or(ClientError::IncompleteResponse("AlterUserScramCredentials"))?;
+        check_error(result.error_code, result.error_message.as_ref()).map_err(ApiError::into)
     }
 }

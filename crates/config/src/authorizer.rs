@@ -1,27 +1,31 @@
-//! Who may do what, as far as settings say it. The rest is ACLs.
+//! Resolves the authorizer settings: `authorizer.class.name`, `super.users` and `allow.everyone.if.no.acl.found`.
 
 use chronik_security::{AuthorizerRules, Principal};
 
 use crate::error::ConfigError;
 use crate::settings::Settings;
 
-const CLASS: &str = "authorizer.class.name";
-/// Kafka's own authorizer, the one whose rules are known.
+const CLASS_KEY: &str = "authorizer.class.name";
+/// Class name of Kafka's built-in authorizer, the only authorizer that Chronik implements.
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// `None`: there is no authorizer.
+/// Returns the authorizer's rules, or `None` if no authorizer is configured.
 pub(crate) fn resolve(settings: &Settings) -> Result<Option<AuthorizerRules>, ConfigError> {
-    match settings.text(CLASS).unwrap_or_default().as_str() {
+    match settings.text(CLASS_KEY).unwrap_or_default().as_str() {
         "" => return Ok(None),
         STANDARD_AUTHORIZER => {}
-        _ => return Err(settings.invalid(CLASS, &format!("nothing, or {STANDARD_AUTHORIZER}"))),
+        _ => {
+            return Err(settings.invalid_value(
+                CLASS_KEY,
+                &format!("{STANDARD_AUTHORIZER}, or an empty value to disable authorization"),
+            ));
+        }
     }
     let users = settings.text("super.users").unwrap_or_default();
     let users = users.split(';').map(str::trim).filter(|user| !user.is_empty());
-    let super_users = users
-        .map(Principal::parse)
-        .collect::<Option<_>>()
-        .ok_or_else(|| settings.invalid("super.users", "principals such as User:admin, separated by semicolons"))?;
+    let super_users = users.map(Principal::parse).collect::<Option<_>>().ok_or_else(|| {
+        settings.invalid_value("super.users", "principals such as User:admin, separated by semicolons")
+    })?;
     let allow_everyone_if_no_acl_found = settings.bool("allow.everyone.if.no.acl.found");
     Ok(Some(AuthorizerRules { super_users, allow_everyone_if_no_acl_found }))
 }
@@ -33,12 +37,13 @@ mod tests {
 
     fn rules(variables: &[(&str, &str)]) -> Result<Option<AuthorizerRules>, String> {
         let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        let (settings, _) = Settings::parse(&[from_env(variables).layer]).expect("all are known");
+        let (settings, _) =
+            Settings::parse(&[from_env(variables).layer]).expect("the variables should be valid settings");
         resolve(&settings).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn the_standard_authorizer_has_its_rules_from_settings() {
+    fn standard_authorizer_reads_rules_from_settings() {
         let class = ("KAFKA_AUTHORIZER_CLASS_NAME", STANDARD_AUTHORIZER);
         let users = ("KAFKA_SUPER_USERS", " User:admin;; User:CN=a,O=b ");
         assert_eq!(rules(&[users]), Ok(None));
@@ -51,11 +56,16 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_followed_is_refused() {
-        let other = rules(&[("KAFKA_AUTHORIZER_CLASS_NAME", "com.example.Authorizer")]).expect_err("it is not known");
-        assert!(other.contains("com.example.Authorizer") && other.contains(STANDARD_AUTHORIZER), "{other}");
+    fn unknown_authorizer_and_invalid_principal_are_rejected() {
+        let class_error = rules(&[("KAFKA_AUTHORIZER_CLASS_NAME", "com.example.Authorizer")])
+            .expect_err("a custom authorizer class should be rejected");
+        assert!(
+            class_error.contains("com.example.Authorizer") && class_error.contains(STANDARD_AUTHORIZER),
+            "{class_error}"
+        );
         let class = ("KAFKA_AUTHORIZER_CLASS_NAME", STANDARD_AUTHORIZER);
-        let nobody = rules(&[class, ("KAFKA_SUPER_USERS", "User:a;admin")]).expect_err("admin is no principal");
-        assert!(nobody.contains("super.users") && nobody.contains("User:admin"), "{nobody}");
+        let principal_error = rules(&[class, ("KAFKA_SUPER_USERS", "User:a;admin")])
+            .expect_err("a principal without a type should be rejected");
+        assert!(principal_error.contains("super.users") && principal_error.contains("User:admin"), "{principal_error}");
     }
 }

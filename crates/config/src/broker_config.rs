@@ -1,4 +1,4 @@
-//! The broker's own settings, typed.
+//! The typed broker configuration, and the validation that involves more than one setting.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,19 +11,19 @@ use crate::error::{ConfigError, ListenerError, Warning};
 use crate::groups_config::GroupsConfig;
 use crate::initial_topics::InitialTopic;
 use crate::inter_broker::{self, InterBrokerConfig};
-use crate::layer::Origin;
+use crate::layer::ConfigOrigin;
 use crate::listener::{self, HostPort, Listener};
-use crate::protection::{self, Half};
 use crate::quorum::{self, QuorumConfig};
 use crate::sasl::{self, DelegationTokenConfig};
+use crate::security_checks::{self, IncompleteSetting};
 use crate::settings::Settings;
 
-/// When an acknowledged batch is durable.
+/// The `flush.mode` setting: whether a batch is flushed to disk before the broker acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlushMode {
-    /// Written and synced before it is acknowledged.
+    /// The broker fsyncs a batch before acknowledging it.
     Sync,
-    /// Written to the page cache before it is acknowledged, as Kafka does; a crash of the machine can lose it.
+    /// The broker acknowledges a batch once it is in the page cache, as Kafka does. A machine crash can lose the batch.
     Async,
 }
 
@@ -33,19 +33,21 @@ impl FlushMode {
     }
 }
 
-/// What a broker needs to know at start. One field per honoured key; the unit is the end of its name.
+/// The validated, typed configuration of a broker. A field's name ends with its unit, if it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerConfig {
-    /// `node.id`, or `broker.id` where only that is set. Else what a new data directory gets: 1, or -1 where other nodes are named, whose
-    /// cluster gives it one.
+    /// `node.id`, or `broker.id` if only that is set. If neither is set, this is the ID for a new data directory: 1 for
+    /// a standalone node, or -1 if peers are configured, in which case the cluster assigns the ID.
     pub node_id: i32,
-    /// Whether it is set, so that the data directory must have the same.
+    /// Whether the node ID was configured explicitly. If so, it must match the ID stored in the data directory.
     pub is_node_id_set: bool,
+    /// Addresses of the metadata quorum's nodes.
     pub quorum: QuorumConfig,
+    /// Listeners and credentials for connections between nodes.
     pub inter_broker: InterBrokerConfig,
     /// `broker.session.timeout.ms`
     pub broker_session_timeout_ms: u64,
-    /// `broker.replacement.timeout.ms`; `None` = never (-1).
+    /// `broker.replacement.timeout.ms`. `None` (-1) means that an offline broker's replicas are never reassigned.
     pub broker_replacement_timeout_ms: Option<u64>,
     /// `broker.heartbeat.interval.ms`
     pub broker_heartbeat_interval_ms: u64,
@@ -53,39 +55,41 @@ pub struct BrokerConfig {
     pub initial_broker_registration_timeout_ms: u64,
     /// `broker.rack`
     pub rack: Option<String>,
-    /// `listeners` with `advertised.listeners`; at least one that is not a controller's.
+    /// `listeners`, combined with `advertised.listeners`. At least one entry is not a controller listener.
     pub listeners: Vec<Listener>,
-    /// `http.listener`; `None` when it is set to nothing.
+    /// `http.listener`, or `None` if the HTTP server is disabled.
     pub http_listener: Option<HostPort>,
-    /// `http.security.listener.name`: which of the listeners it is. That one authenticates.
+    /// Index into `listeners` of the listener named by `http.security.listener.name`. That listener always requires
+    /// authentication.
     pub http_security_listener: Option<usize>,
-    /// `None` = there are none.
+    /// Delegation token settings, or `None` if delegation tokens are disabled.
     pub delegation_tokens: Option<DelegationTokenConfig>,
-    /// `audit.topic.enable`, where there is an authorizer.
+    /// Whether audit events are written to the audit topic. Requires both `audit.topic.enable` and an authorizer.
     pub has_audit_topic: bool,
-    /// `authorizer.class.name` with `super.users` and `allow.everyone.if.no.acl.found`; `None` = there is none.
+    /// Rules from `super.users` and `allow.everyone.if.no.acl.found`, or `None` if `authorizer.class.name` is empty.
     pub authorizer: Option<AuthorizerRules>,
     /// `allow.insecure.listeners`
     pub insecure: bool,
-    /// `log.dirs`, or `log.dir` where that is not set. Relative to the working directory.
+    /// `log.dirs`, or `log.dir` if `log.dirs` is not set. A relative path starts at the working directory.
     pub data_dir: PathBuf,
-    /// `metadata.log.accept.end.offset`; `None` = metadata that lacks its end is refused (-1).
+    /// `metadata.log.accept.end.offset`: the end offset at which a metadata log that has lost flushed records is still
+    /// accepted. `None` (-1) means that such a log is not accepted.
     pub accepted_metadata_end: Option<i64>,
-    /// `log.dirs.min.free.bytes`; 0 = no mark.
+    /// `log.dirs.min.free.bytes`. 0 disables the free space check.
     pub min_free_bytes: u64,
-    /// Windows over which client quotas are taken: how many, and how long in seconds.
+    /// Number of sample windows for client quotas, and the length of each window in seconds.
     pub quota_windows: (usize, i64),
-    /// The same for the quota on changes of topics.
+    /// Number of sample windows for the controller mutation quota (KIP-599), and the length of each window in seconds.
     pub controller_quota_windows: (usize, i64),
-    /// Partitions, and committed offsets, that have metrics of their own.
+    /// `metrics.max.partitions`: the maximum number of partitions, and of committed offsets, with individual metrics.
     pub max_metric_partitions: usize,
     /// `log.max.open.files`
     pub max_open_files: usize,
-    /// `flush.mode`, the default of topics.
+    /// `flush.mode`, the default for topics that do not override it.
     pub flush_mode: FlushMode,
-    /// `socket.send.buffer.bytes`; `None` = the system's default (-1).
+    /// `socket.send.buffer.bytes`. `None` (-1) selects the operating system's default.
     pub socket_send_buffer_bytes: Option<u32>,
-    /// `socket.receive.buffer.bytes`; `None` = the system's default (-1).
+    /// `socket.receive.buffer.bytes`. `None` (-1) selects the operating system's default.
     pub socket_receive_buffer_bytes: Option<u32>,
     /// `socket.listen.backlog.size`
     pub socket_listen_backlog: u32,
@@ -93,15 +97,16 @@ pub struct BrokerConfig {
     pub socket_request_max_bytes: u32,
     /// `max.connections`
     pub max_connections: usize,
-    /// `max.connections.per.ip`; `None` where it is not set.
+    /// `max.connections.per.ip`, or `None` if it is not set.
     pub max_connections_per_ip: Option<usize>,
     /// `max.connections.per.ip.overrides`
     pub max_connections_by_ip: BTreeMap<IpAddr, usize>,
-    /// `max.connection.creation.rate`: new ones a second, from anywhere; `None` where it is not set.
+    /// `max.connection.creation.rate`, in new connections per second for the whole broker, or `None` if it is not set.
     pub max_connection_creation_rate: Option<u32>,
-    /// `connections.max.idle.ms`; `None` = never closed (-1).
+    /// `connections.max.idle.ms`. `None` (-1) means that idle connections are never closed.
     pub connections_max_idle_ms: Option<u64>,
-    /// `queued.max.request.bytes`: bytes of requests being read or handled, over all connections; `None` = no limit (-1).
+    /// `queued.max.request.bytes`: the limit on the total size of requests being read or processed on all connections.
+    /// `None` (-1) means no limit.
     pub queued_max_request_bytes: Option<u64>,
     /// `max.in.flight.requests.per.connection`
     pub max_in_flight_requests: usize,
@@ -109,29 +114,31 @@ pub struct BrokerConfig {
     pub batch_max_decompressed_bytes: u64,
     /// `fetch.max.bytes`
     pub fetch_max_bytes: u32,
-    /// `replica.fetch.max.bytes`: of one partition.
+    /// `replica.fetch.max.bytes`: the size limit per partition in a follower's fetch.
     pub replica_fetch_max_bytes: i32,
-    /// `replica.fetch.response.max.bytes`: of all.
+    /// `replica.fetch.response.max.bytes`: the size limit for all partitions in a follower's fetch.
     pub replica_fetch_response_max_bytes: i32,
     /// `replica.fetch.wait.max.ms`
     pub replica_fetch_wait_max_ms: i32,
-    /// `follower.replication.throttled.rate`, in bytes a second; `i64::MAX` = no limit.
+    /// `follower.replication.throttled.rate`, in bytes per second. `i64::MAX` means no limit.
     pub follower_replication_throttled_rate: i64,
-    /// `leader.replication.throttled.rate`, as that of followers.
+    /// `leader.replication.throttled.rate`, in bytes per second. `i64::MAX` means no limit.
     pub leader_replication_throttled_rate: i64,
-    /// `leader.imbalance.check.interval.seconds`, in milliseconds; `None` where `auto.leader.rebalance.enable` is off.
+    /// `leader.imbalance.check.interval.seconds`, converted to milliseconds, or `None` if
+    /// `auto.leader.rebalance.enable` is false.
     pub leader_balance_interval_ms: Option<u64>,
     /// `replica.lag.time.max.ms`
     pub replica_lag_time_max_ms: i64,
-    /// `replica.selector.class`: whether a consumer that says where it is reads from a replica in its rack.
+    /// Whether `replica.selector.class` lets a consumer that sets `client.rack` fetch from a replica in its rack
+    /// (KIP-392).
     pub reads_from_nearest_replica: bool,
     /// `metadata.read.quorum`
     pub metadata_read_quorum: bool,
     /// `max.incremental.fetch.session.cache.slots`
     pub max_fetch_sessions: usize,
-    /// `max.request.partition.size.limit`: partitions in one DescribeTopicPartitions answer.
+    /// `max.request.partition.size.limit`: the maximum number of partitions in a DescribeTopicPartitions response.
     pub max_request_partition_size_limit: usize,
-    /// `min.insync.replicas`, the default of topics.
+    /// `min.insync.replicas`, the default for topics that do not override it.
     pub min_insync_replicas: usize,
     /// `auto.create.topics.enable`
     pub auto_create_topics_enable: bool,
@@ -139,7 +146,8 @@ pub struct BrokerConfig {
     pub delete_topic_enable: bool,
     /// `num.partitions`
     pub num_partitions: i32,
-    /// `default.replication.factor`; `None` = as many as there are brokers for, which its default limits.
+    /// `default.replication.factor`, or `None` if it is not set. A new topic then gets one replica per available
+    /// broker, up to 3.
     pub default_replication_factor: Option<i16>,
     /// `log.check.interval.ms`
     pub log_check_interval_ms: u64,
@@ -155,53 +163,68 @@ pub struct BrokerConfig {
     pub log_retention_check_interval_ms: u64,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
+    /// Group coordinator settings.
     pub groups: GroupsConfig,
-    /// Topics to make at start where they are missing (`KAFKA_CREATE_TOPICS`).
+    /// Topics to create at startup if they do not exist (`KAFKA_CREATE_TOPICS`).
     pub initial_topics: Vec<InitialTopic>,
-    /// The cluster id that a new data directory gets, and another must have (`CLUSTER_ID`); `None` = a random one.
+    /// The cluster ID from `CLUSTER_ID`. A new data directory is formatted with this ID, and an existing one must match
+    /// it. If `None`, a new cluster gets a random ID.
     pub cluster_id: Option<String>,
 }
 
-/// The controller acts on it, and knows what is set while a broker runs.
-const DRAIN: &str = "broker.drain";
+/// The setting that marks a broker as drained. It must be set dynamically, because the controller acts on it and sees
+/// only dynamic settings.
+const DRAIN_KEY: &str = "broker.drain";
 
 impl BrokerConfig {
-    /// Types the settings and checks them against each other. What is no setting is left out: topics to make, the cluster id.
+    /// Converts `settings` to typed values and checks that they are consistent with each other.
+    ///
+    /// Leaves `initial_topics` and `cluster_id` empty, because they are not settings. The caller fills them in.
     ///
     /// # Errors
-    /// Listeners that are malformed, clash, are exposed without `allow.insecure.listeners`, or ask for a protocol that is
-    /// not offered; an authorizer that is not known, or principals that are none; settings that ask for protection that is not there; `broker.drain` at the start; `node.id` against `broker.id`; not
-    /// exactly one data directory.
+    ///
+    /// Returns an error if:
+    ///
+    /// - a listener is malformed, conflicts with another listener, or has invalid TLS or SASL settings;
+    /// - a security setting is unsupported, or no listener uses it;
+    /// - a listener is exposed or security is only partly configured, and `allow.insecure.listeners` is false;
+    /// - a value is invalid, such as an unknown authorizer class, a malformed principal or several data directories;
+    /// - `broker.drain` is true in the static configuration;
+    /// - two settings conflict, such as `node.id` and `broker.id`.
     pub fn resolve(settings: &Settings) -> Result<BrokerConfig, ConfigError> {
         let listeners = listener::resolve(settings)?;
-        protection::refuse(settings, &listeners)?;
+        security_checks::reject_unsupported(settings, &listeners)?;
         let http_listener = http_listener(settings)?;
         let insecure = settings.bool("allow.insecure.listeners");
         let http_security_listener = http_security_listener(settings, &listeners)?;
         let authorizer = authorizer::resolve(settings)?;
         if !insecure {
             let is_http_secured = http_security_listener.is_some_and(|index| listeners[index].tls.is_some());
-            refuse_exposed(settings, &listeners, http_listener.as_ref().filter(|_| !is_http_secured))?;
-            if let Some(Half { key, at, needs }) = protection::halves(settings, &listeners, authorizer.is_some()).pop()
+            reject_exposed_listeners(settings, &listeners, http_listener.as_ref().filter(|_| !is_http_secured))?;
+            if let Some(IncompleteSetting { key, at, needs }) =
+                security_checks::find_incomplete(settings, &listeners, authorizer.is_some()).pop()
             {
-                return Err(ConfigError::HalfSecured { key, at, needs });
+                return Err(ConfigError::IncompleteSecurity { key, at, needs });
             }
         }
-        if settings.bool(DRAIN) && settings.set_at(DRAIN).origin != Origin::BrokerDynamic {
-            return Err(settings.invalid(DRAIN, "false: a broker is drained while it runs, by `chronik node drain`"));
+        if settings.bool(DRAIN_KEY) && settings.location(DRAIN_KEY).origin != ConfigOrigin::BrokerDynamic {
+            return Err(settings.invalid_value(
+                DRAIN_KEY,
+                "false in the static configuration; use `chronik node drain` to drain a running broker",
+            ));
         }
-        let own_id = node_id(settings)?;
-        let quorum = quorum::resolve(settings, own_id, &listeners)?;
+        let configured_id = node_id(settings)?;
+        let quorum = quorum::resolve(settings, configured_id, &listeners)?;
         let inter_broker = inter_broker::resolve(settings, &listeners, !quorum.peers.is_empty())?;
         Ok(BrokerConfig {
-            node_id: own_id.unwrap_or(if quorum.peers.is_empty() { settings.int("node.id") } else { -1 }),
-            is_node_id_set: own_id.is_some(),
+            node_id: configured_id.unwrap_or(if quorum.peers.is_empty() { settings.int("node.id") } else { -1 }),
+            is_node_id_set: configured_id.is_some(),
             quorum,
             inter_broker,
-            broker_session_timeout_ms: count(settings, "broker.session.timeout.ms"),
-            broker_replacement_timeout_ms: limit(settings, "broker.replacement.timeout.ms"),
-            broker_heartbeat_interval_ms: count(settings, "broker.heartbeat.interval.ms"),
-            initial_broker_registration_timeout_ms: count(settings, "initial.broker.registration.timeout.ms"),
+            broker_session_timeout_ms: get_u64(settings, "broker.session.timeout.ms"),
+            broker_replacement_timeout_ms: optional_limit(settings, "broker.replacement.timeout.ms"),
+            broker_heartbeat_interval_ms: get_u64(settings, "broker.heartbeat.interval.ms"),
+            initial_broker_registration_timeout_ms: get_u64(settings, "initial.broker.registration.timeout.ms"),
             rack: settings.text("broker.rack").filter(|rack| !rack.is_empty()),
             listeners,
             http_listener,
@@ -211,34 +234,34 @@ impl BrokerConfig {
             authorizer,
             insecure,
             data_dir: data_dir(settings)?,
-            accepted_metadata_end: limit(settings, "metadata.log.accept.end.offset"),
-            min_free_bytes: count(settings, "log.dirs.min.free.bytes"),
-            quota_windows: windows(settings, "quota.window.num", "quota.window.size.seconds"),
-            controller_quota_windows: windows(
+            accepted_metadata_end: optional_limit(settings, "metadata.log.accept.end.offset"),
+            min_free_bytes: get_u64(settings, "log.dirs.min.free.bytes"),
+            quota_windows: quota_windows(settings, "quota.window.num", "quota.window.size.seconds"),
+            controller_quota_windows: quota_windows(
                 settings,
                 "controller.quota.window.num",
                 "controller.quota.window.size.seconds",
             ),
-            max_metric_partitions: size(settings, "metrics.max.partitions"),
-            max_open_files: size(settings, "log.max.open.files"),
+            max_metric_partitions: get_usize(settings, "metrics.max.partitions"),
+            max_open_files: get_usize(settings, "log.max.open.files"),
             flush_mode: FlushMode::parse(&settings.text("flush.mode").unwrap_or_default()),
-            socket_send_buffer_bytes: limit(settings, "socket.send.buffer.bytes"),
-            socket_receive_buffer_bytes: limit(settings, "socket.receive.buffer.bytes"),
-            socket_listen_backlog: small(settings, "socket.listen.backlog.size"),
-            socket_request_max_bytes: small(settings, "socket.request.max.bytes"),
-            max_connections: size(settings, "max.connections"),
+            socket_send_buffer_bytes: optional_limit(settings, "socket.send.buffer.bytes"),
+            socket_receive_buffer_bytes: optional_limit(settings, "socket.receive.buffer.bytes"),
+            socket_listen_backlog: get_u32(settings, "socket.listen.backlog.size"),
+            socket_request_max_bytes: get_u32(settings, "socket.request.max.bytes"),
+            max_connections: get_usize(settings, "max.connections"),
             max_connections_per_ip: settings
                 .setting("max.connections.per.ip")
-                .map(|_| size(settings, "max.connections.per.ip")),
+                .map(|_| get_usize(settings, "max.connections.per.ip")),
             max_connections_by_ip: max_connections_by_ip(settings)?,
             max_connection_creation_rate: settings
                 .setting("max.connection.creation.rate")
-                .map(|_| small(settings, "max.connection.creation.rate")),
-            connections_max_idle_ms: limit(settings, "connections.max.idle.ms"),
-            queued_max_request_bytes: limit(settings, "queued.max.request.bytes"),
-            max_in_flight_requests: size(settings, "max.in.flight.requests.per.connection"),
-            batch_max_decompressed_bytes: count(settings, "batch.max.decompressed.bytes"),
-            fetch_max_bytes: small(settings, "fetch.max.bytes"),
+                .map(|_| get_u32(settings, "max.connection.creation.rate")),
+            connections_max_idle_ms: optional_limit(settings, "connections.max.idle.ms"),
+            queued_max_request_bytes: optional_limit(settings, "queued.max.request.bytes"),
+            max_in_flight_requests: get_usize(settings, "max.in.flight.requests.per.connection"),
+            batch_max_decompressed_bytes: get_u64(settings, "batch.max.decompressed.bytes"),
+            fetch_max_bytes: get_u32(settings, "fetch.max.bytes"),
             replica_fetch_max_bytes: settings.int("replica.fetch.max.bytes"),
             replica_fetch_response_max_bytes: settings.int("replica.fetch.response.max.bytes"),
             replica_fetch_wait_max_ms: settings.int("replica.fetch.wait.max.ms").max(0),
@@ -246,25 +269,25 @@ impl BrokerConfig {
             leader_replication_throttled_rate: settings.long("leader.replication.throttled.rate"),
             leader_balance_interval_ms: settings
                 .bool("auto.leader.rebalance.enable")
-                .then(|| count(settings, "leader.imbalance.check.interval.seconds") * 1_000),
+                .then(|| get_u64(settings, "leader.imbalance.check.interval.seconds") * 1_000),
             replica_lag_time_max_ms: settings.long("replica.lag.time.max.ms").max(1),
             reads_from_nearest_replica: reads_from_nearest_replica(settings)?,
             metadata_read_quorum: settings.bool("metadata.read.quorum"),
-            max_fetch_sessions: size(settings, "max.incremental.fetch.session.cache.slots"),
-            max_request_partition_size_limit: size(settings, "max.request.partition.size.limit"),
-            min_insync_replicas: size(settings, "min.insync.replicas"),
+            max_fetch_sessions: get_usize(settings, "max.incremental.fetch.session.cache.slots"),
+            max_request_partition_size_limit: get_usize(settings, "max.request.partition.size.limit"),
+            min_insync_replicas: get_usize(settings, "min.insync.replicas"),
             auto_create_topics_enable: settings.bool("auto.create.topics.enable"),
             delete_topic_enable: settings.bool("delete.topic.enable"),
             num_partitions: settings.int("num.partitions"),
             default_replication_factor: settings
                 .setting("default.replication.factor")
-                .map(|_| narrow(settings, "default.replication.factor")),
+                .map(|_| get_i16(settings, "default.replication.factor")),
             log_cleaner_enable: settings.bool("log.cleaner.enable"),
-            log_check_interval_ms: count(settings, "log.check.interval.ms"),
-            log_cleaner_backoff_ms: count(settings, "log.cleaner.backoff.ms"),
-            log_cleaner_dedupe_buffer_bytes: count(settings, "log.cleaner.dedupe.buffer.size"),
-            log_flush_offset_checkpoint_interval_ms: count(settings, "log.flush.offset.checkpoint.interval.ms"),
-            log_retention_check_interval_ms: count(settings, "log.retention.check.interval.ms"),
+            log_check_interval_ms: get_u64(settings, "log.check.interval.ms"),
+            log_cleaner_backoff_ms: get_u64(settings, "log.cleaner.backoff.ms"),
+            log_cleaner_dedupe_buffer_bytes: get_u64(settings, "log.cleaner.dedupe.buffer.size"),
+            log_flush_offset_checkpoint_interval_ms: get_u64(settings, "log.flush.offset.checkpoint.interval.ms"),
+            log_retention_check_interval_ms: get_u64(settings, "log.retention.check.interval.ms"),
             producer_id_expiration_ms: settings.long("producer.id.expiration.ms"),
             groups: GroupsConfig::resolve(settings)?,
             initial_topics: Vec::new(),
@@ -274,17 +297,18 @@ impl BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// Whether clients have other listeners than this one, by which the nodes reach each other.
-    pub fn is_for_nodes_alone(&self, listener: usize) -> bool {
-        let others = || self.listeners.iter().filter(|listener| !listener.controller).count() > 1;
+    /// Returns whether the listener at index `listener` is meant only for traffic between nodes. This is true for a
+    /// controller listener, and for the inter-broker listener if clients have another listener.
+    pub fn is_internal_listener(&self, listener: usize) -> bool {
+        let has_client_listener = || self.listeners.iter().filter(|listener| !listener.controller).count() > 1;
         self.listeners.get(listener).is_some_and(|listener| listener.controller)
-            || self.inter_broker.brokers.index == listener && others()
+            || self.inter_broker.brokers.index == listener && has_client_listener()
     }
 
-    /// What was set and means nothing with all other settings as they are.
-    pub fn unheeded(&self, settings: &Settings) -> Vec<Warning> {
-        let halves = protection::halves(settings, &self.listeners, self.authorizer.is_some());
-        halves.into_iter().map(|Half { key, at, .. }| Warning::NotHonoured { key, at }).collect()
+    /// Returns a warning for each security setting that has no effect because a setting that it depends on is missing.
+    pub fn security_warnings(&self, settings: &Settings) -> Vec<Warning> {
+        let incomplete = security_checks::find_incomplete(settings, &self.listeners, self.authorizer.is_some());
+        incomplete.into_iter().map(|IncompleteSetting { key, at, .. }| Warning::NoEffect { key, at }).collect()
     }
 }
 
@@ -299,52 +323,59 @@ fn max_connections_by_ip(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>,
     parts
         .map(limit)
         .collect::<Option<_>>()
-        .ok_or_else(|| settings.invalid(KEY, "ADDRESS:NUMBER pairs, separated by commas"))
+        .ok_or_else(|| settings.invalid_value(KEY, "ADDRESS:NUMBER pairs, separated by commas"))
 }
 
-/// By the names of Kafka's classes. Those of others cannot be loaded.
+/// Returns whether `replica.selector.class` names Kafka's rack-aware selector. Rejects custom selectors, because
+/// Chronik cannot load Java classes.
 fn reads_from_nearest_replica(settings: &Settings) -> Result<bool, ConfigError> {
     const KEY: &str = "replica.selector.class";
     match settings.text(KEY).as_deref().map(str::trim) {
         None | Some("" | "org.apache.kafka.common.replica.LeaderSelector") => Ok(false),
         Some("org.apache.kafka.common.replica.RackAwareReplicaSelector") => Ok(true),
-        Some(_) => Err(settings
-            .invalid(KEY, "org.apache.kafka.common.replica.RackAwareReplicaSelector, or nothing to read from leaders")),
+        Some(_) => Err(settings.invalid_value(
+            KEY,
+            "org.apache.kafka.common.replica.RackAwareReplicaSelector, or an empty value to fetch from the leader",
+        )),
     }
 }
 
-/// Below 0 means "none" for a limit.
-fn limit<T: TryFrom<i64>>(settings: &Settings, key: &'static str) -> Option<T> {
+/// Returns the value of `key`, or `None` if it is negative (no limit) or does not fit in `T`.
+fn optional_limit<T: TryFrom<i64>>(settings: &Settings, key: &'static str) -> Option<T> {
     let value = settings.long(key);
     if value < 0 { None } else { T::try_from(value).ok() }
 }
 
-pub(crate) fn count(settings: &Settings, key: &'static str) -> u64 {
-    u64::try_from(settings.long(key)).expect("the row's validator excludes negative values (tested)")
+pub(crate) fn get_u64(settings: &Settings, key: &'static str) -> u64 {
+    u64::try_from(settings.long(key)).expect("the setting's validator should reject negative values")
 }
 
-fn windows(settings: &Settings, count: &'static str, seconds: &'static str) -> (usize, i64) {
-    (size(settings, count), i64::from(settings.int(seconds)))
+fn quota_windows(settings: &Settings, count_key: &'static str, seconds_key: &'static str) -> (usize, i64) {
+    (get_usize(settings, count_key), i64::from(settings.int(seconds_key)))
 }
 
-pub(crate) fn size(settings: &Settings, key: &'static str) -> usize {
-    usize::try_from(settings.int(key)).expect("the row's validator excludes negative values (tested)")
+pub(crate) fn get_usize(settings: &Settings, key: &'static str) -> usize {
+    usize::try_from(settings.int(key)).expect("the setting's validator should reject negative values")
 }
 
-fn small(settings: &Settings, key: &'static str) -> u32 {
-    u32::try_from(settings.int(key)).expect("the row's validator excludes negative values (tested)")
+fn get_u32(settings: &Settings, key: &'static str) -> u32 {
+    u32::try_from(settings.int(key)).expect("the setting's validator should reject negative values")
 }
 
-fn narrow(settings: &Settings, key: &'static str) -> i16 {
-    i16::try_from(settings.int(key)).expect("the row's validator ends at the largest short (tested)")
+fn get_i16(settings: &Settings, key: &'static str) -> i16 {
+    i16::try_from(settings.int(key)).expect("the setting's validator should reject values above i16::MAX")
 }
 
-fn refuse_exposed(settings: &Settings, listeners: &[Listener], http: Option<&HostPort>) -> Result<(), ConfigError> {
+fn reject_exposed_listeners(
+    settings: &Settings,
+    listeners: &[Listener],
+    http: Option<&HostPort>,
+) -> Result<(), ConfigError> {
     for listener in listeners {
-        listener.refuse_exposed(settings)?;
+        listener.reject_if_exposed(settings)?;
     }
     if let Some(address) = http.filter(|address| !address.is_loopback()) {
-        let at = settings.set_at("http.listener").into();
+        let at = settings.location("http.listener").into();
         return Err(ListenerError::ExposedHttp { address: address.to_string(), at }.into());
     }
     Ok(())
@@ -353,8 +384,11 @@ fn refuse_exposed(settings: &Settings, listeners: &[Listener], http: Option<&Hos
 fn http_security_listener(settings: &Settings, listeners: &[Listener]) -> Result<Option<usize>, ConfigError> {
     const KEY: &str = "http.security.listener.name";
     let Some(name) = settings.text(KEY).filter(|name| !name.is_empty()) else { return Ok(None) };
-    let found = listeners.iter().position(|own| own.name.eq_ignore_ascii_case(&name) && own.authenticates());
-    found.map(Some).ok_or_else(|| settings.invalid(KEY, "a listener with SASL, or with ssl.client.auth=required"))
+    let index =
+        listeners.iter().position(|listener| listener.name.eq_ignore_ascii_case(&name) && listener.authenticates());
+    index
+        .map(Some)
+        .ok_or_else(|| settings.invalid_value(KEY, "the name of a listener that uses SASL or ssl.client.auth=required"))
 }
 
 fn http_listener(settings: &Settings) -> Result<Option<HostPort>, ConfigError> {
@@ -362,7 +396,8 @@ fn http_listener(settings: &Settings) -> Result<Option<HostPort>, ConfigError> {
     if text.is_empty() {
         return Ok(None);
     }
-    let malformed = || settings.invalid("http.listener", "host:port, or nothing to serve no HTTP");
+    let malformed =
+        || settings.invalid_value("http.listener", "host:port, or an empty value to disable the HTTP server");
     HostPort::parse(&text).map(Some).ok_or_else(malformed)
 }
 
@@ -370,7 +405,7 @@ fn node_id(settings: &Settings) -> Result<Option<i32>, ConfigError> {
     let (node, broker) = (settings.setting("node.id"), settings.setting("broker.id"));
     let broker_id = settings.int("broker.id");
     match (node, broker) {
-        (Some(node), Some(broker)) if broker_id >= 0 && node.value != broker.value => Err(ConfigError::Contradiction {
+        (Some(node), Some(broker)) if broker_id >= 0 && node.value != broker.value => Err(ConfigError::Conflict {
             key: "node.id".to_owned(),
             value: node.text.clone(),
             at: node.at.clone().into(),
@@ -384,10 +419,12 @@ fn node_id(settings: &Settings) -> Result<Option<i32>, ConfigError> {
     }
 }
 
-/// `log.dirs`, or `log.dir` where that is not set. Relative to the working directory.
+/// Returns the data directory: `log.dirs`, or `log.dir` if `log.dirs` is not set. A relative path starts at the working
+/// directory.
 ///
 /// # Errors
-/// It is not exactly one.
+///
+/// Returns [`ConfigError::InvalidValue`] unless the setting lists exactly one directory.
 pub fn data_dir(settings: &Settings) -> Result<PathBuf, ConfigError> {
     let (key, dirs) = match settings.list("log.dirs") {
         Some(dirs) => ("log.dirs", dirs),
@@ -395,6 +432,6 @@ pub fn data_dir(settings: &Settings) -> Result<PathBuf, ConfigError> {
     };
     match dirs.as_slice() {
         [dir] => Ok(PathBuf::from(dir)),
-        _ => Err(settings.invalid(key, "exactly one directory")),
+        _ => Err(settings.invalid_value(key, "exactly one directory")),
     }
 }

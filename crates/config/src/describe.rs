@@ -1,63 +1,80 @@
-//! The answers of DescribeConfigs (KIP-133, KIP-226, KIP-569).
+//! Builds the entries of DescribeConfigs responses (KIP-133, KIP-226, KIP-569).
 
 use std::collections::BTreeMap;
 
-use crate::key::{Dynamic, Key, Kind};
-use crate::layer::Origin;
+use crate::key::{ConfigType, Key, UpdateMode};
+use crate::layer::ConfigOrigin;
 use crate::settings::{Setting, Settings};
 use crate::table;
-use crate::topic_config::inherited;
+use crate::topic_config::inherited_value;
 use crate::value::Value;
 
-/// Where a described value comes from. The numbers are Kafka's `ConfigSource`.
+/// The source of a value in a DescribeConfigs response. The discriminants are Kafka's wire values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum ConfigSource {
+    /// A topic override.
     DynamicTopic = 1,
+    /// A dynamic setting of one broker.
     DynamicBroker = 2,
+    /// A dynamic cluster-wide default for all brokers.
     DynamicDefaultBroker = 3,
+    /// The broker's properties file, environment variables or command-line flags.
     StaticBroker = 4,
+    /// The built-in default.
     Default = 5,
+    /// A log level of one broker (KIP-412).
     DynamicBrokerLogger = 6,
+    /// A setting of a client metrics subscription (KIP-714).
     ClientMetrics = 7,
+    /// A group override.
     Group = 8,
 }
 
 impl ConfigSource {
-    /// The number on the wire.
-    pub fn number(self) -> i8 {
+    /// Returns the value of the `config_source` field on the wire.
+    pub fn id(self) -> i8 {
         self as i8
     }
 }
 
-/// One of the values that a described value is or would be taken from.
+/// A candidate for a setting's effective value, such as a topic override or the broker's default (KIP-226).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
+    /// Name of the setting that supplies this value.
     pub name: String,
-    /// In the unit of `name`; `None` when sensitive.
+    /// The value, in the unit of the setting `name`. `None` if the setting is sensitive.
     pub value: Option<String>,
+    /// Source of this value.
     pub source: ConfigSource,
 }
 
-/// One key of a topic or broker with the value in force.
+/// A setting and its effective value, as DescribeConfigs reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct DescribedConfig {
+    /// Name of the setting.
     pub name: String,
-    /// `None` when it is null or sensitive.
+    /// The effective value, or `None` if it is null or sensitive.
     pub value: Option<String>,
+    /// Source of the effective value.
     pub source: ConfigSource,
+    /// Whether the setting can only be set at startup.
     pub read_only: bool,
+    /// Whether the setting is a secret, whose value is never returned.
     pub sensitive: bool,
-    /// In falling precedence; the first that is set is the value in force.
+    /// Candidates for the effective value, highest precedence first.
     pub synonyms: Vec<Synonym>,
-    pub kind: Kind,
+    /// Type of the value.
+    pub config_type: ConfigType,
+    /// The setting's description from the settings table.
     pub doc: &'static str,
-    /// Whether the value does anything here, or is what is so anyway ([`Key::has_effect`]).
+    /// False if Chronik accepts this value but ignores it. See [`Key::has_effect`].
     pub has_effect: bool,
 }
 
-impl Described {
-    /// Another default than the table's: one that follows from how the cluster is.
+impl DescribedConfig {
+    /// Replaces the built-in default in this entry. Used for defaults that depend on the state of the cluster, such as
+    /// `default.replication.factor`.
     pub fn set_default(&mut self, value: &str) {
         if self.source == ConfigSource::Default {
             self.value = Some(value.to_owned());
@@ -66,129 +83,143 @@ impl Described {
         default.into_iter().for_each(|synonym| synonym.value = Some(value.to_owned()));
     }
 
-    /// What clients are told of the key, with [`WITHOUT_EFFECT`] where that is so.
+    /// Returns the documentation to send to clients, followed by [`NO_EFFECT_SUFFIX`] if Chronik ignores the value.
     pub fn documentation(&self) -> String {
-        if self.has_effect { self.doc.to_owned() } else { format!("{} {WITHOUT_EFFECT}", self.doc) }
+        if self.has_effect { self.doc.to_owned() } else { format!("{} {NO_EFFECT_SUFFIX}", self.doc) }
     }
 }
 
-/// How the documentation of a config ends whose value does nothing.
-pub const WITHOUT_EFFECT: &str = "This value is accepted but has no effect here.";
+/// The sentence appended to a setting's documentation if Chronik ignores its value. The CLI looks for it to print a
+/// warning.
+pub const NO_EFFECT_SUFFIX: &str = "This value is accepted but has no effect here.";
 
-/// All topic keys, sorted by name, for a topic with these settings of its own. `broker` holds the broker's settings with
-/// its dynamic values ([`Settings::with_dynamic`]).
+/// Describes all public topic settings, sorted by name, for a topic with the given `overrides`. `broker` must include
+/// the dynamic broker settings ([`Settings::with_dynamic`]).
 ///
-/// The source of an inherited value is the source of the broker key it was taken from, also where that key has another
+/// An inherited value reports the source of the broker setting that supplies it, even if that setting has a different
 /// unit (`retention.ms` from `log.retention.hours`).
-pub fn describe_topic<'a>(broker: &Settings, overrides: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Described> {
+pub fn describe_topic<'a>(
+    broker: &Settings,
+    overrides: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<DescribedConfig> {
     let overrides: BTreeMap<&str, &str> = overrides.collect();
-    let public = table::TOPIC_KEYS.iter().filter(|key| key.public());
+    let public = table::TOPIC_KEYS.iter().filter(|key| key.is_public());
     public
-        .map(|key| own_or_inherited(broker, key, overrides.get(key.name).copied(), ConfigSource::DynamicTopic))
+        .map(|key| describe_with_override(broker, key, overrides.get(key.name).copied(), ConfigSource::DynamicTopic))
         .collect()
 }
 
-/// All keys of a group, sorted by name, for a group with these settings of its own; see [`describe_topic`].
-pub fn describe_group<'a>(broker: &Settings, overrides: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Described> {
+/// Describes all group settings, sorted by name, for a group with the given `overrides`. Values are inherited from
+/// `broker` as in [`describe_topic`].
+pub fn describe_group<'a>(
+    broker: &Settings,
+    overrides: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<DescribedConfig> {
     let overrides: BTreeMap<&str, &str> = overrides.collect();
     let keys = table::GROUP_KEYS.iter();
-    keys.map(|key| own_or_inherited(broker, key, overrides.get(key.name).copied(), ConfigSource::Group)).collect()
+    keys.map(|key| describe_with_override(broker, key, overrides.get(key.name).copied(), ConfigSource::Group)).collect()
 }
 
-/// All keys of a subscription to clients' metrics, sorted by name.
-pub fn describe_client_metrics<'a>(overrides: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Described> {
+/// Describes all settings of a client metrics subscription (KIP-714), sorted by name.
+pub fn describe_client_metrics<'a>(overrides: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<DescribedConfig> {
     let overrides: BTreeMap<&str, &str> = overrides.collect();
     let describe = |key: &'static Key| {
-        let own = overrides.get(key.name).and_then(|text| key.parse(text).ok());
-        let source = if own.is_some() { ConfigSource::ClientMetrics } else { ConfigSource::Default };
-        let synonyms = own.iter().map(|value| synonym(key, key.name, value, source)).collect();
-        described(key, key.name, own.or_else(|| key.default_value()), source, synonyms, false)
+        let configured = overrides.get(key.name).and_then(|text| key.parse(text).ok());
+        let source = if configured.is_some() { ConfigSource::ClientMetrics } else { ConfigSource::Default };
+        let synonyms = configured.iter().map(|value| synonym(key, key.name, value, source)).collect();
+        build_entry(key, key.name, configured.or_else(|| key.default_value()), source, synonyms, false)
     };
     table::CLIENT_METRICS_KEYS.iter().map(describe).collect()
 }
 
-fn own_or_inherited(broker: &Settings, key: &'static Key, own: Option<&str>, own_source: ConfigSource) -> Described {
-    let own = own.and_then(|text| key.parse(text).ok());
+fn describe_with_override(
+    broker: &Settings,
+    key: &'static Key,
+    override_text: Option<&str>,
+    override_source: ConfigSource,
+) -> DescribedConfig {
+    let override_value = override_text.and_then(|text| key.parse(text).ok());
     let mut synonyms = Vec::new();
-    synonyms.extend(own.iter().map(|value| synonym(key, key.name, value, own_source)));
+    synonyms.extend(override_value.iter().map(|value| synonym(key, key.name, value, override_source)));
     synonyms.extend(broker_synonyms(broker, key.synonyms));
-    if own_source == ConfigSource::Group && key.synonyms.is_empty() {
-        // As Kafka: a group's key without a broker's is its own synonym.
+    if override_source == ConfigSource::Group && key.synonyms.is_empty() {
+        // Kafka reports the default of a group setting under the setting's own name if it has no broker equivalent.
         synonyms.extend(key.default_value().iter().map(|value| synonym(key, key.name, value, ConfigSource::Default)));
     }
-    let value = own.or_else(|| inherited(broker, key));
-    let source = if synonyms.first().is_some_and(|first| first.source == own_source) {
-        own_source
+    let value = override_value.or_else(|| inherited_value(broker, key));
+    let source = if synonyms.first().is_some_and(|first| first.source == override_source) {
+        override_source
     } else {
         inherited_source(broker, key)
     };
-    described(key, key.name, value, source, synonyms, false)
+    build_entry(key, key.name, value, source, synonyms, false)
 }
 
-/// The source of [`inherited`]'s value.
+/// Returns the source of the value that a topic or group inherits for `key` if it has no override.
 fn inherited_source(broker: &Settings, key: &Key) -> ConfigSource {
     let name = key.synonyms.iter().find(|name| broker.value(name).is_some());
     name.and_then(|name| broker.setting(name)).map_or(ConfigSource::Default, source_of)
 }
 
-/// All broker keys, sorted by name, and keys narrowed to one listener that were set. `settings` are the broker's own with
-/// its dynamic values ([`Settings::with_dynamic`]).
-pub fn describe_broker(settings: &Settings) -> Vec<Described> {
-    let mut all: BTreeMap<&str, Described> = BTreeMap::new();
-    for key in table::broker_keys().filter(|key| key.public()) {
-        all.insert(key.name, broker_key(settings, key, key.name));
+/// Describes all public broker settings and all configured per-listener settings, sorted by name. `settings` must
+/// include the dynamic broker settings ([`Settings::with_dynamic`]).
+pub fn describe_broker(settings: &Settings) -> Vec<DescribedConfig> {
+    let mut all: BTreeMap<&str, DescribedConfig> = BTreeMap::new();
+    for key in table::broker_keys().filter(|key| key.is_public()) {
+        all.insert(key.name, describe_broker_key(settings, key, key.name));
     }
-    for (name, _) in settings.set_keys().filter(|(name, _)| name.starts_with("listener.name.")) {
-        let row = table::broker_key(name).filter(|key| key.public());
-        all.extend(row.map(|key| (name, broker_key(settings, key, name))));
+    for (name, _) in settings.iter_configured().filter(|(name, _)| name.starts_with("listener.name.")) {
+        let row = table::broker_key(name).filter(|key| key.is_public());
+        all.extend(row.map(|key| (name, describe_broker_key(settings, key, name))));
     }
-    // Two names of one setting.
+    // `broker.id` is an alias of `node.id`, so the one that is not set reports the value of the other.
     let (unset, set) =
         if settings.setting("broker.id").is_none() { ("broker.id", "node.id") } else { ("node.id", "broker.id") };
     if settings.setting(unset).is_none()
-        && let Some((value, source)) = all.get(set).map(|known| (known.value.clone(), known.source))
-        && let Some(same) = all.get_mut(unset)
+        && let Some((value, source)) = all.get(set).map(|entry| (entry.value.clone(), entry.source))
+        && let Some(alias) = all.get_mut(unset)
     {
-        (same.value, same.source) = (value, source);
+        (alias.value, alias.source) = (value, source);
     }
     all.into_values().collect()
 }
 
-/// What holds for all brokers of what was changed while running, sorted by name, without what lies beneath it.
-pub fn describe_all_brokers(settings: &Settings) -> Vec<Described> {
-    let of_all = |source| source == ConfigSource::DynamicDefaultBroker;
+/// Describes the dynamic cluster-wide defaults, sorted by name. Omits synonyms from all other sources.
+pub fn describe_cluster_defaults(settings: &Settings) -> Vec<DescribedConfig> {
+    let is_cluster_default = |source| source == ConfigSource::DynamicDefaultBroker;
     let mut all = describe_broker(settings);
-    all.retain(|described| of_all(described.source));
-    all.iter_mut().for_each(|described| described.synonyms.retain(|synonym| of_all(synonym.source)));
+    all.retain(|described| is_cluster_default(described.source));
+    all.iter_mut().for_each(|described| described.synonyms.retain(|synonym| is_cluster_default(synonym.source)));
     all
 }
 
-fn broker_key(settings: &Settings, key: &'static Key, name: &str) -> Described {
-    let narrowed = name != key.name;
+fn describe_broker_key(settings: &Settings, key: &'static Key, name: &str) -> DescribedConfig {
+    let is_per_listener = name != key.name;
     let setting = settings.setting(name);
-    let value = if narrowed { setting.map(|setting| setting.value.clone()) } else { settings.value(name) };
+    let value = if is_per_listener { setting.map(|setting| setting.value.clone()) } else { settings.value(name) };
     let source = setting.map_or(ConfigSource::Default, source_of);
-    let mut synonyms = levels(settings, key, name, !narrowed);
-    if narrowed {
+    let mut synonyms = synonyms_by_source(settings, key, name, !is_per_listener);
+    if is_per_listener {
         synonyms.extend(broker_synonyms(settings, &[key.name]));
     } else if !synonyms.is_empty() {
         synonyms.extend(broker_synonyms(settings, key.synonyms));
     }
-    let read_only = key.dynamic == Dynamic::ReadOnly;
-    described(key, name, value, source, synonyms, read_only)
+    let read_only = key.update_mode == UpdateMode::ReadOnly;
+    build_entry(key, name, value, source, synonyms, read_only)
 }
 
 fn broker_synonyms(settings: &Settings, names: &[&'static str]) -> Vec<Synonym> {
     let rows = names.iter().filter_map(|name| table::broker_key(name));
-    rows.flat_map(|row| levels(settings, row, row.name, true)).collect()
+    rows.flat_map(|row| synonyms_by_source(settings, row, row.name, true)).collect()
 }
 
-/// The values of one broker key at every level, highest first.
-fn levels(settings: &Settings, key: &'static Key, name: &str, with_default: bool) -> Vec<Synonym> {
+/// Returns the value of one broker setting from each source that sets it, highest precedence first.
+fn synonyms_by_source(settings: &Settings, key: &'static Key, name: &str, with_default: bool) -> Vec<Synonym> {
     let mut levels: Vec<Synonym> = Vec::new();
     for setting in settings.all(name).iter().rev() {
         let source = source_of(setting);
-        // File, environment and flag are one level to a client: the highest of them.
+        // Clients see the file, the environment and flags as one static source, so only the value with the highest
+        // precedence among them is reported.
         if levels.last().is_none_or(|last| last.source != source) {
             levels.push(synonym(key, name, &setting.value, source));
         }
@@ -200,27 +231,37 @@ fn levels(settings: &Settings, key: &'static Key, name: &str, with_default: bool
 
 fn source_of(setting: &Setting) -> ConfigSource {
     match setting.at.origin {
-        Origin::Default => ConfigSource::Default,
-        Origin::File(_) | Origin::Environment | Origin::Flag => ConfigSource::StaticBroker,
-        Origin::ClusterDynamic => ConfigSource::DynamicDefaultBroker,
-        Origin::BrokerDynamic => ConfigSource::DynamicBroker,
+        ConfigOrigin::Default => ConfigSource::Default,
+        ConfigOrigin::File(_) | ConfigOrigin::Environment | ConfigOrigin::Flag => ConfigSource::StaticBroker,
+        ConfigOrigin::ClusterDynamic => ConfigSource::DynamicDefaultBroker,
+        ConfigOrigin::BrokerDynamic => ConfigSource::DynamicBroker,
     }
 }
 
 fn synonym(key: &Key, name: &str, value: &Value, source: ConfigSource) -> Synonym {
-    Synonym { name: name.to_owned(), value: (!key.sensitive()).then(|| value.to_string()), source }
+    Synonym { name: name.to_owned(), value: (!key.is_sensitive()).then(|| value.to_string()), source }
 }
 
-fn described(
+fn build_entry(
     key: &'static Key,
     name: &str,
     value: Option<Value>,
     source: ConfigSource,
     synonyms: Vec<Synonym>,
     read_only: bool,
-) -> Described {
-    let (sensitive, name) = (key.sensitive(), name.to_owned());
+) -> DescribedConfig {
+    let (sensitive, name) = (key.is_sensitive(), name.to_owned());
     let value = value.filter(|_| !sensitive).map(|value| value.to_string());
     let has_effect = value.as_deref().is_none_or(|value| key.has_effect(value));
-    Described { name, value, source, read_only, sensitive, synonyms, kind: key.kind, doc: key.doc, has_effect }
+    DescribedConfig {
+        name,
+        value,
+        source,
+        read_only,
+        sensitive,
+        synonyms,
+        config_type: key.config_type,
+        doc: key.doc,
+        has_effect,
+    }
 }

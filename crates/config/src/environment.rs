@@ -1,12 +1,12 @@
-//! Environment variables to keys, by the rule of Apache Kafka's container image.
+//! Maps environment variables to settings, using the naming convention of the Apache Kafka container image.
 
-use crate::layer::{Entry, Layer, Origin, Place};
+use crate::layer::{ConfigOrigin, Entry, EntryLocation, Layer};
 
-/// Prefixes of rising precedence: the Kafka image's, the one common before it, and our own.
+/// Variable prefixes, lowest precedence first: the Apache Kafka image's, the Bitnami image's and Chronik's.
 const PREFIXES: [&str; 3] = ["KAFKA_", "KAFKA_CFG_", "CHRONIK_"];
 
-/// Variables with a Kafka prefix that speak to launch scripts and images, never to the broker.
-const LAUNCHER: [&str; 29] = [
+/// `KAFKA_` variables that configure launch scripts or container images and are not broker settings.
+const LAUNCHER_VARIABLES: [&str; 29] = [
     "KAFKA_BASE_DIR",
     "KAFKA_CLASSPATH",
     "KAFKA_CONF_DIR",
@@ -38,29 +38,33 @@ const LAUNCHER: [&str; 29] = [
     "KAFKA_DAEMON_USER",
 ];
 
-/// Variables of our own that are no settings of a broker: the levels of its log, and where the commands find a cluster, and as whom.
-const OWN: [&str; 3] = ["CHRONIK_LOG", "CHRONIK_BOOTSTRAP", "CHRONIK_PROFILE"];
+/// `CHRONIK_` variables that are not broker settings: the log levels, and the CLI's bootstrap servers and profile.
+const NON_SETTING_VARIABLES: [&str; 3] = ["CHRONIK_LOG", "CHRONIK_BOOTSTRAP", "CHRONIK_PROFILE"];
 
-/// What the environment says to a broker.
+/// The broker configuration found in environment variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Environment {
-    /// The keys that were set, ordered by precedence and then by variable.
+    /// The settings, sorted by prefix precedence (lowest first) and then by variable name.
     pub layer: Layer,
-    /// `KAFKA_CREATE_TOPICS` (or `CHRONIK_CREATE_TOPICS`): topics to create at start, `name:partitions:replicas[:policy]`
-    /// separated by commas. Given as it is, without blanks around it.
+    /// The trimmed, unparsed value of `CHRONIK_CREATE_TOPICS` or `KAFKA_CREATE_TOPICS`: a comma-separated list of
+    /// topics to create at startup, each as `name:partitions:replicas[:policy]`.
     pub create_topics: Option<String>,
-    /// `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`: the cluster id for a new data directory.
+    /// The cluster ID for a new data directory, from `CLUSTER_ID`, `KAFKA_CLUSTER_ID` or `KAFKA_KRAFT_CLUSTER_ID`, in
+    /// that order of preference.
     pub cluster_id: Option<String>,
-    /// The file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`: see [`crate::parse_jaas_file`].
+    /// Path of the JAAS file given by `-Djava.security.auth.login.config` in `KAFKA_OPTS`. See
+    /// [`crate::parse_jaas_file`].
     pub jaas_file: Option<String>,
 }
 
-/// Reads variables named `KAFKA_*`, `KAFKA_CFG_*` and `CHRONIK_*`; of several that name one key the later prefix wins.
-/// After the prefix `_` stands for `.`, `__` for `_` and `___` for `-`. The order of `variables` does not matter.
-/// Left out: variables of Kafka's launch scripts, and those that Kubernetes adds for a service called kafka or chronik.
+/// Extracts the broker configuration from `variables`, whose order does not matter.
+///
+/// Settings come from variables named `KAFKA_*`, `KAFKA_CFG_*` and `CHRONIK_*`, listed here from lowest to highest
+/// precedence. After the prefix, `_` maps to `.`, `__` to `_` and `___` to `-`. Variables for Kafka's launch scripts
+/// are skipped, as are the variables that Kubernetes injects for a service named `kafka` or `chronik`.
 pub fn from_env(variables: impl Iterator<Item = (String, String)>) -> Environment {
-    let mut found: Vec<(usize, Entry)> = Vec::new();
-    let (mut create_topics, mut cluster_id) = (Ranked::default(), Ranked::default());
+    let mut ranked_entries: Vec<(usize, Entry)> = Vec::new();
+    let (mut create_topics, mut cluster_id) = (RankedValue::default(), RankedValue::default());
     let mut jaas_file = None;
     for (name, value) in variables {
         match name.as_str() {
@@ -70,12 +74,14 @@ pub fn from_env(variables: impl Iterator<Item = (String, String)>) -> Environmen
             "KAFKA_CLUSTER_ID" => cluster_id.offer(1, value),
             "KAFKA_KRAFT_CLUSTER_ID" => cluster_id.offer(0, value),
             "KAFKA_OPTS" => jaas_file = jaas_file_in(&value),
-            _ => found.extend(entry(name, value)),
+            _ => ranked_entries.extend(parse_variable(name, value)),
         }
     }
-    found.sort_by(|(rank, entry), (other_rank, other)| (rank, variable(entry)).cmp(&(other_rank, variable(other))));
-    let entries = found.into_iter().map(|(_, entry)| entry).collect();
-    let layer = Layer::new(Origin::Environment, entries);
+    ranked_entries.sort_by(|(rank, entry), (other_rank, other)| {
+        (rank, variable_name(entry)).cmp(&(other_rank, variable_name(other)))
+    });
+    let entries = ranked_entries.into_iter().map(|(_, entry)| entry).collect();
+    let layer = Layer::new(ConfigOrigin::Environment, entries);
     Environment { layer, create_topics: create_topics.value(), cluster_id: cluster_id.value(), jaas_file }
 }
 
@@ -84,11 +90,11 @@ fn jaas_file_in(options: &str) -> Option<String> {
     options.find_map(|option| option.strip_prefix("-Djava.security.auth.login.config=")).map(str::to_owned)
 }
 
-/// The best of several values that are offered in any order.
+/// The non-blank value with the highest rank seen so far, and that rank.
 #[derive(Default)]
-struct Ranked(Option<(u8, String)>);
+struct RankedValue(Option<(u8, String)>);
 
-impl Ranked {
+impl RankedValue {
     fn offer(&mut self, rank: u8, value: String) {
         if !value.trim().is_empty() && self.0.as_ref().is_none_or(|(best, _)| rank > *best) {
             self.0 = Some((rank, value.trim().to_owned()));
@@ -100,42 +106,43 @@ impl Ranked {
     }
 }
 
-fn variable(entry: &Entry) -> &str {
-    match &entry.place {
-        Place::Variable(name) => name,
+fn variable_name(entry: &Entry) -> &str {
+    match &entry.location {
+        EntryLocation::Variable(name) => name,
         _ => "",
     }
 }
 
-fn entry(name: String, value: String) -> Option<(usize, Entry)> {
+fn parse_variable(name: String, value: String) -> Option<(usize, Entry)> {
     let (rank, rest) = PREFIXES.iter().enumerate().rev().find_map(|(rank, p)| Some((rank, name.strip_prefix(p)?)))?;
-    if rest.is_empty() || speaks_to_launcher(&name) || of_kubernetes(rest, &value) {
+    if rest.is_empty() || is_non_setting_variable(&name) || is_kubernetes_service_variable(rest, &value) {
         return None;
     }
-    Some((rank, Entry::new(key_of(rest), value, Place::Variable(name))))
+    Some((rank, Entry::new(variable_to_key(rest), value, EntryLocation::Variable(name))))
 }
 
-fn speaks_to_launcher(name: &str) -> bool {
-    LAUNCHER.contains(&name) || name.starts_with("KAFKA_LOG4J_") || OWN.contains(&name)
+fn is_non_setting_variable(name: &str) -> bool {
+    LAUNCHER_VARIABLES.contains(&name) || name.starts_with("KAFKA_LOG4J_") || NON_SETTING_VARIABLES.contains(&name)
 }
 
-/// Kubernetes gives each pod `<SERVICE>_SERVICE_HOST`, `<SERVICE>_SERVICE_PORT[_<NAME>]`, `<SERVICE>_PORT` and
-/// `<SERVICE>_PORT_<n>_TCP[_ADDR|_PORT|_PROTO]` for every service.
-fn of_kubernetes(rest: &str, value: &str) -> bool {
+/// Returns whether a variable looks like one that Kubernetes injects for each service: `<SERVICE>_SERVICE_HOST`,
+/// `<SERVICE>_SERVICE_PORT[_<NAME>]`, `<SERVICE>_PORT` or `<SERVICE>_PORT_<n>_TCP[_ADDR|_PORT|_PROTO]`. `rest` is the
+/// variable's name without its prefix.
+fn is_kubernetes_service_variable(rest: &str, value: &str) -> bool {
     let rest = format!("_{rest}");
     let link = value.starts_with("tcp://") || value.starts_with("udp://");
     let numbered = rest.split_once("_PORT_").is_some_and(|(_, after)| after.starts_with(|c: char| c.is_ascii_digit()));
     rest.ends_with("_SERVICE_HOST") || rest.contains("_SERVICE_PORT") || numbered || (rest.ends_with("_PORT") && link)
 }
 
-/// `LOG_RETENTION_MS` to `log.retention.ms`: of a run of underscores each three are a hyphen, then two an underscore,
-/// then one a dot.
-fn key_of(rest: &str) -> String {
+/// Converts a variable name without its prefix to a setting name: `LOG_RETENTION_MS` becomes `log.retention.ms`.
+/// Replaces `___` with `-` first, then `__` with `_`, and then `_` with `.`.
+fn variable_to_key(rest: &str) -> String {
     rest.to_ascii_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_")
 }
 
-/// The variable of the Kafka image that sets `key`: `log.retention.ms` to `KAFKA_LOG_RETENTION_MS`.
-pub fn variable_of(key: &str) -> String {
+/// Returns the environment variable that sets `key`, for example `KAFKA_LOG_RETENTION_MS` for `log.retention.ms`.
+pub fn env_variable_name(key: &str) -> String {
     let rest = key.replace('_', "__").replace('-', "___").replace('.', "_");
     format!("KAFKA_{}", rest.to_ascii_uppercase())
 }

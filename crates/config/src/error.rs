@@ -1,224 +1,493 @@
-//! Why a configuration is refused, and what is said about one that is accepted.
+//! Configuration errors and warnings.
 
 use std::fmt;
 
 use chronik_security::sasl::Mechanism;
 
-use crate::layer::SetAt;
+use crate::layer::SettingLocation;
 
-/// Why the broker's configuration was refused. The server exits with 78.
+/// An invalid broker configuration. At startup, the broker exits with status 78 (`EX_CONFIG`).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    #[error("unknown key '{key}' ({at}){}", did_you_mean(nearest))]
-    UnknownKey { key: String, at: Box<SetAt>, nearest: Option<&'static str> },
-    #[error("'{key}' is a topic's key ({at}); {}", broker_advice(broker_key))]
-    TopicKey { key: String, at: Box<SetAt>, broker_key: Option<&'static str> },
-    #[error("{key}: '{value}' is not allowed ({at}); expected {expected}")]
-    InvalidValue { key: String, value: String, at: Box<SetAt>, expected: String },
-    #[error("{key} and {other} contradict each other: '{value}' ({at}) and '{other_value}' ({other_at})")]
-    Contradiction {
+    /// The name is not a known setting.
+    #[error("unknown setting '{key}' ({at}){}", did_you_mean(nearest))]
+    UnknownKey {
+        /// The unknown name.
         key: String,
-        value: String,
-        at: Box<SetAt>,
-        other: String,
-        other_value: String,
-        other_at: Box<SetAt>,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+        /// The most similar known name, if there is one.
+        nearest: Option<&'static str>,
     },
+    /// A topic setting appears in the broker configuration.
+    #[error("'{key}' is a topic setting, not a broker setting ({at}); {}", broker_advice(broker_key))]
+    TopicKey {
+        /// Name of the topic setting.
+        key: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+        /// The broker setting that supplies the default for topics, if there is one.
+        broker_key: Option<&'static str>,
+    },
+    /// A value has the wrong type or format, or is out of range.
+    #[error("{key}: invalid value '{value}' ({at}); expected {expected}")]
+    InvalidValue {
+        /// Name of the setting.
+        key: String,
+        /// The rejected value, or a placeholder if it is a secret.
+        value: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+        /// Description of the valid values.
+        expected: String,
+    },
+    /// Two settings have incompatible values.
+    #[error("conflicting settings: {key}={value} ({at}) and {other}={other_value} ({other_at})")]
+    Conflict {
+        /// Name of the first setting.
+        key: String,
+        /// Value of the first setting.
+        value: String,
+        /// Location of the first setting.
+        at: Box<SettingLocation>,
+        /// Name of the second setting.
+        other: String,
+        /// Value of the second setting.
+        other_value: String,
+        /// Location of the second setting.
+        other_at: Box<SettingLocation>,
+    },
+    /// Security settings that Chronik does not implement or that no listener uses, each with its location.
     #[error(
-        "{}: there is no such protection here, or no listener that would use it, so whoever reaches this broker might read and change \
-         everything; \
-         to start it all the same, take out what is named here or set it to its default",
+        "unsupported or unused security settings: {}; Chronik does not implement these settings or no listener uses \
+         them, so they would not protect the broker; remove them or reset them to their defaults",
         listed(.0)
     )]
-    Unprotected(Vec<(String, SetAt)>),
+    UnsupportedSecurity(Vec<(String, SettingLocation)>),
+    /// A security setting has no effect because a setting that it depends on is missing.
     #[error(
-        "{key} ({at}) protects nothing without {needs}; add that, take it out, \
-         or accept it with --insecure (allow.insecure.listeners=true)"
+        "security setting {key} ({at}) has no effect without {needs}; add the missing configuration, remove {key}, \
+         or override this check with --insecure (allow.insecure.listeners=true)"
     )]
-    HalfSecured { key: String, at: Box<SetAt>, needs: &'static str },
+    IncompleteSecurity {
+        /// Name of the ineffective setting.
+        key: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+        /// Description of the missing configuration.
+        needs: &'static str,
+    },
+    /// The listener configuration is invalid.
     #[error(transparent)]
     Listener(#[from] ListenerError),
 }
 
-/// Each key with the place where it was set.
-fn listed(settings: &[(String, SetAt)]) -> String {
+/// Formats setting names and their locations as a comma-separated list.
+fn listed(settings: &[(String, SettingLocation)]) -> String {
     let listed: Vec<String> = settings.iter().map(|(key, at)| format!("{key} ({at})")).collect();
     listed.join(", ")
 }
 
-/// Why the listeners were refused.
+/// An invalid listener configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListenerError {
+    /// A listener is not in the form `NAME://host:port`.
     #[error(
-        "{key}: '{value}' is not a listener ({at}); expected NAME://host:port, \
-         for example PLAINTEXT://127.0.0.1:9092"
+        "{key}: invalid listener '{value}' ({at}); expected NAME://host:port, for example PLAINTEXT://127.0.0.1:9092"
     )]
-    Malformed { key: &'static str, value: String, at: Box<SetAt> },
-    #[error("{key}: the name {name} occurs twice ({at}); each listener needs its own name")]
-    NameTwice { key: &'static str, name: String, at: Box<SetAt> },
-    #[error("{key}: port {port} is used twice ({at}); each listener needs its own port")]
-    PortTwice { key: &'static str, port: u16, at: Box<SetAt> },
-    #[error("listeners is empty ({at}); at least one is needed that is not a controller's")]
-    None { at: Box<SetAt> },
+    Malformed {
+        /// The setting that lists the listener.
+        key: &'static str,
+        /// The malformed listener.
+        value: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
+    /// Two listeners have the same name.
+    #[error("{key}: duplicate listener name {name} ({at}); each listener needs a unique name")]
+    DuplicateName {
+        /// The setting that lists the listeners.
+        key: &'static str,
+        /// The duplicate name.
+        name: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
+    /// Two listeners would bind the same port on overlapping addresses.
+    #[error("{key}: duplicate port {port} ({at}); each listener needs its own port")]
+    DuplicatePort {
+        /// The setting that lists the listeners.
+        key: &'static str,
+        /// The duplicate port.
+        port: u16,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
+    /// There are no listeners, or only controller listeners.
+    #[error(
+        "listeners has no listener for clients ({at}); add at least one listener that is not in \
+         controller.listener.names"
+    )]
+    NoClientListener {
+        /// Location of the setting that lists the listeners.
+        at: Box<SettingLocation>,
+    },
+    /// A listener has no entry in `listener.security.protocol.map`.
     #[error(
         "listener {name} has no security protocol ({at}); \
          add '{name}:PLAINTEXT' or another protocol to listener.security.protocol.map"
     )]
-    NoProtocol { name: String, at: Box<SetAt> },
+    NoProtocol {
+        /// Name of the listener.
+        name: String,
+        /// Location of the setting that lists the listener.
+        at: Box<SettingLocation>,
+    },
+    /// `listener.security.protocol.map` cannot be parsed.
     #[error(
-        "listener.security.protocol.map: '{value}' is not allowed ({at}); \
-         expected NAME:PROTOCOL pairs, the protocol one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
+        "listener.security.protocol.map: invalid value '{value}' ({at}); expected NAME:PROTOCOL pairs, with \
+         PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL as the protocol"
     )]
-    MalformedMap { value: String, at: Box<SetAt> },
+    MalformedMap {
+        /// The rejected value.
+        value: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
+    /// A TLS listener has no keystore.
     #[error(
-        "listener {listener} speaks TLS and has no certificate; set ssl.keystore.location with ssl.keystore.password, or \
-         ssl.keystore.key with ssl.keystore.certificate.chain, for it alone as listener.name.{}.ssl.keystore.location",
+        "listener {listener} uses TLS but has no certificate; set ssl.keystore.location and ssl.keystore.password, \
+         or ssl.keystore.key and ssl.keystore.certificate.chain; to configure only this listener, add its prefix, as \
+         in listener.name.{}.ssl.keystore.location",
         listener.to_ascii_lowercase()
     )]
-    NoCertificate { listener: String },
+    NoCertificate {
+        /// Name of the listener.
+        listener: String,
+    },
+    /// A listener requests client certificates but has no truststore.
     #[error(
-        "listener {listener} asks clients for certificates ({at}), and trusts none; set ssl.truststore.location, or \
-         ssl.truststore.certificates"
+        "listener {listener} requests client certificates ({at}) but has no truststore to verify them; set \
+         ssl.truststore.location or ssl.truststore.certificates"
     )]
-    NobodyTrusted { listener: String, at: Box<SetAt> },
+    NoTruststore {
+        /// Name of the listener.
+        listener: String,
+        /// Location of `ssl.client.auth`.
+        at: Box<SettingLocation>,
+    },
+    /// Nodes connect to each other on a SASL listener, but this node has no username and password for it.
     #[error(
-        "other nodes are named, and this one cannot log in at their listener {listener}; add username and password to \
-         listener.name.{}.sasl.jaas.config, the same on all nodes, for SCRAM or PLAIN",
+        "this node has no credentials to authenticate to other nodes on SASL listener {listener}; add a SCRAM or \
+         PLAIN username and password to listener.name.{}.sasl.jaas.config, and use the same credentials on all nodes",
         listener.to_ascii_lowercase()
     )]
-    NoNodeLogin { listener: String },
+    NoNodeCredentials {
+        /// Name of the listener.
+        listener: String,
+    },
+    /// A listener enables a SASL mechanism that Chronik does not support.
     #[error(
-        "listener {listener} offers {mechanism} ({at}), which is not known here; \
-         set sasl.enabled.mechanisms to some of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER"
+        "listener {listener} enables unsupported SASL mechanism {mechanism} ({at}); set sasl.enabled.mechanisms to \
+         one or more of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER"
     )]
-    Mechanism { listener: String, mechanism: String, at: Box<SetAt> },
+    UnsupportedMechanism {
+        /// Name of the listener.
+        listener: String,
+        /// The unsupported mechanism.
+        mechanism: String,
+        /// Location of `sasl.enabled.mechanisms`.
+        at: Box<SettingLocation>,
+    },
+    /// A SASL listener has an empty `sasl.enabled.mechanisms`.
     #[error(
-        "listener {listener} offers no SASL mechanism ({at}); set sasl.enabled.mechanisms, for example to SCRAM-SHA-256"
+        "listener {listener} uses SASL but enables no mechanism ({at}); set sasl.enabled.mechanisms, for example to \
+         SCRAM-SHA-256"
     )]
-    NoMechanism { listener: String, at: Box<SetAt> },
+    NoMechanism {
+        /// Name of the listener.
+        listener: String,
+        /// Location of `sasl.enabled.mechanisms`.
+        at: Box<SettingLocation>,
+    },
+    /// A listener enables SASL/PLAIN, but its JAAS configuration has no user with a password.
     #[error(
-        "listener {listener} offers PLAIN, and nobody has a password; add options as user_alice=\"secret\" to \
+        "listener {listener} enables SASL/PLAIN but defines no users; add options such as user_alice=\"secret\" to \
          listener.name.{}.plain.sasl.jaas.config",
         listener.to_ascii_lowercase()
     )]
-    NoPasswords { listener: String },
+    NoPasswords {
+        /// Name of the listener.
+        listener: String,
+    },
+    /// A non-loopback listener enables PLAIN or OAUTHBEARER without TLS.
     #[error(
-        "listener {listener} offers {mechanism} without TLS ({at}): everyone on the way could read passwords or tokens; \
-         use SCRAM-SHA-256, a loopback address, or accept it with --insecure (allow.insecure.listeners=true)"
+        "listener {listener} enables {mechanism} without TLS ({at}), so passwords or tokens would cross the network \
+         in cleartext; use SASL_SSL, SCRAM-SHA-256 or a loopback address, or override this check with --insecure \
+         (allow.insecure.listeners=true)"
     )]
-    ReadablePasswords { listener: String, mechanism: Mechanism, at: Box<SetAt> },
+    CleartextCredentials {
+        /// Name of the listener.
+        listener: String,
+        /// The mechanism that would send credentials in cleartext.
+        mechanism: Mechanism,
+        /// Location of `sasl.enabled.mechanisms`.
+        at: Box<SettingLocation>,
+    },
+    /// A listener enables OAUTHBEARER without `sasl.oauthbearer.jwks.endpoint.url`.
     #[error(
-        "listener {listener} offers OAUTHBEARER, and has nothing to verify tokens by: unsigned ones are never taken; \
-         set sasl.oauthbearer.jwks.endpoint.url to where the keys of the identity provider are"
+        "listener {listener} enables OAUTHBEARER but has no keys to verify tokens, and Chronik does not accept \
+         unsigned tokens; set sasl.oauthbearer.jwks.endpoint.url to the identity provider's JWKS URL"
     )]
-    NoVerifier { listener: String },
+    NoJwksUrl {
+        /// Name of the listener.
+        listener: String,
+    },
+    /// The HTTP server would bind a non-loopback address and lacks TLS or authentication.
     #[error(
-        "http.listener would serve {address} to the network without TLS or without authentication ({at}); use a loopback address, \
-         name a listener that has both in http.security.listener.name, or accept it with --insecure (allow.insecure.listeners=true)"
+        "http.listener would expose {address} to the network without both TLS and authentication ({at}); use a \
+         loopback address, set http.security.listener.name to a listener that has both, or override this check with \
+         --insecure (allow.insecure.listeners=true)"
     )]
-    ExposedHttp { address: String, at: Box<SetAt> },
-    #[error("advertised.listeners names {name} ({at}), which is not among the listeners")]
-    AdvertisedUnknown { name: String, at: Box<SetAt> },
+    ExposedHttp {
+        /// The HTTP server's address.
+        address: String,
+        /// Location of `http.listener`.
+        at: Box<SettingLocation>,
+    },
+    /// An advertised listener has no matching entry in `listeners`.
+    #[error("advertised.listeners contains listener {name} ({at}), which is not defined in listeners")]
+    AdvertisedUnknown {
+        /// Name of the advertised listener.
+        name: String,
+        /// Location of `advertised.listeners`.
+        at: Box<SettingLocation>,
+    },
+    /// An advertised listener has a wildcard address or port 0.
     #[error(
-        "advertised.listeners: {address} is not an address that a client could connect to ({at}); \
-         name the host and port under which clients reach this broker"
+        "advertised.listeners: clients cannot connect to {address} ({at}); replace the wildcard address or port 0 \
+         with the host and port that clients use to reach this broker"
     )]
-    AdvertisedUnroutable { address: String, at: Box<SetAt> },
+    AdvertisedUnroutable {
+        /// The advertised address.
+        address: String,
+        /// Location of `advertised.listeners`.
+        at: Box<SettingLocation>,
+    },
+    /// A listener would bind a non-loopback address without requiring authentication.
     #[error(
-        "{key} would serve {address} without authentication to the network ({at}); \
-         use a loopback address, SASL, TLS with ssl.client.auth=required, or accept it with --insecure (allow.insecure.listeners=true)"
+        "{key} would expose {address} to the network without authentication ({at}); use a loopback address, SASL, or \
+         TLS with ssl.client.auth=required, or override this check with --insecure (allow.insecure.listeners=true)"
     )]
-    Exposed { key: &'static str, address: String, at: Box<SetAt> },
+    Exposed {
+        /// The setting that lists the listener.
+        key: &'static str,
+        /// The listener's bind address.
+        address: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
 }
 
-/// Why a topic's setting was refused: Kafka's INVALID_CONFIG (40).
+/// An invalid topic setting. Clients receive `INVALID_CONFIG` (40).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicConfigError {
+    /// The name is not a known topic setting.
     #[error("Unknown topic config name: {key}{}", did_you_mean(nearest))]
-    UnknownKey { key: String, nearest: Option<&'static str> },
+    UnknownKey {
+        /// The unknown name.
+        key: String,
+        /// The most similar known name, if there is one.
+        nearest: Option<&'static str>,
+    },
+    /// A value has the wrong type or is out of range.
     #[error("Invalid value '{value}' for configuration {key}: expected {expected}")]
-    InvalidValue { key: String, value: String, expected: String },
-    #[error("Invalid value '{value}' for configuration {key}: it may not exceed {limit_key}, which is {limit}")]
-    Exceeds { key: &'static str, value: i64, limit_key: &'static str, limit: i64 },
-    #[error("Invalid value 'true' for configuration remote.storage.enable: this broker has no tiered storage")]
+    InvalidValue {
+        /// Name of the setting.
+        key: String,
+        /// The rejected value.
+        value: String,
+        /// Description of the valid values.
+        expected: String,
+    },
+    /// A value exceeds the upper bound set by another setting.
+    #[error("Invalid value '{value}' for configuration {key}: must not exceed {limit_key} ({limit})")]
+    Exceeds {
+        /// Name of the setting.
+        key: &'static str,
+        /// The rejected value.
+        value: i64,
+        /// Name of the setting that is the upper bound.
+        limit_key: &'static str,
+        /// The upper bound.
+        limit: i64,
+    },
+    /// `remote.storage.enable` is true, but Chronik does not support tiered storage.
+    #[error("Invalid value 'true' for configuration remote.storage.enable: Chronik does not support tiered storage")]
     NoTieredStorage,
 }
 
-/// Why a setting of a group, or of a subscription to clients' metrics, is not allowed. The texts are those of Kafka's controller.
+/// An invalid setting of a group or a client metrics subscription. The messages follow those of Kafka's controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResourceConfigError {
+    /// The name is not a known group setting.
     #[error("Unknown group config name: {0}")]
     UnknownGroupKey(String),
+    /// The name is not a known client metrics setting.
     #[error("Unknown client metrics configuration: {0}")]
     UnknownClientMetricsKey(String),
+    /// A value has the wrong type or is out of range.
     #[error("Invalid value {value} for configuration {key}: expected {expected}")]
-    InvalidValue { key: &'static str, value: String, expected: String },
+    InvalidValue {
+        /// Name of the setting.
+        key: &'static str,
+        /// The rejected value.
+        value: String,
+        /// Description of the valid values.
+        expected: String,
+    },
+    /// A group override is below the broker's minimum.
     #[error("{key} must be greater than or equal to {than}")]
-    Less { key: &'static str, than: &'static str },
+    BelowMinimum {
+        /// Name of the group setting.
+        key: &'static str,
+        /// Name of the broker setting that is the minimum.
+        than: &'static str,
+    },
+    /// A group override is above the broker's maximum.
     #[error("{key} must be less than or equal to {than}")]
-    More { key: &'static str, than: &'static str },
+    AboveMaximum {
+        /// Name of the group setting.
+        key: &'static str,
+        /// Name of the broker setting that is the maximum.
+        than: &'static str,
+    },
+    /// A group's session timeout does not exceed its heartbeat interval.
     #[error("{key} must be greater than {than}")]
-    NotMore { key: &'static str, than: &'static str },
+    SessionTimeoutTooShort {
+        /// Name of the session timeout setting.
+        key: &'static str,
+        /// Name of the heartbeat interval setting.
+        than: &'static str,
+    },
+    /// A subscription's push interval, in milliseconds, is out of range.
     #[error("Invalid value {0} for interval.ms, interval must be between 100 and 3600000 (1 hour)")]
-    Interval(i32),
+    InvalidInterval(i32),
+    /// A `match` entry has an unknown client attribute or an invalid regular expression.
     #[error("Illegal client matching pattern: {0}")]
-    Pattern(String),
+    InvalidPattern(String),
 }
 
 impl ResourceConfigError {
-    /// Whether it is Kafka's INVALID_REQUEST; else it is INVALID_CONFIG.
+    /// Returns true if the error code is `INVALID_REQUEST`, and false if it is `INVALID_CONFIG`.
     pub fn is_invalid_request(&self) -> bool {
-        matches!(self, ResourceConfigError::UnknownClientMetricsKey(_) | ResourceConfigError::Interval(_))
+        matches!(self, ResourceConfigError::UnknownClientMetricsKey(_) | ResourceConfigError::InvalidInterval(_))
     }
 }
 
-/// Why a broker's setting may not be changed while it runs: Kafka's INVALID_CONFIG (40) or INVALID_REQUEST (42).
+/// A rejected dynamic change to a broker setting. Clients receive `INVALID_CONFIG` (40) or `INVALID_REQUEST` (42).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DynamicConfigError {
+    /// The name is not a known broker setting.
     #[error("Unknown broker config name: {key}{}", did_you_mean(nearest))]
-    UnknownKey { key: String, nearest: Option<&'static str> },
+    UnknownKey {
+        /// The unknown name.
+        key: String,
+        /// The most similar known name, if there is one.
+        nearest: Option<&'static str>,
+    },
+    /// A value has the wrong type or is out of range.
     #[error("Invalid value '{value}' for configuration {key}: expected {expected}")]
-    InvalidValue { key: String, value: String, expected: String },
-    #[error("{key} can only be set at start, in the configuration file, the environment or a flag")]
-    ReadOnly { key: String },
-    #[error("{key} can only be set for one broker at a time, not as the default of all")]
-    PerBrokerOnly { key: String },
-    #[error("{key} can be set for all brokers or for a topic, not for one broker")]
-    AllBrokersOnly { key: String },
-    #[error("{key} is a secret and can only be set at start: what is set later is kept where every client can read it")]
-    Sensitive { key: String },
-    #[error("{key} asks for protection that this broker does not have yet; only its default is accepted")]
-    Unprotected { key: String },
+    InvalidValue {
+        /// Name of the setting.
+        key: String,
+        /// The rejected value.
+        value: String,
+        /// Description of the valid values.
+        expected: String,
+    },
+    /// The setting can only be set at startup.
+    #[error(
+        "{key} cannot be updated dynamically; set it in the configuration file, an environment variable or a flag, \
+         and restart the broker"
+    )]
+    ReadOnly {
+        /// Name of the setting.
+        key: String,
+    },
+    /// A per-broker setting was submitted as a cluster-wide default.
+    #[error("{key} can only be set for an individual broker, not as a cluster-wide default")]
+    PerBrokerOnly {
+        /// Name of the setting.
+        key: String,
+    },
+    /// `min.insync.replicas` was submitted for a single broker (KIP-966).
+    #[error("{key} can be set cluster-wide or for a topic, but not for one broker")]
+    ClusterWideOnly {
+        /// Name of the setting.
+        key: String,
+    },
+    /// The setting is a secret, which must not be stored in the metadata log.
+    #[error(
+        "{key} is a secret and cannot be updated dynamically, because clients can read the metadata log that stores \
+         dynamic settings; set it at startup instead"
+    )]
+    Sensitive {
+        /// Name of the setting.
+        key: String,
+    },
+    /// The value enables a security feature that Chronik does not implement.
+    #[error("{key} configures a security feature that Chronik does not support; only the default value is accepted")]
+    UnsupportedSecurity {
+        /// Name of the setting.
+        key: String,
+    },
 }
 
-/// Something the operator should know about a configuration that was accepted.
+/// A problem in the configuration that does not prevent the broker from starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
-    /// Kafka has the key; nothing here acts on it.
-    NotHonoured { key: String, at: Box<SetAt> },
-    /// Kafka had the key once; nothing acts on it.
-    Retired { key: String, at: Box<SetAt> },
-    /// A `KAFKA_` variable that names no key and resembles none. Programs other than brokers use the prefix too.
-    UnknownVariable { name: String, key: String },
+    /// A Kafka setting that Chronik ignores, or a security setting that depends on a missing setting.
+    NoEffect {
+        /// Name of the setting.
+        key: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
+    /// A setting that has been removed from Kafka and that Chronik ignores.
+    Removed {
+        /// Name of the setting.
+        key: String,
+        /// Location of the setting.
+        at: Box<SettingLocation>,
+    },
+    /// A `KAFKA_` environment variable that neither matches nor resembles a setting. This is not an error because
+    /// clients and scripts use the same prefix.
+    UnknownVariable {
+        /// Name of the environment variable.
+        name: String,
+        /// The setting name that the variable maps to.
+        key: String,
+    },
 }
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Warning::NotHonoured { key, at } => write!(f, "{key} is accepted but has no effect here ({at})"),
-            Warning::Retired { key, at } => write!(f, "{key} was removed from Kafka and has no effect ({at})"),
-            Warning::UnknownVariable { name, key } => write!(f, "variable {name} ignored: there is no key '{key}'"),
+            Warning::NoEffect { key, at } => write!(f, "{key} is accepted but has no effect on this broker ({at})"),
+            Warning::Removed { key, at } => write!(f, "{key} was removed from Kafka and has no effect ({at})"),
+            Warning::UnknownVariable { name, key } => {
+                write!(f, "ignoring environment variable {name}: '{key}' is not a broker setting")
+            }
         }
     }
 }
 
 impl Warning {
-    /// The key concerned.
+    /// Returns the name of the setting that the warning is about.
     pub fn key(&self) -> &str {
         match self {
-            Warning::NotHonoured { key, .. } | Warning::Retired { key, .. } | Warning::UnknownVariable { key, .. } => {
-                key
-            }
+            Warning::NoEffect { key, .. } | Warning::Removed { key, .. } | Warning::UnknownVariable { key, .. } => key,
         }
     }
 }
@@ -229,7 +498,7 @@ fn did_you_mean(nearest: &Option<&'static str>) -> String {
 
 fn broker_advice(broker_key: &Option<&'static str>) -> String {
     match broker_key {
-        Some(name) => format!("the broker's default for all topics is '{name}'"),
+        Some(name) => format!("to change the default for all topics, set '{name}'"),
         None => "it can only be set on a topic".to_owned(),
     }
 }

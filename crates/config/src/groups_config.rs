@@ -1,10 +1,10 @@
-//! The settings of groups, typed.
+//! The typed configuration of the group coordinator.
 
-use crate::broker_config::{count, size};
+use crate::broker_config::{get_u64, get_usize};
 use crate::error::ConfigError;
 use crate::settings::Settings;
 
-/// What groups are allowed. Times in milliseconds unless a name says otherwise.
+/// Group coordinator settings, for both the classic and the consumer group protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsConfig {
     /// `group.initial.rebalance.delay.ms`
@@ -23,45 +23,54 @@ pub struct GroupsConfig {
     pub offsets_retention_minutes: i32,
     /// `offsets.retention.check.interval.ms`
     pub offsets_retention_check_interval_ms: u64,
+    /// Settings for groups that use the consumer protocol (KIP-848).
     pub consumer: ConsumerGroupsConfig,
 }
 
-/// When a commit of offsets is answered.
+/// The `offset.commit.acks` setting: the point at which the coordinator responds to an OffsetCommit request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAcks {
-    /// Once it is durable, on most of the nodes that keep the metadata.
+    /// After the commit is durable on a majority of the metadata quorum's voters.
     All,
-    /// Once the controller has taken it.
+    /// After the active controller has accepted the commit, possibly before it is durable.
     Leader,
-    /// Once the group's coordinator has allowed it.
+    /// After the group coordinator has validated the commit, without waiting for the controller.
     None,
 }
 
-/// What groups of the consumer protocol (KIP-848) are allowed: `group.consumer.*`. Times in milliseconds.
+/// The `group.consumer.*` settings, for groups that use the consumer protocol (KIP-848).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupsConfig {
+    /// Time without a heartbeat after which a member is removed from its group.
     pub session_timeout_ms: i32,
+    /// Heartbeat interval that the coordinator sends to members.
     pub heartbeat_interval_ms: i32,
+    /// Minimum time between two target assignment computations for a group.
     pub assignment_interval_ms: i32,
+    /// Interval at which regular expression subscriptions are resolved again.
     pub regex_refresh_interval_ms: i32,
+    /// Maximum number of members in a group.
     pub max_size: usize,
-    /// `uniform`, `range` or both, the default first.
+    /// Enabled server-side assignors: `uniform`, `range` or both. The first is the default.
     pub assignors: Vec<String>,
+    /// Allowed conversions between the classic and the consumer protocol.
     pub migration_policy: MigrationPolicy,
 }
 
-/// Which groups with members change their protocol: `group.consumer.migration.policy`.
+/// The `group.consumer.migration.policy` setting: the directions in which a non-empty group can change its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
+    /// No conversion is allowed.
     Disabled,
-    /// From the consumer protocol to the classic one.
+    /// Only conversion from the consumer protocol to the classic protocol is allowed.
     Downgrade,
-    /// From the classic protocol to the consumer one.
+    /// Only conversion from the classic protocol to the consumer protocol is allowed.
     Upgrade,
+    /// Conversion is allowed in both directions.
     Bidirectional,
 }
 
-/// The assignors there are.
+/// The server-side assignors that Chronik implements.
 const ASSIGNORS: [&str; 2] = ["uniform", "range"];
 const ASSIGNORS_KEY: &str = "group.consumer.assignors";
 
@@ -71,7 +80,7 @@ impl GroupsConfig {
             initial_rebalance_delay_ms: settings.int("group.initial.rebalance.delay.ms").max(0),
             min_session_timeout_ms: settings.int("group.min.session.timeout.ms"),
             max_session_timeout_ms: settings.int("group.max.session.timeout.ms"),
-            max_size: size(settings, "group.max.size"),
+            max_size: get_usize(settings, "group.max.size"),
             commit_acks: match settings.text("offset.commit.acks").as_deref() {
                 Some("leader") => CommitAcks::Leader,
                 Some("none") => CommitAcks::None,
@@ -79,7 +88,7 @@ impl GroupsConfig {
             },
             offset_metadata_max_bytes: settings.int("offset.metadata.max.bytes").max(0) as usize,
             offsets_retention_minutes: settings.int("offsets.retention.minutes"),
-            offsets_retention_check_interval_ms: count(settings, "offsets.retention.check.interval.ms"),
+            offsets_retention_check_interval_ms: get_u64(settings, "offsets.retention.check.interval.ms"),
             consumer: ConsumerGroupsConfig::resolve(settings)?,
         })
     }
@@ -87,19 +96,19 @@ impl GroupsConfig {
 
 impl ConsumerGroupsConfig {
     pub(crate) fn resolve(settings: &Settings) -> Result<ConsumerGroupsConfig, ConfigError> {
-        let session_timeout_ms = bounded(
+        let session_timeout_ms = bounded_int(
             settings,
             "group.consumer.session.timeout.ms",
             "group.consumer.min.session.timeout.ms",
             "group.consumer.max.session.timeout.ms",
         )?;
-        let heartbeat_interval_ms = bounded(
+        let heartbeat_interval_ms = bounded_int(
             settings,
             "group.consumer.heartbeat.interval.ms",
             "group.consumer.min.heartbeat.interval.ms",
             "group.consumer.max.heartbeat.interval.ms",
         )?;
-        let assignment_interval_ms = bounded(
+        let assignment_interval_ms = bounded_int(
             settings,
             "group.consumer.assignment.interval.ms",
             "group.consumer.min.assignment.interval.ms",
@@ -107,14 +116,14 @@ impl ConsumerGroupsConfig {
         )?;
         if heartbeat_interval_ms >= session_timeout_ms {
             let (interval, timeout) = ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms");
-            return Err(contradiction(settings, interval, timeout));
+            return Err(conflict_error(settings, interval, timeout));
         }
         Ok(ConsumerGroupsConfig {
             session_timeout_ms,
             heartbeat_interval_ms,
             assignment_interval_ms,
             regex_refresh_interval_ms: settings.int("group.consumer.regex.refresh.interval.ms"),
-            max_size: size(settings, "group.consumer.max.size"),
+            max_size: get_usize(settings, "group.consumer.max.size"),
             assignors: assignors(settings)?,
             migration_policy: migration_policy(settings),
         })
@@ -127,7 +136,7 @@ fn assignors(settings: &Settings) -> Result<Vec<String>, ConfigError> {
         return Err(ConfigError::InvalidValue {
             key: ASSIGNORS_KEY.to_owned(),
             value: names.join(","),
-            at: Box::new(settings.set_at(ASSIGNORS_KEY)),
+            at: Box::new(settings.location(ASSIGNORS_KEY)),
             expected: "'uniform', 'range' or both".to_owned(),
         });
     }
@@ -144,30 +153,31 @@ fn migration_policy(settings: &Settings) -> MigrationPolicy {
     }
 }
 
-/// A value that two other settings bound.
-fn bounded(
+/// Returns the value of `key`, or a conflict error if it is outside the range given by the settings `min_key` and
+/// `max_key`.
+fn bounded_int(
     settings: &Settings,
     key: &'static str,
-    least: &'static str,
-    most: &'static str,
+    min_key: &'static str,
+    max_key: &'static str,
 ) -> Result<i32, ConfigError> {
     let value = settings.int(key);
-    if value < settings.int(least) {
-        return Err(contradiction(settings, key, least));
+    if value < settings.int(min_key) {
+        return Err(conflict_error(settings, key, min_key));
     }
-    if value > settings.int(most) {
-        return Err(contradiction(settings, key, most));
+    if value > settings.int(max_key) {
+        return Err(conflict_error(settings, key, max_key));
     }
     Ok(value)
 }
 
-fn contradiction(settings: &Settings, key: &'static str, other: &'static str) -> ConfigError {
-    ConfigError::Contradiction {
+fn conflict_error(settings: &Settings, key: &'static str, other: &'static str) -> ConfigError {
+    ConfigError::Conflict {
         key: key.to_owned(),
         value: settings.int(key).to_string(),
-        at: Box::new(settings.set_at(key)),
+        at: Box::new(settings.location(key)),
         other: other.to_owned(),
         other_value: settings.int(other).to_string(),
-        other_at: Box::new(settings.set_at(other)),
+        other_at: Box::new(settings.location(other)),
     }
 }

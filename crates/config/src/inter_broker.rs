@@ -1,43 +1,56 @@
-//! How the nodes of a cluster reach each other: each of them by the same listeners, as Kafka's brokers and controllers do.
+//! Selects the listeners and SASL credentials for connections between nodes. As in Kafka, all nodes must use the same
+//! listener names for this traffic.
 
 use chronik_security::sasl::Mechanism;
 
 use crate::error::{ConfigError, ListenerError};
-use crate::layer::Origin;
+use crate::layer::ConfigOrigin;
 use crate::listener::{Listener, SecurityProtocol};
-use crate::of_listener::OfListener;
+use crate::listener_settings::ListenerSettings;
 use crate::sasl;
 use crate::settings::Settings;
 use crate::value::Password;
 
+/// The listeners that nodes use to connect to each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InterBrokerConfig {
-    /// By which replicas are fetched: `inter.broker.listener.name`, else one that speaks `security.inter.broker.protocol`, first of all one
-    /// of that name.
+    /// The listener for replica fetches: the one named by `inter.broker.listener.name`, or else one that uses
+    /// `security.inter.broker.protocol`, preferably the listener named after that protocol.
     pub brokers: NodeListener,
-    /// By which the metadata are shared and the controller is asked: the first of `controller.listener.names`, else that of brokers.
+    /// The listener for metadata replication and requests to the controller: the first controller listener, or the
+    /// inter-broker listener if there is none.
     pub controllers: NodeListener,
 }
 
+/// A listener that carries traffic between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeListener {
-    /// Which of the listeners it is.
+    /// Index into `BrokerConfig::listeners`.
     pub index: usize,
-    /// Whether it knows who speaks there.
+    /// Whether the listener requires authentication, with SASL or a client certificate.
     pub authenticates: bool,
-    /// As whom this node logs in at others; `None` where that listener does not ask.
-    pub login: Option<NodeLogin>,
+    /// The SASL credentials that this node presents to other nodes. `None` if the listener does not use SASL or has no
+    /// usable credentials.
+    pub login: Option<NodeCredentials>,
 }
 
+/// The SASL credentials with which a node authenticates to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeLogin {
+pub struct NodeCredentials {
+    /// The SASL mechanism: PLAIN or SCRAM.
     pub mechanism: Mechanism,
+    /// The `username` option of the JAAS login module.
     pub user: String,
+    /// The `password` option of the JAAS login module.
     pub password: Password,
 }
 
+/// Selects the inter-broker listener and the controller listener.
+///
 /// # Errors
-/// A setting asks for a listener that is not there; `has_peers`, and there is nothing to log in by.
+///
+/// Returns an error if no listener matches the configured name or protocol, if the JAAS configuration is invalid, or if
+/// `has_peers` is true and a selected SASL listener has no credentials for this node.
 pub(crate) fn resolve(
     settings: &Settings,
     listeners: &[Listener],
@@ -45,48 +58,54 @@ pub(crate) fn resolve(
 ) -> Result<InterBrokerConfig, ConfigError> {
     let node_listener = |index: usize| {
         let listener: &Listener = &listeners[index];
-        let login = login(settings, listener)?;
+        let login = node_credentials(settings, listener)?;
         if has_peers && login.is_none() && listener.sasl.is_some() {
-            return Err(ListenerError::NoNodeLogin { listener: listener.name.clone() }.into());
+            return Err(ListenerError::NoNodeCredentials { listener: listener.name.clone() }.into());
         }
         Ok::<_, ConfigError>(NodeListener { index, authenticates: listener.authenticates(), login })
     };
-    let brokers = of_brokers(settings, listeners)?;
+    let brokers = inter_broker_listener_index(settings, listeners)?;
     let controllers = listeners.iter().position(|listener| listener.controller).unwrap_or(brokers);
     Ok(InterBrokerConfig { brokers: node_listener(brokers)?, controllers: node_listener(controllers)? })
 }
 
-fn of_brokers(settings: &Settings, listeners: &[Listener]) -> Result<usize, ConfigError> {
+fn inter_broker_listener_index(settings: &Settings, listeners: &[Listener]) -> Result<usize, ConfigError> {
     const NAME: &str = "inter.broker.listener.name";
     const PROTOCOL: &str = "security.inter.broker.protocol";
-    let find = |wanted: &dyn Fn(&Listener) -> bool| listeners.iter().position(|own| !own.controller && wanted(own));
+    let find = |predicate: &dyn Fn(&Listener) -> bool| {
+        listeners.iter().position(|candidate| !candidate.controller && predicate(candidate))
+    };
     if let Some(name) = settings.text(NAME).filter(|name| !name.is_empty()) {
-        let found = find(&|listener| listener.name.eq_ignore_ascii_case(&name));
-        return found.ok_or_else(|| settings.invalid(NAME, "one of the listeners that are no controller's"));
+        let index = find(&|listener| listener.name.eq_ignore_ascii_case(&name));
+        return index.ok_or_else(|| {
+            settings.invalid_value(NAME, "the name of a listener that is not in controller.listener.names")
+        });
     }
     let protocol = settings.text(PROTOCOL).and_then(|name| SecurityProtocol::parse(&name));
-    let speaks_it = |listener: &Listener| Some(listener.security_protocol) == protocol;
-    // Kafka takes the one that is named after the protocol. Others that speak it may be for clients elsewhere.
-    let named = find(&|listener| speaks_it(listener) && listener.name == listener.security_protocol.name());
-    match named.or_else(|| find(&speaks_it)) {
-        Some(found) => Ok(found),
-        // Nobody asked for it.
-        None if settings.set_at(PROTOCOL).origin == Origin::Default => Ok(find(&|_| true).unwrap_or(0)),
-        None => Err(ConfigError::Unprotected(vec![(PROTOCOL.to_owned(), settings.set_at(PROTOCOL))])),
+    let uses_protocol = |listener: &Listener| Some(listener.security_protocol) == protocol;
+    // Kafka uses the listener that is named after the protocol. Other listeners with the same protocol may advertise
+    // addresses that only clients can reach.
+    let named = find(&|listener| uses_protocol(listener) && listener.name == listener.security_protocol.name());
+    match named.or_else(|| find(&uses_protocol)) {
+        Some(index) => Ok(index),
+        // The operator did not choose a protocol, so any non-controller listener is acceptable.
+        None if settings.location(PROTOCOL).origin == ConfigOrigin::Default => Ok(find(&|_| true).unwrap_or(0)),
+        None => Err(ConfigError::UnsupportedSecurity(vec![(PROTOCOL.to_owned(), settings.location(PROTOCOL))])),
     }
 }
 
-/// By the mechanism that is set for nodes, or the first of the listener where that is none of its own.
-fn login(settings: &Settings, listener: &Listener) -> Result<Option<NodeLogin>, ConfigError> {
+/// Returns this node's SASL credentials for `listener`. Uses the mechanism configured for connections between nodes if
+/// the listener enables it, or else the listener's first PLAIN or SCRAM mechanism.
+fn node_credentials(settings: &Settings, listener: &Listener) -> Result<Option<NodeCredentials>, ConfigError> {
     let Some(sasl) = &listener.sasl else { return Ok(None) };
     let key = match listener.controller {
         true => "sasl.mechanism.controller.protocol",
         false => "sasl.mechanism.inter.broker.protocol",
     };
-    let wanted = settings.text(key).and_then(|name| Mechanism::parse(&name));
-    // Nodes have passwords, not tokens: no identity provider is to keep them apart.
+    let configured = settings.text(key).and_then(|name| Mechanism::parse(&name));
+    // Nodes never use OAUTHBEARER, so that an identity provider outage cannot disconnect them from each other.
     let is_usable = |mechanism: &Mechanism| sasl.mechanisms.contains(mechanism) && *mechanism != Mechanism::OAuthBearer;
-    let Some(mechanism) = wanted.iter().chain(&sasl.mechanisms).copied().find(is_usable) else { return Ok(None) };
-    let login = sasl::login(&OfListener::new(settings, &listener.name), mechanism)?;
-    Ok(login.map(|(user, password)| NodeLogin { mechanism, user, password }))
+    let Some(mechanism) = configured.iter().chain(&sasl.mechanisms).copied().find(is_usable) else { return Ok(None) };
+    let login = sasl::login_credentials(&ListenerSettings::new(settings, &listener.name), mechanism)?;
+    Ok(login.map(|(user, password)| NodeCredentials { mechanism, user, password }))
 }

@@ -1,40 +1,44 @@
-//! Login modules as Kafka's `sasl.jaas.config` has them: `CLASS required username="admin" password="secret";`.
+//! Parses JAAS configuration, as used in `sasl.jaas.config` and in JAAS files: `CLASS required username="admin"
+//! password="secret";`.
 
 use std::collections::BTreeMap;
 
 use chronik_security::sasl::Mechanism;
 
-use crate::layer::{Entry, Place};
+use crate::layer::{Entry, EntryLocation};
 
-/// One login module with its options.
+/// A JAAS login module entry.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LoginModule {
-    /// The name of its Java class.
+    /// Name of the module's Java class.
     pub class: String,
+    /// The module's `key=value` options, which can include passwords.
     pub options: BTreeMap<String, String>,
 }
 
 impl LoginModule {
-    /// Reads exactly one module.
+    /// Parses text that contains exactly one login module.
     ///
     /// # Errors
-    /// Says what is expected, without a word of what was written: there are passwords in it.
+    ///
+    /// Returns a description of the expected syntax. The description never quotes the input, which can contain
+    /// passwords.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let one = <[_; 1]>::try_from(LoginModule::parse_all(text)?);
-        one.map(|[module]| module).map_err(|_| "one login module, and nothing after its semicolon")
+        one.map(|[module]| module).map_err(|_| "exactly one login module, with no text after its semicolon")
     }
 
-    /// Reads one or more.
+    /// Parses one or more login modules.
     pub(crate) fn parse_all(text: &str) -> Result<Vec<Self>, &'static str> {
-        let mut words = Words(text);
-        let mut modules = vec![words.module()?];
-        while words.next_sign().is_some() {
-            modules.push(words.module()?);
+        let mut lexer = JaasLexer(text);
+        let mut modules = vec![lexer.parse_module()?];
+        while lexer.peek().is_some() {
+            modules.push(lexer.parse_module()?);
         }
         Ok(modules)
     }
 
-    pub(crate) fn is_of(&self, mechanism: Mechanism) -> bool {
+    pub(crate) fn handles_mechanism(&self, mechanism: Mechanism) -> bool {
         self.class.ends_with(match mechanism {
             Mechanism::Plain => ".PlainLoginModule",
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => ".ScramLoginModule",
@@ -43,22 +47,25 @@ impl LoginModule {
     }
 }
 
-/// The settings that a file of `java.security.auth.login.config` stands for: its sections `KafkaServer` and `<listener>.KafkaServer`.
+/// Converts a JAAS file (`java.security.auth.login.config`) to `sasl.jaas.config` settings. Uses the sections
+/// `KafkaServer` and `<listener>.KafkaServer`, and skips all other sections.
 ///
 /// # Errors
-/// As [`LoginModule::parse`].
+///
+/// Returns a description of the expected syntax if the file is malformed or a broker section contains a `${name}`
+/// reference.
 pub fn parse_jaas_file(text: &str) -> Result<Vec<Entry>, &'static str> {
-    let (mut words, mut entries) = (Words(text), Vec::new());
-    while words.next_sign().is_some() {
-        let section = words.word()?.unwrap_or_default();
-        words.expect('{', "sections as KafkaServer { ... };")?;
-        let begin = text.len() - words.0.len();
-        while words.next_sign() != Some('}') {
-            words.module()?;
+    let (mut lexer, mut entries) = (JaasLexer(text), Vec::new());
+    while lexer.peek().is_some() {
+        let section = lexer.next_token()?.unwrap_or_default();
+        lexer.expect('{', "a section in the form KafkaServer { ... };")?;
+        let start = text.len() - lexer.0.len();
+        while lexer.peek() != Some('}') {
+            lexer.parse_module()?;
         }
-        let modules = &text[begin..text.len() - words.0.len()];
-        for sign in ['}', ';'] {
-            words.expect(sign, "a semicolon after each section")?;
+        let modules = &text[start..text.len() - lexer.0.len()];
+        for ch in ['}', ';'] {
+            lexer.expect(ch, "a semicolon after each section")?;
         }
         let key = match section.strip_suffix(".KafkaServer") {
             Some(listener) => format!("listener.name.{}.sasl.jaas.config", listener.to_ascii_lowercase()),
@@ -66,37 +73,37 @@ pub fn parse_jaas_file(text: &str) -> Result<Vec<Entry>, &'static str> {
             None => continue,
         };
         if modules.contains("${") {
-            return Err("values as they are: Java's properties, as `${name}`, are not known here");
+            return Err("literal values; Java system property references such as `${name}` are not supported");
         }
-        entries.push(Entry::new(key, modules, Place::Unknown));
+        entries.push(Entry::new(key, modules, EntryLocation::Unknown));
     }
     Ok(entries)
 }
 
-/// What is left to be read.
-struct Words<'a>(&'a str);
+/// A JAAS tokenizer that wraps the remaining input.
+struct JaasLexer<'a>(&'a str);
 
-impl Words<'_> {
-    fn module(&mut self) -> Result<LoginModule, &'static str> {
-        let class = self.word()?.filter(|class| !class.is_empty()).ok_or("the class of a login module first")?;
-        let flag = self.word()?.unwrap_or_default().to_ascii_lowercase();
+impl JaasLexer<'_> {
+    fn parse_module(&mut self) -> Result<LoginModule, &'static str> {
+        let class = self.next_token()?.filter(|class| !class.is_empty()).ok_or("a login module class name")?;
+        let flag = self.next_token()?.unwrap_or_default().to_ascii_lowercase();
         if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
-            return Err("`required` after the class of the login module");
+            return Err("`required` after the login module class name");
         }
         let mut options = BTreeMap::new();
-        while let Some(key) = self.word()? {
-            self.expect('=', "options as key=\"value\"")?;
-            let value = self.word()?.ok_or("a value after each `=`")?;
+        while let Some(key) = self.next_token()? {
+            self.expect('=', "options in the form key=\"value\"")?;
+            let value = self.next_token()?.ok_or("a value after each `=`")?;
             if options.insert(key, value).is_some() {
-                return Err("each option once");
+                return Err("each option to appear only once");
             }
         }
-        self.expect(';', "a semicolon at the end")?;
+        self.expect(';', "a semicolon after the login module's options")?;
         Ok(LoginModule { class, options })
     }
 
-    /// After blanks and comments.
-    fn next_sign(&mut self) -> Option<char> {
+    /// Skips whitespace and comments, and returns the next character without consuming it.
+    fn peek(&mut self) -> Option<char> {
         loop {
             self.0 = self.0.trim_start();
             let end = match self.0.get(..2) {
@@ -108,29 +115,29 @@ impl Words<'_> {
         }
     }
 
-    fn expect(&mut self, sign: char, expected: &'static str) -> Result<(), &'static str> {
-        self.next_sign();
-        self.0 = self.0.strip_prefix(sign).ok_or(expected)?;
+    fn expect(&mut self, ch: char, expected: &'static str) -> Result<(), &'static str> {
+        self.peek();
+        self.0 = self.0.strip_prefix(ch).ok_or(expected)?;
         Ok(())
     }
 
-    /// A word, or what stands between quotes; `None` before a sign.
-    fn word(&mut self) -> Result<Option<String>, &'static str> {
-        let Some(quote @ ('"' | '\'')) = self.next_sign() else {
+    /// Consumes a bare word or a quoted string. Returns `None` at punctuation or at the end of the input.
+    fn next_token(&mut self) -> Result<Option<String>, &'static str> {
+        let Some(quote @ ('"' | '\'')) = self.peek() else {
             let end = self.0.find(|c: char| c.is_whitespace() || "=;{}\"".contains(c)).unwrap_or(self.0.len());
             let (word, rest) = self.0.split_at(end);
             self.0 = rest;
             return Ok((!word.is_empty()).then(|| word.to_owned()));
         };
-        let (mut word, mut signs) = (String::new(), self.0[1..].chars());
+        let (mut word, mut chars) = (String::new(), self.0[1..].chars());
         loop {
-            match signs.next().ok_or("a quote at the end of each value")? {
-                '\\' => word.extend(signs.next()),
-                sign if sign == quote => break,
-                sign => word.push(sign),
+            match chars.next().ok_or("a closing quote after each quoted value")? {
+                '\\' => word.extend(chars.next()),
+                ch if ch == quote => break,
+                ch => word.push(ch),
             }
         }
-        self.0 = signs.as_str();
+        self.0 = chars.as_str();
         Ok(Some(word))
     }
 }
@@ -140,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modules_are_read_as_people_write_them() {
+    fn parses_quotes_escapes_and_line_breaks() {
         let text = "org.apache.kafka.common.security.plain.PlainLoginModule required\n  username=\"admin\"\n \
                     password=\"a \\\"b\\\" =;\" user_admin=secret user_o'neill=\"\" ;\n";
         let module = LoginModule::parse(text).unwrap_or_else(|e| panic!("{e}"));
@@ -150,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_single_module_is_refused() {
+    fn malformed_or_multiple_modules_are_rejected() {
         for (text, expected) in [
             ("", "class"),
             ("a.B", "required"),
@@ -162,7 +169,7 @@ mod tests {
             ("a.B required x=y x=z;", "once"),
             ("a.B required; c.D required;", "one login module"),
         ] {
-            let error = LoginModule::parse(text).err().unwrap_or_else(|| panic!("{text} is taken"));
+            let error = LoginModule::parse(text).err().unwrap_or_else(|| panic!("{text} should be rejected"));
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

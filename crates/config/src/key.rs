@@ -1,114 +1,131 @@
-//! What a row of the settings table holds.
+//! The definition of a setting: its type, default, validator, update mode and support status.
 
-use crate::value::{self, Rejected, Value};
+use crate::value::{self, ParseValueError, Value};
 
-/// A key's type. The numbers are Kafka's, as DescribeConfigs v3+ sends them (KIP-569).
+/// The type of a setting. The discriminants are the wire values of DescribeConfigs v3+ (KIP-569).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub enum Kind {
+pub enum ConfigType {
+    /// `true` or `false`, case-insensitive.
     Boolean = 1,
+    /// Text, with surrounding whitespace removed.
     String = 2,
+    /// A signed 32-bit integer.
     Int = 3,
+    /// A signed 16-bit integer.
     Short = 4,
+    /// A signed 64-bit integer.
     Long = 5,
+    /// A finite 64-bit floating-point number.
     Double = 6,
+    /// A comma-separated list of strings.
     List = 7,
+    /// A Java class name. Chronik treats it as text.
     Class = 8,
+    /// A secret string that is never displayed.
     Password = 9,
 }
 
-impl Kind {
-    /// The number on the wire.
-    pub fn number(self) -> i8 {
+impl ConfigType {
+    /// Returns the value of the `config_type` field on the wire.
+    pub fn id(self) -> i8 {
         self as i8
     }
 
-    /// The word used in messages and in the reference page.
-    pub fn word(self) -> &'static str {
+    /// Returns the type's name as shown in the configuration reference.
+    pub fn as_str(self) -> &'static str {
         match self {
-            Kind::Boolean => "boolean",
-            Kind::String => "string",
-            Kind::Int => "int",
-            Kind::Short => "short",
-            Kind::Long => "long",
-            Kind::Double => "double",
-            Kind::List => "list",
-            Kind::Class => "class",
-            Kind::Password => "password",
+            ConfigType::Boolean => "boolean",
+            ConfigType::String => "string",
+            ConfigType::Int => "int",
+            ConfigType::Short => "short",
+            ConfigType::Long => "long",
+            ConfigType::Double => "double",
+            ConfigType::List => "list",
+            ConfigType::Class => "class",
+            ConfigType::Password => "password",
         }
     }
 }
 
-/// What a value must be beyond its type.
+/// A constraint that a value must satisfy in addition to having the right type.
 #[derive(Clone, Copy, Debug)]
 pub enum Validator {
-    /// Anything of the key's type.
+    /// Any value of the setting's type.
     Any,
-    /// An integer of at least this.
+    /// An integer greater than or equal to the given minimum.
     AtLeast(i64),
-    /// An integer within both ends.
+    /// An integer in the given inclusive range.
     Between(i64, i64),
-    /// An integer within both ends, or this one besides.
+    /// An integer in the inclusive range of the first two values, or equal to the third value.
     BetweenOr(i64, i64, i64),
-    /// A double within both ends.
+    /// A floating-point number in the given inclusive range.
     Fraction(f64, f64),
-    /// One of these words, spelled exactly so.
+    /// One of the given strings, case-sensitive.
     OneOf(&'static [&'static str]),
-    /// One of these words in any case.
+    /// One of the given strings, case-insensitive.
     OneOfAnyCase(&'static [&'static str]),
-    /// A list of these words only. Repeats count once.
+    /// A possibly empty list of the given strings. Duplicates are removed.
     ListOf(&'static [&'static str]),
-    /// A list without empty elements. Repeats count once.
+    /// A list with no empty elements. Duplicates are removed.
     Distinct,
-    /// A list of at least one of these words. Repeats count once.
+    /// A non-empty list of the given strings. Duplicates are removed.
     SomeOf(&'static [&'static str]),
-    /// Text with at least one character.
+    /// A non-empty string.
     NotEmpty,
     /// `*`, or a list of `partition:broker` pairs.
     ThrottledReplicas,
 }
 
-/// Where a key belongs.
+/// The type of resource that a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
+    /// A broker, or all brokers.
     Broker,
+    /// A topic.
     Topic,
+    /// A consumer, share or streams group.
     Group,
+    /// A client metrics subscription (KIP-714).
     ClientMetrics,
 }
 
-/// Who may change a broker key while the broker runs (KIP-226).
+/// The dynamic update mode of a broker setting (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dynamic {
-    /// Only at start.
+pub enum UpdateMode {
+    /// Can only be set at startup.
     ReadOnly,
-    /// For one broker.
+    /// Can be updated dynamically for an individual broker.
     PerBroker,
-    /// For one broker, or for all as their default.
+    /// Can be updated dynamically for an individual broker or as a cluster-wide default.
     ClusterWide,
 }
 
-impl Dynamic {
-    /// Kafka's name for the level.
-    pub fn word(self) -> &'static str {
+impl UpdateMode {
+    /// Returns Kafka's name for the update mode.
+    pub fn as_str(self) -> &'static str {
         match self {
-            Dynamic::ReadOnly => "read-only",
-            Dynamic::PerBroker => "per-broker",
-            Dynamic::ClusterWide => "cluster-wide",
+            UpdateMode::ReadOnly => "read-only",
+            UpdateMode::PerBroker => "per-broker",
+            UpdateMode::ClusterWide => "cluster-wide",
         }
     }
 }
 
-/// How likely an operator is to need the key, as Kafka ranks it.
+/// The importance of a setting to operators, using the levels of Kafka's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Importance {
+    /// Most operators should review the setting.
     High,
+    /// Some deployments need to change the setting.
     Medium,
+    /// The setting rarely needs to change.
     Low,
 }
 
 impl Importance {
-    pub fn word(self) -> &'static str {
+    /// Returns the level's name as shown in the configuration reference.
+    pub fn as_str(self) -> &'static str {
         match self {
             Importance::High => "high",
             Importance::Medium => "medium",
@@ -117,89 +134,102 @@ impl Importance {
     }
 }
 
-/// Whose key it is, and what becomes of a value that is set.
+/// The degree to which Chronik supports a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// The broker acts on it.
-    Honoured,
-    /// The broker acts on it, and Kafka has no such key.
-    Own,
-    /// Kafka has it; accepted and checked, changes nothing here. Setting it gives a warning.
+pub enum SupportStatus {
+    /// A Kafka setting that Chronik implements.
+    Supported,
+    /// A Chronik setting that does not exist in Kafka.
+    Extension,
+    /// A Kafka setting that Chronik validates but ignores. A non-default value causes a warning.
     Ignored,
-    /// It says who may do what, and nothing here heeds it. Whoever sets it relies on that, so only a value that asks for no
-    /// protection is accepted.
-    Protecting,
-    /// Kafka had it once and tools still send it; accepted whatever its value, never described.
-    Retired,
-    /// Kafka has it for its own tests: accepted and checked, never described.
+    /// A Kafka security setting that Chronik does not implement. Ignoring it would leave the broker less secure than
+    /// the operator expects, so only the default, an empty value or an equivalent built-in Kafka class is accepted.
+    UnsupportedSecurity,
+    /// A setting that Kafka has removed but that tools still send. Any value is accepted, and DescribeConfigs omits the
+    /// setting.
+    Removed,
+    /// A setting that Kafka marks as internal. The value is validated, and DescribeConfigs omits the setting.
     Internal,
 }
 
-/// One row of the settings table.
+/// The definition of one setting in the settings table.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
+    /// Name of the setting, such as `log.retention.ms`.
     pub name: &'static str,
-    pub kind: Kind,
-    /// As it would be written in a file; `None` is Kafka's `null`.
+    /// Type of the value.
+    pub config_type: ConfigType,
+    /// The default, as it would appear in a properties file. `None` corresponds to Kafka's `null`.
     pub default: Option<&'static str>,
+    /// Constraint on the value.
     pub validator: Validator,
+    /// Type of resource that the setting applies to.
     pub scope: Scope,
-    pub dynamic: Dynamic,
-    /// The broker keys a value is taken from, nearest first, where this key itself is not set.
+    /// Whether the setting can be updated dynamically, and for which brokers.
+    pub update_mode: UpdateMode,
+    /// The broker settings that supply the value if this setting is not set, highest precedence first.
     pub synonyms: &'static [&'static str],
+    /// Importance shown in the configuration reference.
     pub importance: Importance,
-    pub status: Status,
-    /// One or two sentences, in plain text.
+    /// Whether Chronik implements, ignores or rejects the setting.
+    pub status: SupportStatus,
+    /// The description for DescribeConfigs and the configuration reference: one paragraph, with backticks around names
+    /// and values.
     pub doc: &'static str,
 }
 
 impl Key {
-    /// Whether setting it changes what the broker does.
-    pub fn honoured(&self) -> bool {
-        matches!(self.status, Status::Honoured | Status::Own)
+    /// Returns whether Chronik implements this setting, either as a Kafka setting or as an extension.
+    pub fn is_supported(&self) -> bool {
+        matches!(self.status, SupportStatus::Supported | SupportStatus::Extension)
     }
 
-    /// Whether setting it to this changes anything, or says what is so anyway. Where not, an operator should be told: it was
-    /// accepted, since tools send it.
+    /// Returns false if Chronik would accept the value `text` but ignore it, in which case the operator should be
+    /// warned. The default of an ignored setting does not need a warning, so it returns true.
     pub fn has_effect(&self, text: &str) -> bool {
         match self.status {
-            Status::Retired => false,
-            Status::Ignored | Status::Protecting => self.parse(text).ok() == self.default_value(),
-            Status::Honoured | Status::Own | Status::Internal => true,
+            SupportStatus::Removed => false,
+            SupportStatus::Ignored | SupportStatus::UnsupportedSecurity => {
+                self.parse(text).ok() == self.default_value()
+            }
+            SupportStatus::Supported | SupportStatus::Extension | SupportStatus::Internal => true,
         }
     }
 
-    /// Whether DescribeConfigs and the reference page show it.
-    pub fn public(&self) -> bool {
-        !matches!(self.status, Status::Retired | Status::Internal)
+    /// Returns whether DescribeConfigs reports the setting. Removed and internal settings are hidden.
+    pub fn is_public(&self) -> bool {
+        !matches!(self.status, SupportStatus::Removed | SupportStatus::Internal)
     }
 
-    /// A sensitive value is never shown; Kafka hides passwords only.
-    pub fn sensitive(&self) -> bool {
-        self.kind == Kind::Password
+    /// Returns whether the value must never be displayed. As in Kafka, only settings of type password are sensitive.
+    pub fn is_sensitive(&self) -> bool {
+        self.config_type == ConfigType::Password
     }
 
-    /// Reads `text` as a value of this key.
+    /// Parses and validates `text` as a value of this setting.
     ///
     /// # Errors
-    /// Says what would have been allowed.
-    pub fn parse(&self, text: &str) -> Result<Value, Rejected> {
-        if self.status == Status::Retired {
+    ///
+    /// Returns a description of the valid values if `text` has the wrong type or fails the validator.
+    pub fn parse(&self, text: &str) -> Result<Value, ParseValueError> {
+        if self.status == SupportStatus::Removed {
             return Ok(Value::Text(text.to_owned()));
         }
         value::parse(self, text)
     }
 
-    /// The default as a value.
+    /// Returns the parsed default, or `None` if the default is null.
     pub fn default_value(&self) -> Option<Value> {
-        self.default.map(|text| self.parse(text).expect("every default in the table passes its own validator (tested)"))
+        self.default
+            .map(|text| self.parse(text).expect("every default in the settings table should pass its validator"))
     }
 
-    pub(crate) const fn is(self, status: Status) -> Key {
+    pub(crate) const fn is(self, status: SupportStatus) -> Key {
         Key { status, ..self }
     }
 
-    pub(crate) const fn ranked(self, importance: Importance) -> Key {
+    pub(crate) const fn with_importance(self, importance: Importance) -> Key {
         Key { importance, ..self }
     }
 

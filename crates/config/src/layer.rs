@@ -1,83 +1,92 @@
-//! Where settings come from.
+//! Layers of unparsed settings, and the source location of each entry for use in error messages.
 
 use std::fmt;
 
-/// The source a layer of settings was read from. Later layers win.
+/// The source of a layer of settings. The variants are in order of increasing precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// The table.
+pub enum ConfigOrigin {
+    /// The built-in default from the settings table.
     Default,
-    /// A properties file, by the path the operator gave.
+    /// A configuration file, with its path as the operator specified it.
     File(String),
     /// Environment variables.
     Environment,
-    /// Flags of the command line.
+    /// Command-line flags.
     Flag,
-    /// Set for all brokers while running (resource type broker, empty name).
+    /// A dynamic cluster-wide default (a broker resource with an empty name).
     ClusterDynamic,
-    /// Set for this broker while running.
+    /// A dynamic setting of this broker.
     BrokerDynamic,
 }
 
-/// The place of one entry within its origin.
+/// The position of an entry within its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// A line of the file, from 1.
+pub enum EntryLocation {
+    /// A line number in a file, starting at 1.
     Line(usize),
-    /// The environment variable's name.
+    /// The name of an environment variable.
     Variable(String),
-    /// The flag as it was given, for example `--listen`.
+    /// A command-line flag, such as `--listen`.
     Argument(String),
-    /// Nothing more is known than the origin.
+    /// No position is available.
     Unknown,
 }
 
-/// One `key=value` as it was written.
+/// An unparsed `key=value` pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
+    /// Name of the setting.
     pub key: String,
+    /// The unparsed value.
     pub value: String,
-    pub place: Place,
+    /// Position of the entry within its source.
+    pub location: EntryLocation,
 }
 
 impl Entry {
-    pub fn new(key: impl Into<String>, value: impl Into<String>, place: Place) -> Entry {
-        Entry { key: key.into(), value: value.into(), place }
+    /// Creates an entry without validating it.
+    pub fn new(key: impl Into<String>, value: impl Into<String>, location: EntryLocation) -> Entry {
+        Entry { key: key.into(), value: value.into(), location }
     }
 }
 
-/// Settings of one origin. Where a key occurs twice the last occurrence counts, as in Java's properties.
+/// The settings from one source. If a key occurs more than once, the last entry wins, as in a Java properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layer {
-    pub origin: Origin,
+    /// Source of the entries.
+    pub origin: ConfigOrigin,
+    /// The entries, in source order.
     pub entries: Vec<Entry>,
 }
 
 impl Layer {
-    pub fn new(origin: Origin, entries: Vec<Entry>) -> Layer {
+    /// Creates a layer without validating its entries.
+    pub fn new(origin: ConfigOrigin, entries: Vec<Entry>) -> Layer {
         Layer { origin, entries }
     }
 }
 
-/// Where an entry was set, in words: `server.properties, line 12`.
+/// The source and position of a setting. Displays as, for example, `server.properties, line 12`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SetAt {
-    pub origin: Origin,
-    pub place: Place,
+pub struct SettingLocation {
+    /// Source of the setting.
+    pub origin: ConfigOrigin,
+    /// Position of the setting within that source.
+    pub location: EntryLocation,
 }
 
-impl fmt::Display for SetAt {
+impl fmt::Display for SettingLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.origin, &self.place) {
-            (Origin::File(path), Place::Line(line)) => write!(f, "{path}, line {line}"),
-            (_, Place::Variable(name)) => write!(f, "environment variable {name}"),
-            (_, Place::Argument(flag)) => write!(f, "flag {flag}"),
-            (Origin::Default, _) => f.write_str("the default"),
-            (Origin::File(path), _) => f.write_str(path),
-            (Origin::Environment, _) => f.write_str("the environment"),
-            (Origin::Flag, _) => f.write_str("the command line"),
-            (Origin::ClusterDynamic, _) => f.write_str("the cluster's dynamic configuration"),
-            (Origin::BrokerDynamic, _) => f.write_str("the broker's dynamic configuration"),
+        match (&self.origin, &self.location) {
+            (ConfigOrigin::File(path), EntryLocation::Line(line)) => write!(f, "{path}, line {line}"),
+            (_, EntryLocation::Variable(name)) => write!(f, "environment variable {name}"),
+            (_, EntryLocation::Argument(flag)) => write!(f, "flag {flag}"),
+            (ConfigOrigin::Default, _) => f.write_str("the default"),
+            (ConfigOrigin::File(path), _) => f.write_str(path),
+            (ConfigOrigin::Environment, _) => f.write_str("the environment"),
+            (ConfigOrigin::Flag, _) => f.write_str("the command line"),
+            (ConfigOrigin::ClusterDynamic, _) => f.write_str("the cluster's dynamic configuration"),
+            (ConfigOrigin::BrokerDynamic, _) => f.write_str("the broker's dynamic configuration"),
         }
     }
 }

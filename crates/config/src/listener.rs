@@ -1,20 +1,22 @@
-//! Listeners and the addresses they advertise.
+//! Parses and validates listeners and their advertised addresses.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
 use crate::error::{ConfigError, ListenerError};
-use crate::layer::{Origin, SetAt};
-use crate::of_listener::OfListener;
+use crate::layer::{ConfigOrigin, SettingLocation};
+use crate::listener_settings::ListenerSettings;
 use crate::sasl::{self, SaslConfig};
 use crate::settings::Settings;
 use crate::tls::{self, ClientAuth, TlsConfig};
 
-/// Host and port. Displayed so that it can be dialed: an IPv6 address in brackets.
+/// A host and port. Displays as `host:port`, with brackets around an IPv6 address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
+    /// Host name or IP address, without brackets.
     pub host: String,
+    /// TCP port.
     pub port: u16,
 }
 
@@ -29,19 +31,20 @@ impl fmt::Display for HostPort {
 }
 
 impl HostPort {
-    /// Reads `host:port`, `[ipv6]:port` or `:port`; no host means all interfaces, given as `0.0.0.0`.
+    /// Parses `host:port`, `[ipv6]:port` or `:port`. An empty host becomes `0.0.0.0` (all interfaces). Returns `None`
+    /// if `text` is malformed.
     pub fn parse(text: &str) -> Option<HostPort> {
-        let HostPort { host, port } = HostPort::as_written(text)?;
+        let HostPort { host, port } = HostPort::parse_verbatim(text)?;
         let host = if host.is_empty() { "0.0.0.0".to_owned() } else { host };
         Some(HostPort { host, port })
     }
 
-    /// As [`HostPort::parse`]; no host stays empty.
-    pub fn as_written(text: &str) -> Option<HostPort> {
+    /// Parses `text` like [`HostPort::parse`], but leaves an empty host empty.
+    pub fn parse_verbatim(text: &str) -> Option<HostPort> {
         let (host, port) = text.trim().rsplit_once(':')?;
         let host = match host.strip_prefix('[') {
             Some(bracketed) => {
-                // A link-local address may name its interface: `[fe80::1%eth0]`.
+                // A link-local address can have a zone ID, as in `[fe80::1%eth0]`.
                 let address = |inner: &&str| inner.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok());
                 bracketed.strip_suffix(']').filter(address)?
             }
@@ -57,29 +60,33 @@ impl HostPort {
         Some(HostPort { host: host.to_owned(), port: port.parse().ok()? })
     }
 
-    /// Whether only this machine can reach it: `localhost` or an address in the loopback range.
+    /// Returns whether the host is `localhost` or a loopback IP address.
     pub fn is_loopback(&self) -> bool {
         self.host.eq_ignore_ascii_case("localhost") || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
-    /// Whether it stands for all interfaces.
+    /// Returns whether the host is a wildcard address (`0.0.0.0` or `::`).
     pub fn is_unspecified(&self) -> bool {
         self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
     }
 }
 
-/// How clients speak to a listener.
+/// The security protocol of a listener. The discriminants are Kafka's protocol IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i16)]
 pub enum SecurityProtocol {
+    /// No encryption and no authentication.
     Plaintext = 0,
+    /// TLS, with optional client certificate authentication.
     Ssl = 1,
+    /// SASL authentication without encryption.
     SaslPlaintext = 2,
+    /// SASL authentication over TLS.
     SaslSsl = 3,
 }
 
 impl SecurityProtocol {
-    /// Kafka's name.
+    /// Returns Kafka's name for the protocol, such as `SASL_SSL`.
     pub fn name(self) -> &'static str {
         match self {
             SecurityProtocol::Plaintext => "PLAINTEXT",
@@ -89,75 +96,84 @@ impl SecurityProtocol {
         }
     }
 
+    /// Returns whether clients authenticate with SASL.
     pub fn has_sasl(self) -> bool {
         matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
     }
 
+    /// Returns whether connections use TLS.
     pub fn has_tls(self) -> bool {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 
-    /// By Kafka's name, in any case.
+    /// Parses a protocol name, ignoring case. Returns `None` if the name is unknown.
     pub fn parse(text: &str) -> Option<SecurityProtocol> {
         use SecurityProtocol::*;
         [Plaintext, Ssl, SaslPlaintext, SaslSsl].into_iter().find(|p| p.name().eq_ignore_ascii_case(text))
     }
 }
 
-/// A socket that clients or other brokers connect to.
+/// The configuration of a listener that accepts connections from clients or other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Upper case, unique within the broker.
+    /// Name of the listener, in upper case and unique within the broker.
     pub name: String,
-    /// Host name or address to bind; `0.0.0.0` for all interfaces. Port 0 lets the system choose.
+    /// The address to bind. Host `0.0.0.0` binds all interfaces, and port 0 lets the operating system choose a port.
     pub address: HostPort,
+    /// The protocol from `listener.security.protocol.map`.
     pub security_protocol: SecurityProtocol,
-    /// There where clients have to say who they are.
+    /// SASL settings, or `None` if the listener does not use SASL.
     pub sasl: Option<SaslConfig>,
-    /// There where nobody on the way can read or change what is said.
+    /// TLS settings, or `None` if the listener does not use TLS.
     pub tls: Option<TlsConfig>,
-    /// Whether it is named in `controller.listener.names`: not for clients.
+    /// Whether the listener is in `controller.listener.names`. Controller listeners are not advertised to clients.
     pub controller: bool,
-    /// What `advertised.listeners` says of it, an empty host standing for this machine's name. `None`: nothing, so a client is told
-    /// the address that it dialed.
+    /// The listener's entry in `advertised.listeners`, in which an empty host means this machine's host name. If
+    /// `None`, the broker advertises the address that the client connected to.
     pub advertised: Option<HostPort>,
-    /// Its own limits, beside those of the broker: connections, and new ones a second.
+    /// Per-listener `max.connections`, if set. The broker-wide limit also applies.
     pub max_connections: Option<usize>,
+    /// Per-listener `max.connection.creation.rate` in connections per second, if set. The broker-wide limit also
+    /// applies.
     pub max_connection_creation_rate: Option<u32>,
 }
 
-/// Reads `listeners`, `advertised.listeners`, `listener.security.protocol.map` and `controller.listener.names`.
+/// Builds the listeners from `listeners`, `advertised.listeners`, `listener.security.protocol.map` and
+/// `controller.listener.names`.
 ///
 /// # Errors
-/// As Kafka at start, and for what a protocol asks for and is not set or not known here.
+///
+/// Returns an error if a listener is malformed, duplicated or has no security protocol, if its TLS or SASL settings are
+/// missing or unsupported, if an advertised listener is invalid, or if there is no listener for clients.
 pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError> {
-    let key = source(settings);
-    let at = Box::new(settings.set_at(key));
-    let advertised = advertised(settings)?;
-    let named = match key {
+    let key = listeners_key(settings);
+    let at = Box::new(settings.location(key));
+    let advertised = parse_advertised(settings)?;
+    let addresses = match key {
         "listeners" => parse_list(settings, key, HostPort::parse)?,
-        _ => advertised.iter().map(|(name, address)| (name.clone(), beneath(address, settings))).collect(),
+        _ => advertised.iter().map(|(name, address)| (name.clone(), derive_bind_address(address, settings))).collect(),
     };
-    refuse_clash(key, &named, &at)?;
+    reject_duplicate_ports(key, &addresses, &at)?;
     let protocols = protocol_map(settings)?;
     let controllers: Vec<String> =
         settings.list("controller.listener.names").unwrap_or_default().iter().map(|n| n.to_ascii_uppercase()).collect();
     let mut advertised: BTreeMap<String, HostPort> = advertised.into_iter().collect();
     let mut listeners = Vec::new();
-    for (name, address) in named {
+    for (name, address) in addresses {
         let controller = controllers.contains(&name);
-        let security_protocol = protocols.of(&name, controller).ok_or_else(|| {
+        let security_protocol = protocols.protocol_for(&name, controller).ok_or_else(|| {
             let at = at.clone();
             ListenerError::NoProtocol { name: name.clone(), at }
         })?;
-        let own = OfListener::new(settings, &name);
-        let sasl = security_protocol.has_sasl().then(|| sasl::resolve(&name, &own)).transpose()?;
-        let tls = security_protocol.has_tls().then(|| tls::resolve(&name, sasl.is_some(), &own)).transpose()?;
+        let listener_settings = ListenerSettings::new(settings, &name);
+        let sasl = security_protocol.has_sasl().then(|| sasl::resolve(&name, &listener_settings)).transpose()?;
+        let tls =
+            security_protocol.has_tls().then(|| tls::resolve(&name, sasl.is_some(), &listener_settings)).transpose()?;
         let advertised = advertised.remove(&name);
-        let limit = |key| (own.name(key) != key).then(|| own.long(key));
+        let limit = |key| (listener_settings.effective_name(key) != key).then(|| listener_settings.long(key));
         listeners.push(Listener {
-            max_connections: limit("max.connections").and_then(|most| most.try_into().ok()),
-            max_connection_creation_rate: limit("max.connection.creation.rate").and_then(|most| most.try_into().ok()),
+            max_connections: limit("max.connections").and_then(|max| max.try_into().ok()),
+            max_connection_creation_rate: limit("max.connection.creation.rate").and_then(|max| max.try_into().ok()),
             name,
             address,
             security_protocol,
@@ -168,37 +184,38 @@ pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError>
         });
     }
     if let Some((name, _)) = advertised.pop_first() {
-        let at = settings.set_at("advertised.listeners").into();
+        let at = settings.location("advertised.listeners").into();
         return Err(ListenerError::AdvertisedUnknown { name, at }.into());
     }
     if listeners.iter().all(|listener| listener.controller) {
-        return Err(ListenerError::None { at }.into());
+        return Err(ListenerError::NoClientListener { at }.into());
     }
     Ok(listeners)
 }
 
-/// The key that says where to listen. As in images of Kafka, the listeners follow from the advertised ones where the environment
-/// sets no others.
-pub(crate) fn source(settings: &Settings) -> &'static str {
+/// Returns the setting that determines the bind addresses. As in Kafka container images, this is `advertised.listeners`
+/// if it comes from an environment variable and `listeners` is not set.
+pub(crate) fn listeners_key(settings: &Settings) -> &'static str {
     let advertised = "advertised.listeners";
-    let follow = settings.setting("listeners").is_none() && settings.set_at(advertised).origin == Origin::Environment;
-    if follow { advertised } else { "listeners" }
+    let is_derived =
+        settings.setting("listeners").is_none() && settings.location(advertised).origin == ConfigOrigin::Environment;
+    if is_derived { advertised } else { "listeners" }
 }
 
-/// Where to listen for those who connect to this address: on all interfaces, unless it is for this machine only, and the broker
-/// too.
-fn beneath(advertised: &HostPort, settings: &Settings) -> HostPort {
-    let is_private = advertised.is_loopback() && !settings.bool("allow.insecure.listeners");
-    let host = if is_private { &advertised.host } else { "0.0.0.0" };
+/// Returns the bind address for an advertised address: the same port on all interfaces. A loopback address is bound
+/// unchanged unless `allow.insecure.listeners` is true.
+fn derive_bind_address(advertised: &HostPort, settings: &Settings) -> HostPort {
+    let is_loopback_only = advertised.is_loopback() && !settings.bool("allow.insecure.listeners");
+    let host = if is_loopback_only { &advertised.host } else { "0.0.0.0" };
     HostPort { host: host.to_owned(), port: advertised.port }
 }
 
-fn advertised(settings: &Settings) -> Result<Vec<(String, HostPort)>, ListenerError> {
-    let list = parse_list(settings, "advertised.listeners", HostPort::as_written)?;
+fn parse_advertised(settings: &Settings) -> Result<Vec<(String, HostPort)>, ListenerError> {
+    let list = parse_list(settings, "advertised.listeners", HostPort::parse_verbatim)?;
     match list.iter().find(|(_, address)| address.is_unspecified() || address.port == 0) {
         None => Ok(list),
         Some((_, address)) => {
-            let at = settings.set_at("advertised.listeners").into();
+            let at = settings.location("advertised.listeners").into();
             Err(ListenerError::AdvertisedUnroutable { address: address.to_string(), at })
         }
     }
@@ -209,21 +226,21 @@ fn parse_list(
     key: &'static str,
     read: fn(&str) -> Option<HostPort>,
 ) -> Result<Vec<(String, HostPort)>, ListenerError> {
-    let at = || Box::new(settings.set_at(key));
+    let at = || Box::new(settings.location(key));
     let mut list: Vec<(String, HostPort)> = Vec::new();
     for text in settings.list(key).unwrap_or_default() {
-        let Some((name, address)) = parse_one(&text, read) else {
+        let Some((name, address)) = parse_listener(&text, read) else {
             return Err(ListenerError::Malformed { key, value: text, at: at() });
         };
         if list.iter().any(|(other, _)| *other == name) {
-            return Err(ListenerError::NameTwice { key, name, at: at() });
+            return Err(ListenerError::DuplicateName { key, name, at: at() });
         }
         list.push((name, address));
     }
     Ok(list)
 }
 
-fn parse_one(text: &str, read: fn(&str) -> Option<HostPort>) -> Option<(String, HostPort)> {
+fn parse_listener(text: &str, read: fn(&str) -> Option<HostPort>) -> Option<(String, HostPort)> {
     let (name, address) = text.split_once("://")?;
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.');
     if name.is_empty() || !name.bytes().all(allowed) {
@@ -232,15 +249,19 @@ fn parse_one(text: &str, read: fn(&str) -> Option<HostPort>) -> Option<(String, 
     Some((name.to_ascii_uppercase(), read(address)?))
 }
 
-/// Refuses two sockets that cannot both be opened.
-fn refuse_clash(key: &'static str, named: &[(String, HostPort)], at: &SetAt) -> Result<(), ListenerError> {
-    for (index, (_, address)) in named.iter().enumerate() {
+/// Rejects two listeners that would bind the same nonzero port on the same host or on a wildcard address.
+fn reject_duplicate_ports(
+    key: &'static str,
+    addresses: &[(String, HostPort)],
+    at: &SettingLocation,
+) -> Result<(), ListenerError> {
+    for (index, (_, address)) in addresses.iter().enumerate() {
         let clash = |other: &HostPort| {
-            let one_is_wide = other.is_unspecified() || address.is_unspecified();
-            other.port == address.port && address.port != 0 && (other.host == address.host || one_is_wide)
+            let has_wildcard = other.is_unspecified() || address.is_unspecified();
+            other.port == address.port && address.port != 0 && (other.host == address.host || has_wildcard)
         };
-        if named[..index].iter().any(|(_, other)| clash(other)) {
-            return Err(ListenerError::PortTwice { key, port: address.port, at: Box::new(at.clone()) });
+        if addresses[..index].iter().any(|(_, other)| clash(other)) {
+            return Err(ListenerError::DuplicatePort { key, port: address.port, at: Box::new(at.clone()) });
         }
     }
     Ok(())
@@ -248,13 +269,14 @@ fn refuse_clash(key: &'static str, named: &[(String, HostPort)], at: &SetAt) -> 
 
 struct ProtocolMap {
     by_name: BTreeMap<String, SecurityProtocol>,
-    given: bool,
+    is_configured: bool,
 }
 
 impl ProtocolMap {
-    /// A controller's listener is PLAINTEXT where no map was given, as in Kafka.
-    fn of(&self, name: &str, controller: bool) -> Option<SecurityProtocol> {
-        let assumed = (controller && !self.given).then_some(SecurityProtocol::Plaintext);
+    /// Returns the security protocol of the listener `name`. As in Kafka, a controller listener defaults to PLAINTEXT
+    /// if `listener.security.protocol.map` is not set.
+    fn protocol_for(&self, name: &str, controller: bool) -> Option<SecurityProtocol> {
+        let assumed = (controller && !self.is_configured).then_some(SecurityProtocol::Plaintext);
         self.by_name.get(name).copied().or(assumed)
     }
 }
@@ -267,35 +289,36 @@ fn protocol_map(settings: &Settings) -> Result<ProtocolMap, ListenerError> {
         Some((name.trim().to_ascii_uppercase(), SecurityProtocol::parse(protocol.trim())?))
     };
     let pairs = text.split(',').filter(|part| !part.trim().is_empty()).map(pair);
-    let at = Box::new(settings.set_at(KEY));
-    let given = at.origin != Origin::Default;
+    let at = Box::new(settings.location(KEY));
+    let is_configured = at.origin != ConfigOrigin::Default;
     match pairs.collect::<Option<BTreeMap<_, _>>>() {
-        Some(by_name) => Ok(ProtocolMap { by_name, given }),
+        Some(by_name) => Ok(ProtocolMap { by_name, is_configured }),
         None => Err(ListenerError::MalformedMap { value: text, at }),
     }
 }
 
 impl Listener {
-    /// Whether it knows of everybody who they are.
+    /// Returns whether every client must authenticate, with SASL or a client certificate.
     pub fn authenticates(&self) -> bool {
         self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required)
     }
 
-    /// Refuses a listener that would serve anyone on the network, or would have passwords read by anyone.
-    pub(crate) fn refuse_exposed(&self, settings: &Settings) -> Result<(), ListenerError> {
+    /// Rejects a non-loopback listener that allows unauthenticated clients, or that enables PLAIN or OAUTHBEARER
+    /// without TLS.
+    pub(crate) fn reject_if_exposed(&self, settings: &Settings) -> Result<(), ListenerError> {
         if self.address.is_loopback() {
             return Ok(());
         }
         if !self.authenticates() {
-            let (key, address) = (source(settings), self.address.to_string());
-            return Err(ListenerError::Exposed { key, address, at: settings.set_at(key).into() });
+            let (key, address) = (listeners_key(settings), self.address.to_string());
+            return Err(ListenerError::Exposed { key, address, at: settings.location(key).into() });
         }
         let mut mechanisms = self.sasl.iter().flat_map(|sasl| sasl.mechanisms.iter().copied());
         match mechanisms.find(|mechanism| self.tls.is_none() && mechanism.hash().is_none()) {
             None => Ok(()),
             Some(mechanism) => {
-                let at = OfListener::new(settings, &self.name).set_at("sasl.enabled.mechanisms").into();
-                Err(ListenerError::ReadablePasswords { listener: self.name.clone(), mechanism, at })
+                let at = ListenerSettings::new(settings, &self.name).location("sasl.enabled.mechanisms").into();
+                Err(ListenerError::CleartextCredentials { listener: self.name.clone(), mechanism, at })
             }
         }
     }

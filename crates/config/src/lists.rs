@@ -1,48 +1,52 @@
-//! Changes of list values (KIP-339: APPEND and SUBTRACT).
+//! The APPEND and SUBTRACT operations of IncrementalAlterConfigs on list settings (KIP-339).
 
-use crate::key::{Key, Kind, Scope};
+use crate::key::{ConfigType, Key, Scope};
 use crate::table;
 
-/// A list value with more elements at its end, those left out that it has. `now` is the value set, `None` for the default.
+/// Returns the list with the comma-separated elements of `added` appended, skipping those already present. `current` is
+/// the configured value, or `None` to start from the default.
 ///
 /// # Errors
-/// The key is not known, or not a list.
-pub fn append_to_list(scope: Scope, key: &str, now: Option<&str>, added: &str) -> Result<String, String> {
-    let mut elements = elements(row(scope, key, "APPEND to")?, now);
-    for one in split(added) {
-        if !elements.contains(&one) {
-            elements.push(one);
+///
+/// Returns a message for the client if `key` is unknown or is not a list setting.
+pub fn append_to_list(scope: Scope, key: &str, current: Option<&str>, added: &str) -> Result<String, String> {
+    let mut elements = elements(find_list_key(scope, key, "APPEND to")?, current);
+    for element in split(added) {
+        if !elements.contains(&element) {
+            elements.push(element);
         }
     }
     Ok(elements.join(","))
 }
 
-/// A list value without some elements. `now` is the value set, `None` for the default.
+/// Returns the list without the comma-separated elements of `removed`. `current` is the configured value, or `None` to
+/// start from the default.
 ///
 /// # Errors
-/// The key is not known, or not a list.
-pub fn subtract_from_list(scope: Scope, key: &str, now: Option<&str>, removed: &str) -> Result<String, String> {
+///
+/// Returns a message for the client if `key` is unknown or is not a list setting.
+pub fn subtract_from_list(scope: Scope, key: &str, current: Option<&str>, removed: &str) -> Result<String, String> {
     let removed = split(removed);
-    let mut elements = elements(row(scope, key, "SUBTRACT from")?, now);
-    elements.retain(|one| !removed.contains(one));
+    let mut elements = elements(find_list_key(scope, key, "SUBTRACT from")?, current);
+    elements.retain(|element| !removed.contains(element));
     Ok(elements.join(","))
 }
 
-fn row(scope: Scope, key: &str, what: &str) -> Result<&'static Key, String> {
-    let row = table::key_of(scope, key);
-    let row = row.filter(|row| row.public()).ok_or_else(|| format!("unknown config name: {key}"))?;
-    if row.kind != Kind::List {
-        return Err(format!("Can't {what} key {key} because its type is not LIST."));
+fn find_list_key(scope: Scope, key: &str, operation: &str) -> Result<&'static Key, String> {
+    let row = table::find_key(scope, key);
+    let row = row.filter(|row| row.is_public()).ok_or_else(|| format!("unknown config name: {key}"))?;
+    if row.config_type != ConfigType::List {
+        return Err(format!("Can't {operation} key {key} because its type is not LIST."));
     }
     Ok(row)
 }
 
-fn elements(row: &Key, now: Option<&str>) -> Vec<String> {
-    split(now.or(row.default).unwrap_or_default())
+fn elements(row: &Key, current: Option<&str>) -> Vec<String> {
+    split(current.or(row.default).unwrap_or_default())
 }
 
 fn split(text: &str) -> Vec<String> {
-    text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
+    text.split(',').map(str::trim).filter(|element| !element.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -50,9 +54,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_come_and_go() {
+    fn append_and_subtract_update_list_settings() {
         let key = "cleanup.policy";
-        assert_eq!(append_to_list(Scope::Topic, key, None, "compact"), Ok("delete,compact".into()), "to the default");
+        assert_eq!(
+            append_to_list(Scope::Topic, key, None, "compact"),
+            Ok("delete,compact".into()),
+            "append should start from the default"
+        );
         assert_eq!(append_to_list(Scope::Topic, key, Some("compact"), "compact, delete"), Ok("compact,delete".into()));
         assert_eq!(subtract_from_list(Scope::Topic, key, Some("compact,delete"), "delete"), Ok("compact".into()));
         assert_eq!(subtract_from_list(Scope::Topic, key, None, "compact"), Ok("delete".into()));

@@ -1,21 +1,35 @@
-//! Java's `.properties` syntax, as `java.util.Properties.load` reads it.
+//! Parses Java `.properties` files, following `java.util.Properties.load`.
 
-use crate::layer::{Entry, Place};
+use crate::layer::{Entry, EntryLocation};
 
-/// Why a text is not a properties file.
+/// A syntax error in a properties file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
-    #[error("line {line}: \\u must be followed by four hexadecimal digits that name a character")]
-    BadUnicodeEscape { line: usize },
-    #[error("line {line}: there is no key before the separator")]
-    EmptyKey { line: usize },
+    /// A `\u` escape is malformed or is an unpaired surrogate.
+    #[error(
+        "line {line}: invalid Unicode escape; \\u must be followed by four hexadecimal digits that encode a valid \
+         character"
+    )]
+    BadUnicodeEscape {
+        /// The line on which the entry begins, starting at 1.
+        line: usize,
+    },
+    /// An entry has a separator but no key.
+    #[error("line {line}: missing key before '=' or ':'")]
+    EmptyKey {
+        /// The line on which the entry begins, starting at 1.
+        line: usize,
+    },
 }
 
-/// Reads `key=value`, `key: value` and `key value` lines, in file order, each with the line (from 1) it starts on.
-/// Comments start with `#` or `!`; a line that ends in an odd number of backslashes goes on in the next one.
+/// Parses `key=value`, `key: value` and `key value` lines. Returns the entries in file order, each with its first line
+/// number (starting at 1).
+///
+/// Comments start with `#` or `!`. A line that ends in an odd number of backslashes continues on the next line.
 ///
 /// # Errors
-/// See [`PropertiesError`]. Unlike Java an empty key is refused.
+///
+/// Returns a [`PropertiesError`] for an invalid Unicode escape or, unlike Java, for an empty key.
 pub fn parse_properties(text: &str) -> Result<Vec<Entry>, PropertiesError> {
     let mut lines = natural_lines(text.strip_prefix('\u{feff}').unwrap_or(text)).enumerate();
     let mut entries = Vec::new();
@@ -30,9 +44,9 @@ pub fn parse_properties(text: &str) -> Result<Vec<Entry>, PropertiesError> {
             let Some((_, next)) = lines.next() else { break };
             logical.push_str(next.trim_start_matches(is_blank));
         }
-        // Lines that only held a continuation leave nothing behind.
+        // A logical line that consists only of line continuations is empty and produces no entry.
         if !logical.is_empty() {
-            entries.push(entry(&logical, at + 1)?);
+            entries.push(parse_entry(&logical, at + 1)?);
         }
     }
     Ok(entries)
@@ -60,17 +74,17 @@ fn continues(line: &str) -> bool {
     line.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1
 }
 
-fn entry(line: &str, number: usize) -> Result<Entry, PropertiesError> {
-    let (key, value) = split(line);
+fn parse_entry(line: &str, number: usize) -> Result<Entry, PropertiesError> {
+    let (key, value) = split_key_value(line);
     let key = unescape(key, number)?;
     if key.is_empty() {
         return Err(PropertiesError::EmptyKey { line: number });
     }
-    Ok(Entry { key, value: unescape(value, number)?, place: Place::Line(number) })
+    Ok(Entry { key, value: unescape(value, number)?, location: EntryLocation::Line(number) })
 }
 
-/// Cuts at the first separator that no backslash protects.
-fn split(line: &str) -> (&str, &str) {
+/// Splits a line into key and value at the first unescaped `=`, `:` or whitespace.
+fn split_key_value(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
         let separator = !escaped && (matches!(c, '=' | ':') || is_blank(c));
@@ -109,7 +123,8 @@ fn unescape(text: &str, line: usize) -> Result<String, PropertiesError> {
     Ok(out)
 }
 
-/// The character named after a `\u`, which may be the first of two surrogates.
+/// Decodes the hexadecimal digits after a `\u`, and the second escape of a surrogate pair. Returns the character and
+/// the remaining text.
 fn utf16_escape(text: &str) -> Option<(char, &str)> {
     let (high, rest) = hex4(text)?;
     if let Some(c) = char::from_u32(high.into()) {

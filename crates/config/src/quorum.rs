@@ -1,59 +1,67 @@
-//! The nodes that keep the metadata log together, as Kafka's settings name them.
+//! Resolves the addresses of the metadata quorum's nodes from Kafka's `controller.quorum.*` settings.
 
 use crate::error::ConfigError;
 use crate::listener::{HostPort, Listener};
 use crate::settings::Settings;
 
-const VOTERS: &str = "controller.quorum.voters";
-const SERVERS: &str = "controller.quorum.bootstrap.servers";
+const VOTERS_KEY: &str = "controller.quorum.voters";
+const BOOTSTRAP_SERVERS_KEY: &str = "controller.quorum.bootstrap.servers";
 
-/// Who else is named.
+/// The configured addresses of the cluster's nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// Other nodes, and perhaps this one under a name that cannot be told here. Empty: this node is alone.
+    /// Addresses of the other nodes, or empty for a standalone node. The list can include this node's own address if
+    /// the configuration does not identify it.
     pub peers: Vec<HostPort>,
-    /// Where the others reach this node, if that is said.
-    pub own: Option<HostPort>,
+    /// The address at which other nodes reach this node, if `controller.quorum.voters` has an entry with this node's
+    /// ID.
+    pub own_address: Option<HostPort>,
 }
 
-/// Reads `controller.quorum.voters` and `controller.quorum.bootstrap.servers`.
+/// Parses `controller.quorum.voters` and `controller.quorum.bootstrap.servers`.
 ///
 /// # Errors
-/// They are malformed.
+///
+/// Returns [`ConfigError::InvalidValue`] if an entry in either list is malformed.
 pub(crate) fn resolve(
     settings: &Settings,
     node_id: Option<i32>,
     listeners: &[Listener],
 ) -> Result<QuorumConfig, ConfigError> {
     let mut quorum = QuorumConfig::default();
-    for text in settings.list(VOTERS).unwrap_or_default() {
-        let voter =
-            text.split_once('@').and_then(|(id, address)| Some((id.trim().parse::<i32>().ok()?, named(address)?)));
+    for text in settings.list(VOTERS_KEY).unwrap_or_default() {
+        let voter = text
+            .split_once('@')
+            .and_then(|(id, address)| Some((id.trim().parse::<i32>().ok()?, parse_peer_address(address)?)));
         let Some((id, address)) = voter else {
-            return Err(settings.invalid(VOTERS, "ID@HOST:PORT for each node, separated by commas"));
+            return Err(settings.invalid_value(VOTERS_KEY, "ID@HOST:PORT for each node, separated by commas"));
         };
-        if Some(id) == node_id { quorum.own = Some(address) } else { quorum.peers.push(address) }
+        if Some(id) == node_id { quorum.own_address = Some(address) } else { quorum.peers.push(address) }
     }
-    let servers = settings.list(SERVERS).unwrap_or_default().into_iter().map(|text| named(&text));
+    let servers =
+        settings.list(BOOTSTRAP_SERVERS_KEY).unwrap_or_default().into_iter().map(|text| parse_peer_address(&text));
     let Some(servers) = servers.collect::<Option<Vec<_>>>() else {
-        return Err(settings.invalid(SERVERS, "HOST:PORT for each node, separated by commas"));
+        return Err(settings.invalid_value(BOOTSTRAP_SERVERS_KEY, "HOST:PORT for each node, separated by commas"));
     };
-    // So a node of Kafka's that is alone is told of itself.
+    // A single-node Kafka configuration lists the node's own controller listener as the only bootstrap server. Such a
+    // node is standalone.
     let is_own = |server: &HostPort| {
-        let is_here = |own: &Listener| {
-            let advertised = own.advertised.as_ref().map(|advertised| &advertised.host);
-            server.is_loopback() || server.host == own.address.host || Some(&server.host) == advertised
+        let is_same_host = |listener: &Listener| {
+            let advertised = listener.advertised.as_ref().map(|advertised| &advertised.host);
+            server.is_loopback() || server.host == listener.address.host || Some(&server.host) == advertised
         };
-        listeners.iter().any(|own| own.controller && own.address.port == server.port && is_here(own))
+        listeners
+            .iter()
+            .any(|listener| listener.controller && listener.address.port == server.port && is_same_host(listener))
     };
     if !quorum.peers.is_empty() || !matches!(&servers[..], [one] if is_own(one)) {
-        quorum.peers.extend(servers.into_iter().filter(|server| Some(server) != quorum.own.as_ref()));
+        quorum.peers.extend(servers.into_iter().filter(|server| Some(server) != quorum.own_address.as_ref()));
         quorum.peers.sort();
         quorum.peers.dedup();
     }
     Ok(quorum)
 }
 
-fn named(text: &str) -> Option<HostPort> {
-    HostPort::as_written(text).filter(|address| !address.host.is_empty() && address.port != 0)
+fn parse_peer_address(text: &str) -> Option<HostPort> {
+    HostPort::parse_verbatim(text).filter(|address| !address.host.is_empty() && address.port != 0)
 }

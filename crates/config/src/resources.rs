@@ -1,4 +1,4 @@
-//! Settings of groups and of subscriptions to clients' metrics: what may be set, in the words of Kafka's controller.
+//! Validates the settings of groups and of client metrics subscriptions, with the same rules as Kafka's controller.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::groups_config::ConsumerGroupsConfig;
 use crate::key::Key;
 use crate::settings::Settings;
 use crate::table;
-use crate::topic_config::inherited;
+use crate::topic_config::inherited_value;
 use crate::value::Value;
 
-/// Keys whose value two broker keys bound; an empty name bounds nothing.
+/// Group settings, each with the broker settings that give its minimum and maximum. An empty name means no bound.
 const BOUNDS: [(&str, &str, &str); 14] = [
     (
         "consumer.assignment.interval.ms",
@@ -58,14 +58,14 @@ const BOUNDS: [(&str, &str, &str); 14] = [
     ("streams.session.timeout.ms", "group.streams.min.session.timeout.ms", "group.streams.max.session.timeout.ms"),
 ];
 
-/// Session timeouts, and the heartbeat intervals they must exceed.
-const SESSIONS: [(&str, &str); 3] = [
+/// Pairs of a session timeout setting and the heartbeat interval setting that it must exceed.
+const SESSION_HEARTBEAT_PAIRS: [(&str, &str); 3] = [
     ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
     ("share.session.timeout.ms", "share.heartbeat.interval.ms"),
     ("streams.session.timeout.ms", "streams.heartbeat.interval.ms"),
 ];
 
-/// What a client may be picked by.
+/// The client attributes that a subscription's `match` setting can select on.
 const CLIENT_ATTRIBUTES: [&str; 7] = [
     "client_id",
     "client_instance_id",
@@ -76,10 +76,12 @@ const CLIENT_ATTRIBUTES: [&str; 7] = [
     "client_rack",
 ];
 
-/// Checks all of a group's own settings, as they would stand after a change.
+/// Validates the complete set of overrides that a group would have after a change.
 ///
 /// # Errors
-/// The first that is not allowed.
+///
+/// Returns an error for the first override that is unknown, invalid or outside the broker's bounds, or if a session
+/// timeout does not exceed its heartbeat interval.
 pub fn validate_group_overrides<'a>(
     broker: &Settings,
     overrides: impl Iterator<Item = (&'a str, &'a str)>,
@@ -87,79 +89,82 @@ pub fn validate_group_overrides<'a>(
     let overrides: BTreeMap<&str, &str> = overrides.collect();
     for (name, value) in &overrides {
         let row = table::group_key(name).ok_or_else(|| ResourceConfigError::UnknownGroupKey((*name).to_owned()))?;
-        parsed(row, value)?;
+        parse_value(row, value)?;
     }
-    for (key, least, most) in BOUNDS {
+    for (key, min_key, max_key) in BOUNDS {
         if !overrides.contains_key(key) {
             continue;
         }
         let value = group_int(broker, &overrides, key);
-        if !least.is_empty() && value < broker.int(least) {
-            return Err(ResourceConfigError::Less { key, than: least });
+        if !min_key.is_empty() && value < broker.int(min_key) {
+            return Err(ResourceConfigError::BelowMinimum { key, than: min_key });
         }
-        if !most.is_empty() && value > broker.int(most) {
-            return Err(ResourceConfigError::More { key, than: most });
+        if !max_key.is_empty() && value > broker.int(max_key) {
+            return Err(ResourceConfigError::AboveMaximum { key, than: max_key });
         }
     }
-    for (session, heartbeat) in SESSIONS {
-        let given = overrides.contains_key(session) || overrides.contains_key(heartbeat);
-        if given && group_int(broker, &overrides, session) <= group_int(broker, &overrides, heartbeat) {
-            return Err(ResourceConfigError::NotMore { key: session, than: heartbeat });
+    for (session, heartbeat) in SESSION_HEARTBEAT_PAIRS {
+        let is_overridden = overrides.contains_key(session) || overrides.contains_key(heartbeat);
+        if is_overridden && group_int(broker, &overrides, session) <= group_int(broker, &overrides, heartbeat) {
+            return Err(ResourceConfigError::SessionTimeoutTooShort { key: session, than: heartbeat });
         }
     }
     Ok(())
 }
 
-fn parsed(row: &Key, value: &str) -> Result<Value, ResourceConfigError> {
-    row.parse(value).map_err(|rejected| ResourceConfigError::InvalidValue {
+fn parse_value(row: &Key, value: &str) -> Result<Value, ResourceConfigError> {
+    row.parse(value).map_err(|error| ResourceConfigError::InvalidValue {
         key: row.name,
         value: value.to_owned(),
-        expected: rejected.0,
+        expected: error.0,
     })
 }
 
-/// A group's own value, or the broker's. Own values were checked when they were set.
+/// Returns the group's override of the int setting `name`, or else the inherited value. Returns 0 if `name` is not an
+/// int setting of groups.
 fn group_int(broker: &Settings, overrides: &BTreeMap<&str, &str>, name: &'static str) -> i32 {
     let Some(row) = table::group_key(name) else { return 0 };
-    let own = overrides.get(name).and_then(|text| row.parse(text).ok());
-    match own.or_else(|| inherited(broker, row)) {
+    let override_value = overrides.get(name).and_then(|text| row.parse(text).ok());
+    match override_value.or_else(|| inherited_value(broker, row)) {
         Some(Value::Int(value)) => value,
         _ => 0,
     }
 }
 
 impl ConsumerGroupsConfig {
-    /// What holds for one group: its own settings over these.
-    pub fn of_group<'a>(&self, overrides: impl Iterator<Item = (&'a str, &'a str)>) -> ConsumerGroupsConfig {
-        let mut own = self.clone();
+    /// Returns a copy of this configuration with a group's `overrides` applied.
+    pub fn with_overrides<'a>(&self, overrides: impl Iterator<Item = (&'a str, &'a str)>) -> ConsumerGroupsConfig {
+        let mut config = self.clone();
         for (name, value) in overrides {
             let value = table::group_key(name).and_then(|row| row.parse(value).ok());
             if let Some(Value::Int(value)) = value {
                 match name {
-                    "consumer.assignment.interval.ms" => own.assignment_interval_ms = value,
-                    "consumer.heartbeat.interval.ms" => own.heartbeat_interval_ms = value,
-                    "consumer.session.timeout.ms" => own.session_timeout_ms = value,
+                    "consumer.assignment.interval.ms" => config.assignment_interval_ms = value,
+                    "consumer.heartbeat.interval.ms" => config.heartbeat_interval_ms = value,
+                    "consumer.session.timeout.ms" => config.session_timeout_ms = value,
                     _ => {}
                 }
             }
         }
-        own
+        config
     }
 }
 
-/// Checks a subscription's settings, as they would stand after a change.
+/// Validates the complete set of settings that a client metrics subscription would have after a change.
 ///
 /// # Errors
-/// The first that is not allowed.
+///
+/// Returns an error for the first unknown setting, invalid value, out-of-range `interval.ms` or invalid `match`
+/// pattern.
 pub fn validate_client_metrics<'a>(
     overrides: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), ResourceConfigError> {
     for (name, value) in overrides {
         let row = table::client_metrics_key(name)
             .ok_or_else(|| ResourceConfigError::UnknownClientMetricsKey(name.to_owned()))?;
-        match (name, parsed(row, value)?) {
+        match (name, parse_value(row, value)?) {
             ("interval.ms", Value::Int(interval)) if !(100..=3_600_000).contains(&interval) => {
-                return Err(ResourceConfigError::Interval(interval));
+                return Err(ResourceConfigError::InvalidInterval(interval));
             }
             ("match", Value::List(patterns)) => check_patterns(&patterns)?,
             _ => {}
@@ -170,11 +175,11 @@ pub fn validate_client_metrics<'a>(
 
 fn check_patterns(patterns: &[String]) -> Result<(), ResourceConfigError> {
     for pattern in patterns {
-        let known = pattern.split_once('=').filter(|(name, expression)| {
+        let valid = pattern.split_once('=').filter(|(name, expression)| {
             CLIENT_ATTRIBUTES.contains(&name.trim()) && Regex::new(expression.trim()).is_ok()
         });
-        if known.is_none() {
-            return Err(ResourceConfigError::Pattern(pattern.clone()));
+        if valid.is_none() {
+            return Err(ResourceConfigError::InvalidPattern(pattern.clone()));
         }
     }
     Ok(())
@@ -189,9 +194,9 @@ mod tests {
     }
 
     #[test]
-    fn a_group_keeps_within_the_brokers_bounds() {
+    fn group_overrides_must_be_within_broker_bounds() {
         assert_eq!(group(&[("consumer.session.timeout.ms", "50000")]), Ok(()));
-        let refused = [
+        let cases = [
             (
                 ("consumer.session.timeout.ms", "1"),
                 "consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms",
@@ -202,24 +207,27 @@ mod tests {
             ),
             (("foo", "1"), "Unknown group config name: foo"),
         ];
-        for (given, text) in refused {
-            assert_eq!(group(&[given]), Err(text.to_owned()));
+        for (setting, text) in cases {
+            assert_eq!(group(&[setting]), Err(text.to_owned()));
         }
         assert!(group(&[("consumer.session.timeout.ms", "x")]).is_err());
         assert!(group(&[("share.auto.offset.reset", "x")]).is_err());
     }
 
     #[test]
-    fn a_groups_own_settings_win() {
+    fn group_overrides_take_precedence_over_broker_settings() {
         let settings = Settings::default();
-        let config = ConsumerGroupsConfig::resolve(&settings).expect("the defaults are valid");
-        let own =
-            config.of_group([("consumer.session.timeout.ms", "50000"), ("share.session.timeout.ms", "9")].into_iter());
-        assert_eq!((own.session_timeout_ms, own.heartbeat_interval_ms), (50_000, config.heartbeat_interval_ms));
+        let config = ConsumerGroupsConfig::resolve(&settings).expect("the defaults should be valid");
+        let effective = config
+            .with_overrides([("consumer.session.timeout.ms", "50000"), ("share.session.timeout.ms", "9")].into_iter());
+        assert_eq!(
+            (effective.session_timeout_ms, effective.heartbeat_interval_ms),
+            (50_000, config.heartbeat_interval_ms)
+        );
     }
 
     #[test]
-    fn a_subscription_is_checked_as_kafka_does() {
+    fn client_metrics_validation_matches_kafka() {
         let check = |key, value| validate_client_metrics([(key, value)].into_iter()).map_err(|e| e.to_string());
         assert_eq!(check("match", "client_software_name=.*,client_id=a.b"), Ok(()));
         assert_eq!(check("match", "x=y"), Err("Illegal client matching pattern: x=y".into()));

@@ -1,4 +1,4 @@
-//! How clients of a SASL listener prove who they are.
+//! Resolves the SASL settings of a listener, and the delegation token settings.
 
 use std::collections::BTreeMap;
 
@@ -6,44 +6,50 @@ use chronik_security::sasl::Mechanism;
 
 use crate::error::{ConfigError, ListenerError};
 use crate::jaas::LoginModule;
+use crate::listener_settings::ListenerSettings;
 use crate::oauth::{self, OAuthConfig};
-use crate::of_listener::OfListener;
 use crate::settings::Settings;
 use crate::value::{Password, Value};
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
-const JAAS: &str = "sasl.jaas.config";
-/// The option of Kafka's `PlainLoginModule` that has the password of a user begins so, and ends with the user's name.
-const PASSWORD_OF: &str = "user_";
+const MECHANISMS_KEY: &str = "sasl.enabled.mechanisms";
+const JAAS_KEY: &str = "sasl.jaas.config";
+/// Prefix of the `PlainLoginModule` options that define users, as in `user_alice="secret"`.
+const USER_OPTION_PREFIX: &str = "user_";
 
+/// The SASL settings of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslConfig {
-    /// At least one.
+    /// The enabled mechanisms. Never empty.
     pub mechanisms: Vec<Mechanism>,
-    /// Of the users of PLAIN, by name. Those of SCRAM are in the metadata.
+    /// Passwords of SASL/PLAIN users, by username. SCRAM credentials are stored in the metadata log instead.
     pub passwords: BTreeMap<String, Password>,
-    /// Whom the login module of SCRAM names: a user that exists from the first start on.
+    /// The username and password from the SCRAM login module, if any. This user exists from the broker's first start.
     pub login: Option<(String, Password)>,
-    /// There where OAUTHBEARER is offered.
+    /// Token validation settings, or `None` if OAUTHBEARER is not enabled.
     pub oauth: Option<OAuthConfig>,
-    /// `connections.max.reauth.ms`: how long a session lasts, of those mechanisms for which that is not for ever.
+    /// `connections.max.reauth.ms`: the maximum session lifetime for each mechanism (KIP-368). A mechanism without an
+    /// entry has no limit.
     pub max_reauth_ms: BTreeMap<Mechanism, u64>,
     /// `connection.failed.authentication.delay.ms`
     pub failed_authentication_delay_ms: u64,
-    /// `sasl.server.max.receive.size`: the most bytes of a request before somebody is let in.
+    /// `sasl.server.max.receive.size`: the maximum request size on an unauthenticated connection.
     pub max_receive_bytes: u32,
 }
 
-/// `delegation.token.*`
+/// The `delegation.token.*` settings (KIP-48).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationTokenConfig {
+    /// The secret that signs tokens. It must be the same on all brokers.
     pub secret_key: Password,
+    /// Time after which a token expires unless it is renewed.
     pub expiry_time_ms: i64,
+    /// Time from a token's creation after which it can no longer be renewed.
     pub max_lifetime_ms: i64,
+    /// Interval between removals of expired tokens.
     pub expiry_check_interval_ms: u64,
 }
 
-/// `None` without a secret key.
+/// Returns the delegation token settings, or `None` if `delegation.token.secret.key` is missing or blank.
 pub(crate) fn delegation_tokens(settings: &Settings) -> Option<DelegationTokenConfig> {
     let Some(Value::Password(secret_key)) = settings.value("delegation.token.secret.key") else { return None };
     (!secret_key.reveal().trim().is_empty()).then(|| DelegationTokenConfig {
@@ -54,13 +60,17 @@ pub(crate) fn delegation_tokens(settings: &Settings) -> Option<DelegationTokenCo
     })
 }
 
+/// Resolves the SASL settings of `listener`.
+///
 /// # Errors
-/// A mechanism is not offered, or nobody could use it.
-pub(crate) fn resolve(listener: &str, settings: &OfListener<'_>) -> Result<SaslConfig, ConfigError> {
-    let at = Box::new(settings.set_at(MECHANISMS));
+///
+/// Returns an error if no mechanism is enabled, if a mechanism is unsupported or lacks its settings (users for PLAIN, a
+/// JWKS URL for OAUTHBEARER), or if the JAAS or OAuth settings are invalid.
+pub(crate) fn resolve(listener: &str, settings: &ListenerSettings<'_>) -> Result<SaslConfig, ConfigError> {
+    let at = Box::new(settings.location(MECHANISMS_KEY));
     let mut mechanisms = Vec::new();
-    for name in settings.list(MECHANISMS) {
-        let mechanism = Mechanism::parse(&name).ok_or_else(|| ListenerError::Mechanism {
+    for name in settings.list(MECHANISMS_KEY) {
+        let mechanism = Mechanism::parse(&name).ok_or_else(|| ListenerError::UnsupportedMechanism {
             listener: listener.to_owned(),
             mechanism: name,
             at: at.clone(),
@@ -75,13 +85,13 @@ pub(crate) fn resolve(listener: &str, settings: &OfListener<'_>) -> Result<SaslC
         false => BTreeMap::new(),
     };
     let scram = mechanisms.iter().filter(|mechanism| mechanism.hash().is_some());
-    let logins = scram.map(|scram| login(settings, *scram)).collect::<Result<Vec<_>, _>>()?;
+    let logins = scram.map(|scram| login_credentials(settings, *scram)).collect::<Result<Vec<_>, _>>()?;
     let oauth = mechanisms.contains(&Mechanism::OAuthBearer).then(|| {
         let module = login_module(settings, Mechanism::OAuthBearer)?;
-        oauth::resolve(listener, &settings.of_mechanism(Mechanism::OAuthBearer), module)
+        oauth::resolve(listener, &settings.for_mechanism(Mechanism::OAuthBearer), module)
     });
     let max_reauth_ms = |mechanism: &Mechanism| {
-        let ms = settings.of_mechanism(*mechanism).long("connections.max.reauth.ms");
+        let ms = settings.for_mechanism(*mechanism).long("connections.max.reauth.ms");
         (ms > 0).then_some((*mechanism, ms.unsigned_abs()))
     };
     Ok(SaslConfig {
@@ -95,9 +105,9 @@ pub(crate) fn resolve(listener: &str, settings: &OfListener<'_>) -> Result<SaslC
     })
 }
 
-/// The user and password that the login module of a mechanism names.
-pub(crate) fn login(
-    settings: &OfListener<'_>,
+/// Returns the `username` and `password` options of the login module for `mechanism`, or `None` if either is missing.
+pub(crate) fn login_credentials(
+    settings: &ListenerSettings<'_>,
     mechanism: Mechanism,
 ) -> Result<Option<(String, Password)>, ConfigError> {
     let mut module = login_module(settings, mechanism)?;
@@ -105,26 +115,30 @@ pub(crate) fn login(
     Ok(option("username").zip(option("password").map(Password::new)))
 }
 
-/// Where Kafka looks for the login module of a mechanism, and where people put it.
-fn login_module(settings: &OfListener<'_>, mechanism: Mechanism) -> Result<Option<LoginModule>, ConfigError> {
-    let own = settings.of_mechanism(mechanism);
-    let Some(text) = own.password(JAAS) else { return Ok(None) };
-    let modules = LoginModule::parse_all(text.reveal()).map_err(|expected| own.invalid(JAAS, expected))?;
-    // Those for all of a listener may be of other mechanisms.
-    let is_for_all = own.name(JAAS) == settings.name(JAAS);
-    let possible = if is_for_all { &Mechanism::ALL[..] } else { &[mechanism] };
-    if !modules.iter().all(|module| possible.iter().any(|mechanism| module.is_of(*mechanism))) {
-        let expected = "Kafka's PlainLoginModule, ScramLoginModule or OAuthBearerLoginModule, as the mechanism has it";
-        return Err(own.invalid(JAAS, expected));
+/// Returns the login module for `mechanism` from the most specific `sasl.jaas.config` that is set: for the mechanism,
+/// for the listener, or for the whole broker.
+fn login_module(settings: &ListenerSettings<'_>, mechanism: Mechanism) -> Result<Option<LoginModule>, ConfigError> {
+    let mechanism_settings = settings.for_mechanism(mechanism);
+    let Some(text) = mechanism_settings.password(JAAS_KEY) else { return Ok(None) };
+    let modules = LoginModule::parse_all(text.reveal())
+        .map_err(|expected| mechanism_settings.invalid_value(JAAS_KEY, expected))?;
+    // A `sasl.jaas.config` without a mechanism prefix can also contain modules for other mechanisms.
+    let is_shared = mechanism_settings.effective_name(JAAS_KEY) == settings.effective_name(JAAS_KEY);
+    let allowed_mechanisms = if is_shared { &Mechanism::ALL[..] } else { &[mechanism] };
+    if !modules.iter().all(|module| allowed_mechanisms.iter().any(|mechanism| module.handles_mechanism(*mechanism))) {
+        let expected = "the Kafka login module that matches the SASL mechanism: PlainLoginModule, ScramLoginModule or \
+             OAuthBearerLoginModule";
+        return Err(mechanism_settings.invalid_value(JAAS_KEY, expected));
     }
-    Ok(modules.into_iter().find(|module| module.is_of(mechanism)))
+    Ok(modules.into_iter().find(|module| module.handles_mechanism(mechanism)))
 }
 
-fn passwords(listener: &str, settings: &OfListener<'_>) -> Result<BTreeMap<String, Password>, ConfigError> {
+fn passwords(listener: &str, settings: &ListenerSettings<'_>) -> Result<BTreeMap<String, Password>, ConfigError> {
     let module = login_module(settings, Mechanism::Plain)?;
     let options = module.map(|module| module.options).unwrap_or_default();
-    let of_user = |(key, password): (String, String)| Some((key.strip_prefix(PASSWORD_OF)?.to_owned(), password));
-    let users = options.into_iter().filter_map(of_user).filter(|(_, password)| !password.is_empty());
+    let parse_user =
+        |(key, password): (String, String)| Some((key.strip_prefix(USER_OPTION_PREFIX)?.to_owned(), password));
+    let users = options.into_iter().filter_map(parse_user).filter(|(_, password)| !password.is_empty());
     let passwords: BTreeMap<_, _> = users.map(|(user, password)| (user, Password::new(password))).collect();
     if passwords.is_empty() {
         return Err(ListenerError::NoPasswords { listener: listener.to_owned() }.into());

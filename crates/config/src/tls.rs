@@ -1,14 +1,14 @@
-//! What TLS needs, in Kafka's settings: of a listener here, and of clients there.
+//! Resolves Kafka's `ssl.*` settings for a listener. Clients use the same keystore, truststore and TLS version types.
 
 use std::path::PathBuf;
 
 use chronik_security::MappingRules;
 
 use crate::error::{ConfigError, ListenerError};
-use crate::of_listener::OfListener;
+use crate::listener_settings::ListenerSettings;
 use crate::value::{Password, Value};
 
-/// The cipher suites that are known here, by the names that Java has for them, the preferred first.
+/// The supported cipher suites, by their Java names, in order of preference.
 pub const CIPHER_SUITES: [&str; 9] = [
     "TLS_AES_256_GCM_SHA384",
     "TLS_AES_128_GCM_SHA256",
@@ -21,47 +21,58 @@ pub const CIPHER_SUITES: [&str; 9] = [
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// How a listener speaks TLS.
+/// The TLS settings of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// The key and the certificates that clients are shown.
+    /// The private key and certificate chain that the listener presents.
     pub keystore: Store,
-    /// Whom the certificates of clients have to be from, where they are asked for, and those of other nodes.
+    /// The trusted certificates that verify client certificates and the certificates of other nodes.
     pub truststore: Option<Store>,
+    /// Whether the listener requests or requires client certificates.
     pub client_auth: ClientAuth,
-    /// `ssl.endpoint.identification.algorithm`: whether another node's certificate has to name the host that was dialed.
-    pub checks_name: bool,
+    /// Whether another node's certificate must match the host name used to connect to it
+    /// (`ssl.endpoint.identification.algorithm`).
+    pub verify_hostname: bool,
+    /// The enabled TLS versions.
     pub versions: TlsVersions,
-    /// Some of [`CIPHER_SUITES`]; none: all of them.
+    /// `ssl.cipher.suites`. Empty enables all of [`CIPHER_SUITES`]. Otherwise at least one entry is supported, and
+    /// unsupported entries are ignored.
     pub cipher_suites: Vec<String>,
-    /// Whom a client's certificate stands for.
+    /// The rules that map a client certificate's subject to a principal (`ssl.principal.mapping.rules`).
     pub principals: MappingRules,
 }
 
-/// `ssl.client.auth`: whether a client shows a certificate.
+/// The `ssl.client.auth` setting: whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
+    /// The listener does not request a client certificate.
     None,
+    /// The listener requests a certificate but accepts clients without one.
     Requested,
+    /// The listener rejects clients without a trusted certificate.
     Required,
 }
 
-/// `ssl.enabled.protocols`, at least one.
+/// The TLS versions from `ssl.enabled.protocols`. At least one is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TlsVersions {
+    /// Whether TLS 1.2 is enabled.
     pub v1_2: bool,
+    /// Whether TLS 1.3 is enabled.
     pub v1_3: bool,
 }
 
 impl TlsVersions {
-    /// Reads Kafka's names.
+    /// Parses protocol names such as `TLSv1.3`. Returns `None` if a name is unknown or if neither TLS 1.2 nor TLS 1.3
+    /// is listed.
     pub fn parse<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<Self> {
         let mut versions = TlsVersions { v1_2: false, v1_3: false };
         for name in names {
             match name.trim() {
                 "TLSv1.2" => versions.v1_2 = true,
                 "TLSv1.3" => versions.v1_3 = true,
-                // Many files name them still. Java has them switched off as well.
+                // Many configurations still list these obsolete versions. Java disables them too, so they are skipped
+                // without an error.
                 "TLSv1" | "TLSv1.1" => {}
                 _ => return None,
             }
@@ -70,78 +81,93 @@ impl TlsVersions {
     }
 }
 
-/// Keys and certificates: a file, or text in PEM form within the settings.
+/// A keystore or truststore, given as a file or as inline PEM text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Store {
+    /// The file path or the PEM text.
     pub content: StoreContent,
-    /// Opens the file.
+    /// The password of the store file.
     pub password: Option<Password>,
-    /// Opens the key, where it has one of its own.
+    /// The password of the private key, if it is encrypted separately.
     pub key_password: Option<Password>,
 }
 
+/// The source of a keystore's or truststore's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreContent {
-    /// Which format it has, the file itself tells.
+    /// A JKS, PKCS12 or PEM file. The format is detected from the contents.
     File(PathBuf),
+    /// PEM text from the configuration, which is treated as a secret.
     Pem(Password),
 }
 
-/// A key that is not set as it should be.
+/// A missing or conflicting keystore or truststore setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrongStore {
+pub struct StoreConfigError {
+    /// Name of the setting.
     pub key: &'static str,
+    /// Description of the expected value.
     pub expected: &'static str,
 }
 
 impl Store {
-    /// What `ssl.keystore.*` and `ssl.key.password` say. `get` has the text of a key, or nothing.
+    /// Builds the keystore from `ssl.keystore.*` and `ssl.key.password`, or returns `None` if no keystore is
+    /// configured. `get` returns a setting's value, or `None` if it is not set.
     ///
     /// # Errors
-    /// Half of it is missing, or it is said twice.
-    pub fn keystore(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, WrongStore> {
+    ///
+    /// Returns an error if only one of the PEM key and certificate chain is set, or if both PEM text and a file are
+    /// set.
+    pub fn keystore(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, StoreConfigError> {
         let pem = match (get("ssl.keystore.key"), get("ssl.keystore.certificate.chain")) {
             (Some(key), Some(chain)) => Some(format!("{key}\n{chain}")),
             (None, None) => None,
             (Some(_), None) => {
-                return Err(WrongStore {
+                return Err(StoreConfigError {
                     key: "ssl.keystore.certificate.chain",
-                    expected: "the certificates of ssl.keystore.key",
+                    expected: "the PEM certificate chain for ssl.keystore.key",
                 });
             }
             (None, Some(_)) => {
-                return Err(WrongStore {
+                return Err(StoreConfigError {
                     key: "ssl.keystore.key",
-                    expected: "the key of ssl.keystore.certificate.chain",
+                    expected: "the PEM private key for ssl.keystore.certificate.chain",
                 });
             }
         };
         let key_password = get("ssl.key.password").map(Password::new);
-        let store = Store::one_of(pem, ["ssl.keystore.location", "ssl.keystore.password"], get)?;
+        let store = Store::from_pem_or_file(pem, ["ssl.keystore.location", "ssl.keystore.password"], get)?;
         Ok(store.map(|store| Store { key_password, ..store }))
     }
 
-    /// What `ssl.truststore.*` say, as [`Store::keystore`].
+    /// Builds the truststore from `ssl.truststore.*`, or returns `None` if no truststore is configured. `get` returns a
+    /// setting's value, or `None` if it is not set.
     ///
     /// # Errors
-    /// It is said twice.
-    pub fn truststore(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, WrongStore> {
-        Store::one_of(get("ssl.truststore.certificates"), ["ssl.truststore.location", "ssl.truststore.password"], get)
+    ///
+    /// Returns an error if both `ssl.truststore.certificates` and `ssl.truststore.location` are set.
+    pub fn truststore(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, StoreConfigError> {
+        Store::from_pem_or_file(
+            get("ssl.truststore.certificates"),
+            ["ssl.truststore.location", "ssl.truststore.password"],
+            get,
+        )
     }
 
-    fn one_of(
+    fn from_pem_or_file(
         pem: Option<String>,
         [location, password]: [&'static str; 2],
         get: impl Fn(&str) -> Option<String>,
-    ) -> Result<Option<Self>, WrongStore> {
+    ) -> Result<Option<Self>, StoreConfigError> {
         let content = match (pem, get(location)) {
             (None, None) => return Ok(None),
             (Some(pem), None) => StoreContent::Pem(Password::new(pem)),
             (None, Some(path)) => StoreContent::File(PathBuf::from(path)),
             (Some(_), Some(_)) => {
-                return Err(WrongStore {
+                return Err(StoreConfigError {
                     key: location,
-                    expected: "nothing, where certificates are in the settings themselves",
+                    expected: "no file location, because inline PEM certificates are also configured; use only one of the \
+                         two",
                 });
             }
         };
@@ -149,40 +175,52 @@ impl Store {
     }
 }
 
+/// Resolves the TLS settings of `listener`.
+///
 /// # Errors
-/// There is no certificate, or something is asked for that is not known here.
-pub(crate) fn resolve(listener: &str, has_sasl: bool, settings: &OfListener<'_>) -> Result<TlsConfig, ConfigError> {
+///
+/// Returns an error if the keystore is missing or inconsistent, if client authentication has no truststore, or if the
+/// TLS versions, cipher suites or principal mapping rules are invalid.
+pub(crate) fn resolve(
+    listener: &str,
+    has_sasl: bool,
+    settings: &ListenerSettings<'_>,
+) -> Result<TlsConfig, ConfigError> {
     let get = |key: &str| match settings.value(key) {
         Some(Value::Password(_)) => settings.password(key).map(|password| password.reveal().to_owned()),
         _ => settings.text(key),
     };
-    let wrong = |wrong: WrongStore| settings.invalid(wrong.key, wrong.expected);
+    let invalid_store = |error: StoreConfigError| settings.invalid_value(error.key, error.expected);
     let no_certificate = || ListenerError::NoCertificate { listener: listener.to_owned() };
-    let keystore = Store::keystore(get).map_err(wrong)?.ok_or_else(no_certificate)?;
-    // Clients that say who they are by SASL need a certificate as well only where that is set for their listener (KIP-684).
-    let is_for_all = settings.name("ssl.client.auth") == "ssl.client.auth";
+    let keystore = Store::keystore(get).map_err(invalid_store)?.ok_or_else(no_certificate)?;
+    // A SASL_SSL listener requests client certificates only if `ssl.client.auth` is set with the listener's prefix
+    // (KIP-684).
+    let is_broker_wide = settings.effective_name("ssl.client.auth") == "ssl.client.auth";
     let client_auth = match settings.text("ssl.client.auth").as_deref() {
-        _ if has_sasl && is_for_all => ClientAuth::None,
+        _ if has_sasl && is_broker_wide => ClientAuth::None,
         Some("required") => ClientAuth::Required,
         Some("requested") => ClientAuth::Requested,
         _ => ClientAuth::None,
     };
-    let truststore = Store::truststore(get).map_err(wrong)?;
+    let truststore = Store::truststore(get).map_err(invalid_store)?;
     if truststore.is_none() && client_auth != ClientAuth::None {
-        let at = settings.set_at("ssl.client.auth").into();
-        return Err(ListenerError::NobodyTrusted { listener: listener.to_owned(), at }.into());
+        let at = settings.location("ssl.client.auth").into();
+        return Err(ListenerError::NoTruststore { listener: listener.to_owned(), at }.into());
     }
     let versions = settings.list("ssl.enabled.protocols");
     let versions = TlsVersions::parse(versions.iter().map(String::as_str))
-        .ok_or_else(|| settings.invalid("ssl.enabled.protocols", "TLSv1.2, TLSv1.3 or both"))?;
+        .ok_or_else(|| settings.invalid_value("ssl.enabled.protocols", "TLSv1.2, TLSv1.3 or both"))?;
     let cipher_suites = settings.list("ssl.cipher.suites");
-    // Lists that people keep have older ones too, which are not offered.
+    // Existing configurations often include obsolete cipher suites, so one supported suite is enough.
     if !cipher_suites.is_empty() && !cipher_suites.iter().any(|name| CIPHER_SUITES.contains(&name.as_str())) {
-        return Err(settings.invalid("ssl.cipher.suites", &format!("nothing, or some of {}", CIPHER_SUITES.join(", "))));
+        return Err(settings.invalid_value(
+            "ssl.cipher.suites",
+            &format!("an empty list, or at least one of {}", CIPHER_SUITES.join(", ")),
+        ));
     }
     let rules = settings.text("ssl.principal.mapping.rules").unwrap_or_default();
     let principals = MappingRules::parse(&rules)
-        .map_err(|expected| settings.invalid("ssl.principal.mapping.rules", &expected.to_string()))?;
-    let checks_name = settings.text("ssl.endpoint.identification.algorithm").is_some();
-    Ok(TlsConfig { keystore, truststore, client_auth, checks_name, versions, cipher_suites, principals })
+        .map_err(|expected| settings.invalid_value("ssl.principal.mapping.rules", &expected.to_string()))?;
+    let verify_hostname = settings.text("ssl.endpoint.identification.algorithm").is_some();
+    Ok(TlsConfig { keystore, truststore, client_auth, verify_hostname, versions, cipher_suites, principals })
 }

@@ -1,31 +1,39 @@
-//! A topic's settings, typed: its own values over the broker's over the defaults.
+//! The typed topic configuration and its validation. A topic override takes precedence over the broker's setting, which
+//! takes precedence over the default.
 
 use std::collections::BTreeMap;
 
 use crate::broker_config::FlushMode;
 use crate::error::TopicConfigError;
 use crate::key::Key;
-use crate::nearest::nearest;
 use crate::settings::Settings;
+use crate::suggestion::closest_match;
 use crate::table;
 use crate::value::Value;
 
-/// `cleanup.policy`. Neither: nothing is ever removed.
+/// The `cleanup.policy` setting. If both flags are false, records are kept indefinitely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
+    /// Whether segments are deleted when they exceed the retention limits.
     pub delete: bool,
+    /// Whether the log is compacted.
     pub compact: bool,
 }
 
-/// `compression.type`
+/// The `compression.type` setting: the codec with which the broker stores batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompressionType {
-    /// Batches are kept as the producer compressed them.
+    /// Keep the codec that the producer used.
     Producer,
+    /// Store batches uncompressed.
     Uncompressed,
+    /// Store batches compressed with gzip.
     Gzip,
+    /// Store batches compressed with Snappy.
     Snappy,
+    /// Store batches compressed with LZ4.
     Lz4,
+    /// Store batches compressed with Zstandard.
     Zstd,
 }
 
@@ -42,105 +50,124 @@ impl CompressionType {
     }
 }
 
-/// `message.timestamp.type`
+/// The `message.timestamp.type` setting: the source of record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
+    /// The timestamp that the producer set.
     CreateTime,
+    /// The broker's time when it appends the batch.
     LogAppendTime,
 }
 
-/// What one topic's partitions go by. Fields are named after their keys; the unit is the end of the name, and a ratio has
-/// none.
+/// The effective configuration of a topic. Each field is named after its setting.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
+    /// Whether the log is subject to retention, compaction or both.
     pub cleanup_policy: CleanupPolicy,
+    /// The codec with which batches are stored.
     pub compression_type: CompressionType,
-    /// 1 to 9, or -1 for the codec's default.
+    /// The gzip level for batches that the broker compresses: 1 to 9, or -1 for the codec's default.
     pub compression_gzip_level: i32,
+    /// The zstd level for batches that the broker compresses.
     pub compression_zstd_level: i32,
+    /// Time for which compaction keeps tombstones.
     pub delete_retention_ms: i64,
+    /// Whether batches are flushed before they are acknowledged.
     pub flush_mode: FlushMode,
-    /// `*`, or partition:broker pairs.
+    /// Replicas that are throttled as followers: `partition:broker` pairs, or `*` for all.
     pub follower_replication_throttled_replicas: Vec<String>,
+    /// Replicas that are throttled as leaders: `partition:broker` pairs, or `*` for all.
     pub leader_replication_throttled_replicas: Vec<String>,
+    /// Amount of log data between two index entries.
     pub index_interval_bytes: u32,
+    /// Maximum time before a record becomes eligible for compaction.
     pub max_compaction_lag_ms: i64,
-    /// The largest batch as it is stored, header included.
+    /// Maximum size of a record batch after compression, including its header.
     pub max_message_bytes: u32,
+    /// The source of record timestamps.
     pub message_timestamp_type: TimestampType,
+    /// Maximum time by which a `CreateTime` timestamp can be behind the broker's clock.
     pub message_timestamp_before_max_ms: i64,
+    /// Maximum time by which a `CreateTime` timestamp can be ahead of the broker's clock.
     pub message_timestamp_after_max_ms: i64,
-    /// From 0 to 1.
+    /// The uncompacted fraction of a log, from 0 to 1, at which the log becomes eligible for compaction.
     pub min_cleanable_dirty_ratio: f64,
+    /// Minimum age of a record before compaction can remove it.
     pub min_compaction_lag_ms: i64,
+    /// Minimum ISR size for accepting `acks=all` writes.
     pub min_insync_replicas: i32,
-    /// Per partition; -1 = no limit.
+    /// The size limit of each partition, or -1 for no limit.
     pub retention_bytes: i64,
-    /// -1 = no limit.
+    /// The retention time, or -1 for no limit.
     pub retention_ms: i64,
+    /// Size at which the active segment is rolled.
     pub segment_bytes: u32,
+    /// Maximum size of a segment's index. A full index rolls the segment.
     pub segment_index_bytes: u32,
+    /// Maximum random amount subtracted from `segment_ms`.
     pub segment_jitter_ms: i64,
+    /// Age at which the active segment is rolled.
     pub segment_ms: i64,
+    /// Whether an out-of-sync replica can become leader, at the risk of data loss.
     pub unclean_leader_election_enable: bool,
 }
 
 impl TopicConfig {
-    /// The topic's effective values. Overrides were checked when they were set; one that this table does not know or
-    /// refuses (written by a newer broker) is passed over, so that the value below it counts.
+    /// Computes the effective configuration from the broker's settings and the topic's `overrides`. Skips unknown or
+    /// invalid overrides, which a newer version may have written, and uses the inherited value instead.
     pub fn resolve<'a>(broker: &Settings, overrides: impl Iterator<Item = (&'a str, &'a str)>) -> TopicConfig {
         let overrides: BTreeMap<&str, &str> = overrides.collect();
-        let of = Resolver { broker, overrides };
-        let policy = of.list("cleanup.policy");
+        let resolver = Resolver { broker, overrides };
+        let policy = resolver.list("cleanup.policy");
         TopicConfig {
             cleanup_policy: CleanupPolicy {
                 delete: policy.iter().any(|word| word == "delete"),
                 compact: policy.iter().any(|word| word == "compact"),
             },
-            compression_type: CompressionType::parse(&of.text("compression.type")),
-            compression_gzip_level: of.int("compression.gzip.level"),
-            compression_zstd_level: of.int("compression.zstd.level"),
-            delete_retention_ms: of.long("delete.retention.ms"),
-            flush_mode: FlushMode::parse(&of.text("flush.mode")),
-            follower_replication_throttled_replicas: of.list("follower.replication.throttled.replicas"),
-            leader_replication_throttled_replicas: of.list("leader.replication.throttled.replicas"),
-            index_interval_bytes: of.size("index.interval.bytes"),
-            max_compaction_lag_ms: of.long("max.compaction.lag.ms"),
-            max_message_bytes: of.size("max.message.bytes"),
-            message_timestamp_type: match of.text("message.timestamp.type").as_str() {
+            compression_type: CompressionType::parse(&resolver.text("compression.type")),
+            compression_gzip_level: resolver.int("compression.gzip.level"),
+            compression_zstd_level: resolver.int("compression.zstd.level"),
+            delete_retention_ms: resolver.long("delete.retention.ms"),
+            flush_mode: FlushMode::parse(&resolver.text("flush.mode")),
+            follower_replication_throttled_replicas: resolver.list("follower.replication.throttled.replicas"),
+            leader_replication_throttled_replicas: resolver.list("leader.replication.throttled.replicas"),
+            index_interval_bytes: resolver.size("index.interval.bytes"),
+            max_compaction_lag_ms: resolver.long("max.compaction.lag.ms"),
+            max_message_bytes: resolver.size("max.message.bytes"),
+            message_timestamp_type: match resolver.text("message.timestamp.type").as_str() {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
-            message_timestamp_before_max_ms: of.long("message.timestamp.before.max.ms"),
-            message_timestamp_after_max_ms: of.long("message.timestamp.after.max.ms"),
-            min_cleanable_dirty_ratio: of.ratio("min.cleanable.dirty.ratio"),
-            min_compaction_lag_ms: of.long("min.compaction.lag.ms"),
-            min_insync_replicas: of.int("min.insync.replicas"),
-            retention_bytes: of.long("retention.bytes").max(-1),
-            retention_ms: of.long("retention.ms").max(-1),
-            segment_bytes: of.segment_bytes(),
-            segment_index_bytes: of.size("segment.index.bytes"),
-            segment_jitter_ms: of.long("segment.jitter.ms"),
-            segment_ms: of.long("segment.ms"),
-            unclean_leader_election_enable: of.value("unclean.leader.election.enable") == Value::Boolean(true),
+            message_timestamp_before_max_ms: resolver.long("message.timestamp.before.max.ms"),
+            message_timestamp_after_max_ms: resolver.long("message.timestamp.after.max.ms"),
+            min_cleanable_dirty_ratio: resolver.ratio("min.cleanable.dirty.ratio"),
+            min_compaction_lag_ms: resolver.long("min.compaction.lag.ms"),
+            min_insync_replicas: resolver.int("min.insync.replicas"),
+            retention_bytes: resolver.long("retention.bytes").max(-1),
+            retention_ms: resolver.long("retention.ms").max(-1),
+            segment_bytes: resolver.segment_bytes(),
+            segment_index_bytes: resolver.size("segment.index.bytes"),
+            segment_jitter_ms: resolver.long("segment.jitter.ms"),
+            segment_ms: resolver.long("segment.ms"),
+            unclean_leader_election_enable: resolver.value("unclean.leader.election.enable") == Value::Boolean(true),
         }
     }
 }
 
 impl TopicConfig {
-    /// Whether a broker is to fetch a partition no faster than its `follower.replication.throttled.rate`.
+    /// Returns whether `follower.replication.throttled.rate` applies when `broker` fetches `partition` as a follower.
     pub fn throttles_follower(&self, partition: i32, broker: i32) -> bool {
-        names(&self.follower_replication_throttled_replicas, partition, broker)
+        contains_replica(&self.follower_replication_throttled_replicas, partition, broker)
     }
 
-    /// Whether a broker that leads a partition is to send it to others no faster than its `leader.replication.throttled.rate`.
+    /// Returns whether `leader.replication.throttled.rate` applies when `broker` serves `partition` to followers.
     pub fn throttles_leader(&self, partition: i32, broker: i32) -> bool {
-        names(&self.leader_replication_throttled_replicas, partition, broker)
+        contains_replica(&self.leader_replication_throttled_replicas, partition, broker)
     }
 }
 
-/// Whether a list of throttled replicas has that of a broker.
-fn names(replicas: &[String], partition: i32, broker: i32) -> bool {
+/// Returns whether the throttled replica list `replicas` includes the replica of `partition` on `broker`.
+fn contains_replica(replicas: &[String], partition: i32, broker: i32) -> bool {
     replicas.iter().any(|replica| replica == "*" || *replica == format!("{partition}:{broker}"))
 }
 
@@ -151,12 +178,13 @@ struct Resolver<'a> {
 
 impl Resolver<'_> {
     fn value(&self, name: &'static str) -> Value {
-        let key = table::topic_key(name).expect("every name read here has a row (tested by resolving the defaults)");
-        let own = self.overrides.get(name).and_then(|text| key.parse(text).ok());
-        own.or_else(|| inherited(self.broker, key)).expect("every topic key read here has a default (tested)")
+        let key = table::topic_key(name).expect("the topic setting should be in the settings table");
+        let override_value = self.overrides.get(name).and_then(|text| key.parse(text).ok());
+        override_value.or_else(|| inherited_value(self.broker, key)).expect("the topic setting should have a default")
     }
 
-    /// Kafka's own tests make small segments with the internal key, which may go below the public one's least.
+    /// Returns `internal.segment.bytes` if it is valid, or else `segment.bytes`. Kafka's tests use the internal setting
+    /// to create segments below the 1 MiB minimum of `segment.bytes`.
     fn segment_bytes(&self) -> u32 {
         let internal = self.overrides.get("internal.segment.bytes").and_then(|text| text.trim().parse().ok());
         internal.filter(|bytes| *bytes > 0 && *bytes <= i32::MAX as u32).unwrap_or_else(|| self.size("segment.bytes"))
@@ -178,35 +206,35 @@ impl Resolver<'_> {
             Value::Int(value) => value.into(),
             Value::Short(value) => value.into(),
             Value::Long(value) => value,
-            other => panic!("the table's row of {name} should be an integer, found {other:?}"),
+            other => panic!("setting {name} should be an integer, found {other:?}"),
         }
     }
 
     fn ratio(&self, name: &'static str) -> f64 {
         match self.value(name) {
             Value::Double(value) => value,
-            other => panic!("the table's row of {name} should be a number with a fraction, found {other:?}"),
+            other => panic!("setting {name} should be a double, found {other:?}"),
         }
     }
 
     fn int(&self, name: &'static str) -> i32 {
-        i32::try_from(self.long(name)).expect("the key is an int in the table (tested)")
+        i32::try_from(self.long(name)).expect("the setting should have type int")
     }
 
     fn size(&self, name: &'static str) -> u32 {
-        u32::try_from(self.long(name)).expect("the row's validator excludes negative values (tested)")
+        u32::try_from(self.long(name)).expect("the setting's validator should reject negative values")
     }
 }
 
-/// The value a topic has where it sets none itself: of the first of its broker keys that is set or has a default, in the
-/// topic key's unit; else the topic key's default.
-pub(crate) fn inherited(broker: &Settings, key: &Key) -> Option<Value> {
-    let from = |name: &&'static str| broker.value(name).map(|value| in_topic_unit(name, value));
+/// Returns the value of `key` for a topic or group that does not override it. This is the first broker synonym that has
+/// a value, converted to the unit of `key`, or else the default of `key`.
+pub(crate) fn inherited_value(broker: &Settings, key: &Key) -> Option<Value> {
+    let from = |name: &&'static str| broker.value(name).map(|value| to_topic_unit(name, value));
     key.synonyms.iter().find_map(from).or_else(|| key.default_value())
 }
 
-/// Hours and minutes as milliseconds; everything else as it is.
-pub(crate) fn in_topic_unit(broker_key: &str, value: Value) -> Value {
+/// Converts the value of a `*.hours` or `*.minutes` broker setting to milliseconds. Returns other values unchanged.
+pub(crate) fn to_topic_unit(broker_key: &str, value: Value) -> Value {
     let factor = match broker_key.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,
@@ -218,20 +246,21 @@ pub(crate) fn in_topic_unit(broker_key: &str, value: Value) -> Value {
     }
 }
 
-/// Checks one key and value as CreateTopics and (Incremental)AlterConfigs receive them. Retired keys pass whatever their
-/// value.
+/// Validates one topic setting from a CreateTopics, AlterConfigs or IncrementalAlterConfigs request. A setting that
+/// Kafka has removed is accepted with any value.
 ///
 /// # Errors
-/// [`TopicConfigError`], all of which are Kafka's INVALID_CONFIG.
+///
+/// Returns an error if the setting is unknown, if the value is invalid, or if it enables tiered storage.
 pub fn validate_topic_config(key: &str, value: &str) -> Result<(), TopicConfigError> {
     let Some(row) = table::topic_key(key) else {
-        let names = table::TOPIC_KEYS.iter().filter(|key| key.public()).map(|key| key.name);
-        return Err(TopicConfigError::UnknownKey { key: key.to_owned(), nearest: nearest(key, names) });
+        let names = table::TOPIC_KEYS.iter().filter(|key| key.is_public()).map(|key| key.name);
+        return Err(TopicConfigError::UnknownKey { key: key.to_owned(), nearest: closest_match(key, names) });
     };
-    let parsed = row.parse(value).map_err(|rejected| TopicConfigError::InvalidValue {
+    let parsed = row.parse(value).map_err(|error| TopicConfigError::InvalidValue {
         key: key.to_owned(),
         value: value.to_owned(),
-        expected: rejected.0,
+        expected: error.0,
     })?;
     if row.name == "remote.storage.enable" && parsed == Value::Boolean(true) {
         return Err(TopicConfigError::NoTieredStorage);
@@ -239,10 +268,11 @@ pub fn validate_topic_config(key: &str, value: &str) -> Result<(), TopicConfigEr
     Ok(())
 }
 
-/// Checks all of a topic's own settings, each and against each other, as they would stand after a change.
+/// Validates the complete set of overrides that a topic would have after a change.
 ///
 /// # Errors
-/// The first that is not allowed.
+///
+/// Returns an error for the first invalid override, or if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`.
 pub fn validate_topic_overrides<'a>(
     broker: &Settings,
     overrides: impl Iterator<Item = (&'a str, &'a str)> + Clone,
@@ -264,9 +294,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_follow_the_topic_key() {
-        assert_eq!(in_topic_unit("log.retention.hours", Value::Int(168)), Value::Long(604_800_000));
-        assert_eq!(in_topic_unit("log.retention.minutes", Value::Int(2)), Value::Long(120_000));
-        assert_eq!(in_topic_unit("log.retention.ms", Value::Long(5)), Value::Long(5));
+    fn hours_and_minutes_are_converted_to_milliseconds() {
+        assert_eq!(to_topic_unit("log.retention.hours", Value::Int(168)), Value::Long(604_800_000));
+        assert_eq!(to_topic_unit("log.retention.minutes", Value::Int(2)), Value::Long(120_000));
+        assert_eq!(to_topic_unit("log.retention.ms", Value::Long(5)), Value::Long(5));
     }
 }

@@ -1,21 +1,28 @@
-//! Text to typed values, by the rules of a table row.
+//! Parses and validates setting values according to their type and validator.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::key::{Key, Kind, Validator};
+use crate::key::{ConfigType, Key, Validator};
 
-/// A checked value. `Display` writes it as DescribeConfigs does (Kafka's `ConfigDef.convertToString`).
+/// A validated setting value. `Display` formats it for DescribeConfigs, like Kafka's `ConfigDef.convertToString`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
+    /// A boolean.
     Boolean(bool),
+    /// A 32-bit integer.
     Int(i32),
+    /// A 16-bit integer.
     Short(i16),
+    /// A 64-bit integer.
     Long(i64),
+    /// A finite floating-point number.
     Double(f64),
-    /// Strings and class names.
+    /// A string or a Java class name.
     Text(String),
+    /// A secret, which displays as `[hidden]`.
     Password(Password),
+    /// The trimmed elements of a comma-separated list.
     List(Vec<String>),
 }
 
@@ -34,19 +41,20 @@ impl fmt::Display for Value {
     }
 }
 
-/// Stands for a sensitive value wherever one might be printed.
+/// The placeholder that is printed instead of a sensitive value.
 pub(crate) const HIDDEN: &str = "[hidden]";
 
-/// A secret that neither `Display` nor `Debug` prints.
+/// A secret string. Its `Debug` output is `[hidden]`, and it does not implement `Display`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(String);
 
 impl Password {
+    /// Wraps `secret` so that it is not printed by accident.
     pub fn new(secret: String) -> Self {
         Password(secret)
     }
 
-    /// The secret itself.
+    /// Returns the secret in cleartext.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -58,7 +66,8 @@ impl fmt::Debug for Password {
     }
 }
 
-/// As Java's `Double.toString`: plain between a thousandth and ten million, else with an exponent.
+/// Formats `value` like Java's `Double.toString`: in decimal notation for zero and for magnitudes from 0.001 up to
+/// 10,000,000 (exclusive), and in scientific notation otherwise.
 fn java_double(value: f64) -> String {
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
         return format!("{value:?}");
@@ -70,35 +79,35 @@ fn java_double(value: f64) -> String {
     }
 }
 
-/// What a value should have been: the end of the sentence "expected …".
+/// The error for an invalid value. It contains a description of the valid values, worded to follow "expected".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Rejected(pub String);
+pub struct ParseValueError(pub String);
 
-pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, Rejected> {
-    let mut value = typed(key.kind, text).ok_or_else(|| Rejected(allowed(key)))?;
+pub(crate) fn parse(key: &Key, text: &str) -> Result<Value, ParseValueError> {
+    let mut value = parse_as_type(key.config_type, text).ok_or_else(|| ParseValueError(valid_values(key)))?;
     if let Value::List(parts) = &mut value
         && !matches!(key.validator, Validator::Any)
     {
-        drop_repeats(parts);
+        remove_duplicates(parts);
     }
-    if satisfies(&key.validator, &value) { Ok(value) } else { Err(Rejected(allowed(key))) }
+    if satisfies(&key.validator, &value) { Ok(value) } else { Err(ParseValueError(valid_values(key))) }
 }
 
-fn typed(kind: Kind, text: &str) -> Option<Value> {
+fn parse_as_type(config_type: ConfigType, text: &str) -> Option<Value> {
     let trimmed = text.trim();
-    match kind {
-        Kind::Boolean if trimmed.eq_ignore_ascii_case("true") => Some(Value::Boolean(true)),
-        Kind::Boolean if trimmed.eq_ignore_ascii_case("false") => Some(Value::Boolean(false)),
-        Kind::Boolean => None,
-        Kind::Int => trimmed.parse().ok().map(Value::Int),
-        Kind::Short => trimmed.parse().ok().map(Value::Short),
-        Kind::Long => trimmed.parse().ok().map(Value::Long),
-        Kind::Double => trimmed.parse().ok().filter(|v: &f64| v.is_finite()).map(Value::Double),
-        Kind::String | Kind::Class => Some(Value::Text(trimmed.to_owned())),
-        Kind::Password => Some(Value::Password(Password(text.to_owned()))),
-        Kind::List if trimmed.is_empty() => Some(Value::List(Vec::new())),
-        Kind::List => Some(Value::List(trimmed.split(',').map(|part| part.trim().to_owned()).collect())),
+    match config_type {
+        ConfigType::Boolean if trimmed.eq_ignore_ascii_case("true") => Some(Value::Boolean(true)),
+        ConfigType::Boolean if trimmed.eq_ignore_ascii_case("false") => Some(Value::Boolean(false)),
+        ConfigType::Boolean => None,
+        ConfigType::Int => trimmed.parse().ok().map(Value::Int),
+        ConfigType::Short => trimmed.parse().ok().map(Value::Short),
+        ConfigType::Long => trimmed.parse().ok().map(Value::Long),
+        ConfigType::Double => trimmed.parse().ok().filter(|v: &f64| v.is_finite()).map(Value::Double),
+        ConfigType::String | ConfigType::Class => Some(Value::Text(trimmed.to_owned())),
+        ConfigType::Password => Some(Value::Password(Password(text.to_owned()))),
+        ConfigType::List if trimmed.is_empty() => Some(Value::List(Vec::new())),
+        ConfigType::List => Some(Value::List(trimmed.split(',').map(|part| part.trim().to_owned()).collect())),
     }
 }
 
@@ -127,53 +136,53 @@ fn satisfies(validator: &Validator, value: &Value) -> bool {
         }
         (Validator::Distinct, Value::List(v)) => v.iter().all(|part| !part.is_empty()),
         (Validator::NotEmpty, Value::Text(v)) => !v.is_empty(),
-        (Validator::ThrottledReplicas, Value::List(v)) => throttled_replicas(v),
+        (Validator::ThrottledReplicas, Value::List(v)) => is_valid_replica_list(v),
         _ => false,
     }
 }
 
-/// Kafka counts a repeated element once (KIP-1161).
-fn drop_repeats(parts: &mut Vec<String>) {
+/// Removes duplicate list elements and keeps the first occurrence, as Kafka does (KIP-1161).
+fn remove_duplicates(parts: &mut Vec<String>) {
     let mut seen = BTreeSet::new();
     parts.retain(|part| seen.insert(part.clone()));
 }
 
-fn throttled_replicas(parts: &[String]) -> bool {
+fn is_valid_replica_list(parts: &[String]) -> bool {
     let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     parts == ["*"] || parts.iter().all(|pair| pair.split_once(':').is_some_and(|(p, b)| number(p) && number(b)))
 }
 
-fn largest(kind: Kind) -> i64 {
-    match kind {
-        Kind::Int => i32::MAX.into(),
-        Kind::Short => i16::MAX.into(),
+fn max_value(config_type: ConfigType) -> i64 {
+    match config_type {
+        ConfigType::Int => i32::MAX.into(),
+        ConfigType::Short => i16::MAX.into(),
         _ => i64::MAX,
     }
 }
 
-/// What the key allows, as a phrase for messages and the reference page.
-pub fn allowed(key: &Key) -> String {
-    let quoted = |words: &[&str]| words.join(", ");
-    let any = match key.kind {
-        Kind::Boolean => "true or false".to_owned(),
-        Kind::Int => format!("a whole number from {} to {}", i32::MIN, i32::MAX),
-        Kind::Short => format!("a whole number from {} to {}", i16::MIN, i16::MAX),
-        Kind::Long => format!("a whole number from {} to {}", i64::MIN, i64::MAX),
-        Kind::Double => "a number".to_owned(),
-        Kind::List => "a list separated by commas".to_owned(),
-        Kind::String | Kind::Class | Kind::Password => "text".to_owned(),
+/// Returns a phrase that describes the valid values of `key`, for error messages and the configuration reference.
+pub fn valid_values(key: &Key) -> String {
+    let joined = |words: &[&str]| words.join(", ");
+    let any = match key.config_type {
+        ConfigType::Boolean => "true or false".to_owned(),
+        ConfigType::Int => format!("an integer from {} to {}", i32::MIN, i32::MAX),
+        ConfigType::Short => format!("an integer from {} to {}", i16::MIN, i16::MAX),
+        ConfigType::Long => format!("an integer from {} to {}", i64::MIN, i64::MAX),
+        ConfigType::Double => "a number".to_owned(),
+        ConfigType::List => "a comma-separated list".to_owned(),
+        ConfigType::String | ConfigType::Class | ConfigType::Password => "any string".to_owned(),
     };
     match key.validator {
         Validator::Any => any,
-        Validator::AtLeast(low) => format!("a whole number from {low} to {}", largest(key.kind)),
-        Validator::Between(low, high) => format!("a whole number from {low} to {high}"),
-        Validator::BetweenOr(low, high, other) => format!("a whole number from {low} to {high}, or {other}"),
+        Validator::AtLeast(low) => format!("an integer from {low} to {}", max_value(key.config_type)),
+        Validator::Between(low, high) => format!("an integer from {low} to {high}"),
+        Validator::BetweenOr(low, high, other) => format!("an integer from {low} to {high}, or {other}"),
         Validator::Fraction(low, high) => format!("a number from {low} to {high}"),
-        Validator::OneOf(words) | Validator::OneOfAnyCase(words) => format!("one of {}", quoted(words)),
-        Validator::ListOf(words) => format!("a list of {}", quoted(words)),
-        Validator::SomeOf(words) => format!("a list of at least one of {}", quoted(words)),
-        Validator::Distinct => "a list separated by commas, without empty parts".to_owned(),
-        Validator::NotEmpty => "text that is not empty".to_owned(),
-        Validator::ThrottledReplicas => "'*' or a list of partition:broker".to_owned(),
+        Validator::OneOf(words) | Validator::OneOfAnyCase(words) => format!("one of {}", joined(words)),
+        Validator::ListOf(words) => format!("a comma-separated list of zero or more of {}", joined(words)),
+        Validator::SomeOf(words) => format!("a comma-separated list of one or more of {}", joined(words)),
+        Validator::Distinct => "a comma-separated list with no empty elements".to_owned(),
+        Validator::NotEmpty => "a non-empty string".to_owned(),
+        Validator::ThrottledReplicas => "'*' or a comma-separated list of partition:broker pairs".to_owned(),
     }
 }

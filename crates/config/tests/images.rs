@@ -1,4 +1,5 @@
-//! Settings as people give them to images of Kafka: what is open there is served here, and what is protected there is refused.
+//! Tests environment variables that are commonly used with Kafka container images. Unsecured configurations must start,
+//! and security settings that Chronik cannot enforce must be rejected.
 
 use chronik_config::{BrokerConfig, DynamicConfigError, Settings, from_env, validate_dynamic};
 use chronik_security::sasl::Mechanism;
@@ -6,17 +7,18 @@ use chronik_security::sasl::Mechanism;
 /// Names and values of environment variables.
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
-const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// As the image starts a broker: its container's network says who reaches it.
-fn started(variables: Variables) -> Result<BrokerConfig, String> {
-    let open = [("KAFKA_ALLOW_INSECURE_LISTENERS", "true")];
-    let all = variables.iter().chain(&open).map(|(name, value)| (name.to_string(), value.to_string()));
+/// Resolves the configuration as the Chronik container image does, with `allow.insecure.listeners=true`, because the
+/// container network controls access.
+fn resolve_in_container(variables: Variables) -> Result<BrokerConfig, String> {
+    let insecure = [("KAFKA_ALLOW_INSECURE_LISTENERS", "true")];
+    let all = variables.iter().chain(&insecure).map(|(name, value)| (name.to_string(), value.to_string()));
     let (settings, _) = Settings::parse(&[from_env(all).layer]).map_err(|e| e.to_string())?;
     BrokerConfig::resolve(&settings).map_err(|e| e.to_string())
 }
 
-/// `NAME address advertised`, the listeners for controllers left out.
+/// Formats each non-controller listener as `NAME bind-address advertised-address`.
 fn listeners(config: &BrokerConfig) -> Vec<String> {
     let advertised = |l: &chronik_config::Listener| l.advertised.as_ref().map_or("-".to_owned(), ToString::to_string);
     let clients = config.listeners.iter().filter(|listener| !listener.controller);
@@ -24,7 +26,7 @@ fn listeners(config: &BrokerConfig) -> Vec<String> {
 }
 
 #[test]
-fn what_people_post_starts_and_listens_where_they_look() {
+fn common_container_configs_resolve_to_expected_listeners() {
     let one_node = [
         ("KAFKA_NODE_ID", "1"),
         ("KAFKA_PROCESS_ROLES", "broker,controller"),
@@ -36,9 +38,9 @@ fn what_people_post_starts_and_listens_where_they_look() {
         ("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
         ("KAFKA_HEAP_OPTS", "-Xmx512m"),
     ];
-    let two_names = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT";
+    let protocol_map = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT";
     let rows: [(Variables, &[&str]); 12] = [
-        // apache/kafka
+        // Typical configurations for the apache/kafka image.
         (
             &[
                 ("KAFKA_LISTENERS", "PLAINTEXT://:9092,CONTROLLER://:9093"),
@@ -50,12 +52,12 @@ fn what_people_post_starts_and_listens_where_they_look() {
             &[
                 ("KAFKA_LISTENERS", "CONTROLLER://:29093,PLAINTEXT_HOST://:9092,PLAINTEXT://:19092"),
                 ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092"),
-                ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", two_names),
+                ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", protocol_map),
                 ("KAFKA_INTER_BROKER_LISTENER_NAME", "PLAINTEXT"),
             ],
             &["PLAINTEXT_HOST 0.0.0.0:9092 localhost:9092", "PLAINTEXT 0.0.0.0:19092 broker:19092"],
         ),
-        // Advertised listeners alone, which images make the listeners of.
+        // Only advertised listeners are set, so the bind addresses are derived from them.
         (
             &[("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:29092")],
             &["PLAINTEXT 0.0.0.0:29092 localhost:29092"],
@@ -73,7 +75,7 @@ fn what_people_post_starts_and_listens_where_they_look() {
             &["PLAINTEXT 0.0.0.0:29092 broker:29092", "PLAINTEXT_HOST 0.0.0.0:9092 localhost:9092"],
         ),
         (&[("KAFKA_CFG_ADVERTISED_LISTENERS", "PLAINTEXT://[::1]:9092")], &["PLAINTEXT 0.0.0.0:9092 [::1]:9092"]),
-        // bitnami/kafka, and an advertised listener without a host.
+        // A bitnami/kafka configuration, with an advertised listener that has no host.
         (
             &[
                 ("ALLOW_PLAINTEXT_LISTENER", "yes"),
@@ -87,7 +89,7 @@ fn what_people_post_starts_and_listens_where_they_look() {
             ],
             &["PLAINTEXT 0.0.0.0:9092 :9092", "EXTERNAL 0.0.0.0:9094 127.0.0.1:9094"],
         ),
-        // Behind one proxy: Kafka minds the ports of sockets only.
+        // Listeners behind one proxy can advertise the same port. As in Kafka, only the bound ports must differ.
         (
             &[
                 ("KAFKA_LISTENERS", "A://:1,B://:2"),
@@ -96,7 +98,7 @@ fn what_people_post_starts_and_listens_where_they_look() {
             ],
             &["A 0.0.0.0:1 proxy:9092", "B 0.0.0.0:2 proxy:9092"],
         ),
-        // Nothing, and what says the same as nothing.
+        // No settings, followed by security settings that are empty or have no effect.
         (&[], &["PLAINTEXT 127.0.0.1:9092 -"]),
         (
             &[
@@ -114,13 +116,16 @@ fn what_people_post_starts_and_listens_where_they_look() {
             ],
             &["PLAINTEXT 127.0.0.1:9092 -"],
         ),
-        // An authorizer that lets everyone in, as tests of tools have it.
+        // An authorizer that allows all requests, as is common in the test setups of Kafka tools.
         (
-            &[("KAFKA_AUTHORIZER_CLASS_NAME", STANDARD), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true")],
+            &[("KAFKA_AUTHORIZER_CLASS_NAME", STANDARD_AUTHORIZER), ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true")],
             &["PLAINTEXT 127.0.0.1:9092 -"],
         ),
         (
-            &[("KAFKA_AUTHORIZER_CLASS_NAME", STANDARD), ("KAFKA_SUPER_USERS", "User:admin; User:ANONYMOUS")],
+            &[
+                ("KAFKA_AUTHORIZER_CLASS_NAME", STANDARD_AUTHORIZER),
+                ("KAFKA_SUPER_USERS", "User:admin; User:ANONYMOUS"),
+            ],
             &["PLAINTEXT 127.0.0.1:9092 -"],
         ),
         (
@@ -130,20 +135,20 @@ fn what_people_post_starts_and_listens_where_they_look() {
     ];
     for (variables, expected) in rows {
         let all: Vec<_> = one_node.iter().chain(variables).copied().collect();
-        let config = started(&all).unwrap_or_else(|error| panic!("{variables:?}: {error}"));
+        let config = resolve_in_container(&all).unwrap_or_else(|error| panic!("{variables:?}: {error}"));
         assert_eq!(listeners(&config), expected, "{variables:?}");
     }
 }
 
-/// Each row asks for protection, some only half; none is served without.
+/// Each case sets a security option that is unsupported or that no listener uses.
 #[test]
-fn what_asks_for_protection_is_refused_with_the_way_out() {
-    let everyone = ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true");
+fn unsupported_security_settings_are_rejected_with_remedy() {
+    let allow_everyone = ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true");
     let rows: [Variables; 16] = [
         &[("KAFKA_PRINCIPAL_BUILDER_CLASS", "com.example.Builder")],
         &[("KAFKA_LISTENER_NAME_PLAINTEXT_PRINCIPAL_BUILDER_CLASS", "com.example.Builder")],
         &[("KAFKA_SASL_JAAS_CONFIG", "com.example.Module required;")],
-        &[("KAFKA_SASL_JAAS_CONFIG", "com.example.Module required;"), everyone],
+        &[("KAFKA_SASL_JAAS_CONFIG", "com.example.Module required;"), allow_everyone],
         &[("KAFKA_LISTENER_NAME_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", "com.example.Module required;")],
         &[("KAFKA_LISTENER_NAME_A_SCRAM___SHA___256_SASL_JAAS_CONFIG", "com.example.Module required;")],
         &[("KAFKA_SASL_SERVER_CALLBACK_HANDLER_CLASS", "com.example.Handler")],
@@ -158,52 +163,65 @@ fn what_asks_for_protection_is_refused_with_the_way_out() {
         &[("KAFKA_CLIENT_QUOTA_CALLBACK_CLASS", "com.example.Callback")],
     ];
     for variables in rows {
-        let error = started(variables).err().unwrap_or_else(|| panic!("served without protection: {variables:?}"));
-        let names_the_way_out = error.contains("take out what is named here");
-        assert!(names_the_way_out && error.contains("environment variable"), "{variables:?}: {error}");
+        let error = resolve_in_container(variables)
+            .err()
+            .unwrap_or_else(|| panic!("the configuration should be rejected: {variables:?}"));
+        let has_remedy = error.contains("remove them or reset them");
+        assert!(has_remedy && error.contains("environment variable"), "{variables:?}: {error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
 }
 
-/// As people secure Apache Kafka: the same is in force here, or the error says what is missing.
+/// A typical Kafka SASL configuration must either take effect or fail with an error that names the missing setting.
 #[test]
-fn sasl_listeners_are_taken_with_their_users() {
+fn sasl_listener_loads_mechanisms_and_users() {
     let resolved = |variables: Variables| {
         let all = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        let (settings, _) = Settings::parse(&[from_env(all).layer]).expect("allowed one by one");
+        let (settings, _) = Settings::parse(&[from_env(all).layer]).expect("each setting should be valid on its own");
         BrokerConfig::resolve(&settings).map_err(|error| error.to_string())
     };
     let listener = ("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:9092");
     let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"hunter2\" \
                  user_admin=\"hunter2\" user_ann=\"a;b\";";
-    let narrowed = ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", plain);
-    for login in [narrowed, ("KAFKA_SASL_JAAS_CONFIG", plain)] {
+    let prefixed = ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", plain);
+    for login in [prefixed, ("KAFKA_SASL_JAAS_CONFIG", plain)] {
         let config = resolved(&[listener, ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN,SCRAM-SHA-512"), login]);
-        let sasl = config.expect("it is whole").listeners.remove(0).sasl.expect("it is a listener for SASL");
+        let sasl = config
+            .expect("the SASL configuration should be complete")
+            .listeners
+            .remove(0)
+            .sasl
+            .expect("the listener should use SASL");
         assert_eq!(sasl.mechanisms, [Mechanism::Plain, Mechanism::ScramSha512]);
         let passwords: Vec<_> = sasl.passwords.iter().map(|(user, password)| (&**user, password.reveal())).collect();
         assert_eq!(passwords, [("admin", "hunter2"), ("ann", "a;b")]);
     }
     let exposed = ("KAFKA_LISTENERS", "SASL_PLAINTEXT://0.0.0.0:9092");
     let scram = ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-256");
-    assert!(resolved(&[exposed, scram]).is_ok(), "passwords do not go over the wire");
+    assert!(
+        resolved(&[exposed, scram]).is_ok(),
+        "SCRAM should be allowed without TLS because it does not send passwords"
+    );
     let rows: [(Variables, &str); 6] = [
-        (&[listener], "offers GSSAPI"),
-        (&[listener, ("KAFKA_SASL_ENABLED_MECHANISMS", "OAUTHBEARER")], "offers OAUTHBEARER"),
-        (&[listener, ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN")], "nobody has a password"),
-        (&[exposed, ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"), narrowed], "without TLS"),
-        (&[listener, scram, ("KAFKA_LISTENER_NAME_OTHER_SASL_JAAS_CONFIG", plain)], "no such protection"),
+        (&[listener], "enables unsupported SASL mechanism GSSAPI"),
+        (&[listener, ("KAFKA_SASL_ENABLED_MECHANISMS", "OAUTHBEARER")], "enables OAUTHBEARER"),
+        (&[listener, ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN")], "defines no users"),
+        (&[exposed, ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"), prefixed], "without TLS"),
+        (
+            &[listener, scram, ("KAFKA_LISTENER_NAME_OTHER_SASL_JAAS_CONFIG", plain)],
+            "unsupported or unused security settings",
+        ),
         (&[listener, scram, ("KAFKA_SASL_JAAS_CONFIG", "no module hunter2")], "expected `required`"),
     ];
-    for (variables, told) in rows {
-        let error = resolved(variables).expect_err(told);
-        assert!(error.contains(told) && !error.contains("hunter2"), "{variables:?}: {error}");
+    for (variables, expected) in rows {
+        let error = resolved(variables).expect_err(expected);
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{variables:?}: {error}");
     }
 }
 
-/// A listener is not opened with less than it was given.
+/// A listener with incomplete TLS or SASL settings must be rejected, not opened with weaker security.
 #[test]
-fn a_listener_that_lacks_something_says_what() {
+fn incomplete_listener_error_names_missing_setting() {
     let rows: [(Variables, &str); 4] = [
         (&[("KAFKA_LISTENERS", "SSL://127.0.0.1:9093")], "set ssl.keystore.location"),
         (&[("KAFKA_ADVERTISED_LISTENERS", "SASL_PLAINTEXT://localhost:9092")], "set sasl.enabled.mechanisms"),
@@ -220,24 +238,26 @@ fn a_listener_that_lacks_something_says_what() {
         ),
     ];
     for (variables, part) in rows {
-        let error = started(variables).err().unwrap_or_else(|| panic!("served with less: {variables:?}"));
+        let error = resolve_in_container(variables)
+            .err()
+            .unwrap_or_else(|| panic!("the incomplete listener should be rejected: {variables:?}"));
         assert!(error.contains(part), "{variables:?}: {error}");
     }
 }
 
-/// What is left over from a broker with SSL and SASL listeners. Where there are none it protects nothing in Kafka either, and the image
-/// starts with it.
+/// TLS and SASL settings are often left over after their listeners are removed. Kafka ignores them, so the container
+/// image must start with them too.
 #[test]
-fn what_serves_other_listeners_is_passed_over_and_told() {
+fn leftover_security_settings_only_cause_warnings() {
     let left_over = [
         ("KAFKA_SSL_PROTOCOL", "TLSv1.2"),
         ("KAFKA_SUPER_USERS", "User:admin"),
-        // No keys: images make some of them.
+        // These are not broker settings. Some images derive settings from them.
         ("KAFKA_SSL_KEYSTORE_FILENAME", "a.jks"),
         ("KAFKA_SSL_TRUSTSTORE_FILENAME", "b.jks"),
     ];
-    // Such a listener would heed them.
-    let heeded = [
+    // A TLS or SASL listener would use these settings.
+    let listener_settings = [
         ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
         ("KAFKA_SASL_MECHANISM_CONTROLLER_PROTOCOL", "PLAIN"),
         ("KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL", "PLAIN"),
@@ -251,49 +271,53 @@ fn what_serves_other_listeners_is_passed_over_and_told() {
     ];
     let all = left_over
         .iter()
-        .chain(&heeded)
+        .chain(&listener_settings)
         .chain(&[("KAFKA_ALLOW_INSECURE_LISTENERS", "true")])
         .map(|(name, value)| (name.to_string(), value.to_string()));
-    let (settings, warnings) = Settings::parse(&[from_env(all).layer]).expect("all are known");
-    let config = BrokerConfig::resolve(&settings).expect("no protection is asked for");
-    let told: Vec<String> = warnings.iter().chain(&config.unheeded(&settings)).map(ToString::to_string).collect();
+    let (settings, warnings) = Settings::parse(&[from_env(all).layer]).expect("the variables should parse");
+    let config = BrokerConfig::resolve(&settings).expect("leftover settings should not prevent startup");
+    let messages: Vec<String> =
+        warnings.iter().chain(&config.security_warnings(&settings)).map(ToString::to_string).collect();
     for (name, _) in left_over {
-        assert_eq!(told.iter().filter(|line| line.contains(name)).count(), 1, "{name}: {told:?}");
+        assert_eq!(messages.iter().filter(|line| line.contains(name)).count(), 1, "{name}: {messages:?}");
     }
-    assert!(!told.concat().contains("hunter2"), "{told:?}");
+    assert!(!messages.concat().contains("hunter2"), "{messages:?}");
 }
 
 #[test]
-fn all_that_asks_for_protection_is_named_at_once() {
-    let asked = [("KAFKA_SSL_CLIENT_AUTH", "required"), ("KAFKA_PRINCIPAL_BUILDER_CLASS", "com.example.Builder")];
+fn error_lists_all_unsupported_security_settings() {
+    let variables = [("KAFKA_SSL_CLIENT_AUTH", "required"), ("KAFKA_PRINCIPAL_BUILDER_CLASS", "com.example.Builder")];
     assert_eq!(
-        started(&asked).expect_err("no such protection"),
-        "principal.builder.class (environment variable KAFKA_PRINCIPAL_BUILDER_CLASS), ssl.client.auth (environment variable \
-         KAFKA_SSL_CLIENT_AUTH): there is no such protection here, or no listener that would use it, so whoever reaches this \
-         broker might read and change everything; to start it all the same, take out what is named here or set it to its default"
+        resolve_in_container(&variables).expect_err("both settings should be rejected"),
+        "unsupported or unused security settings: principal.builder.class (environment variable \
+         KAFKA_PRINCIPAL_BUILDER_CLASS), ssl.client.auth (environment variable KAFKA_SSL_CLIENT_AUTH); Chronik does \
+         not implement these settings or no listener uses them, so they would not protect the broker; remove them or \
+         reset them to their defaults"
     );
 }
 
 #[test]
-fn no_protection_is_promised_while_running() {
+fn dynamic_update_rejects_unsupported_security_settings() {
     let key = "principal.builder.class";
-    let refused = DynamicConfigError::Unprotected { key: key.to_owned() };
-    assert_eq!(validate_dynamic(key, "com.example.Builder", false), Err(refused));
-    // Whether any listener heeds it, all settings together tell.
+    let expected = DynamicConfigError::UnsupportedSecurity { key: key.to_owned() };
+    assert_eq!(validate_dynamic(key, "com.example.Builder", false), Err(expected));
+    // These settings are valid on their own. Only resolving the whole configuration shows that no listener uses them.
     for key in ["ssl.client.auth", "listener.name.plaintext.ssl.client.auth"] {
         assert_eq!(validate_dynamic(key, "required", false), Ok(()));
         let changed = Settings::defaults().with_dynamic([], [(key, "required")]);
-        let refused = BrokerConfig::resolve(&changed).expect_err("no listener has TLS").to_string();
-        assert!(refused.contains(key) && refused.contains("no such protection"), "{refused}");
+        let error = BrokerConfig::resolve(&changed)
+            .expect_err("ssl.client.auth should be rejected without a TLS listener")
+            .to_string();
+        assert!(error.contains(key) && error.contains("unsupported or unused security settings"), "{error}");
     }
 }
 
-/// Without consent to serve the network, what is advertised for this machine is listened to on this machine.
+/// Without `allow.insecure.listeners`, a listener derived from an advertised loopback address binds only that address.
 #[test]
-fn listeners_that_follow_stay_on_this_machine_unless_allowed() {
+fn derived_listeners_bind_loopback_unless_insecure() {
     let resolve = |variables: Variables| {
         let all = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        let (settings, _) = Settings::parse(&[from_env(all).layer]).expect("allowed one by one");
+        let (settings, _) = Settings::parse(&[from_env(all).layer]).expect("each setting should be valid on its own");
         BrokerConfig::resolve(&settings).map(|config| listeners(&config)).map_err(|e| e.to_string())
     };
     let key = "KAFKA_ADVERTISED_LISTENERS";
@@ -301,8 +325,9 @@ fn listeners_that_follow_stay_on_this_machine_unless_allowed() {
         resolve(&[(key, "PLAINTEXT://localhost:29092")]),
         Ok(vec!["PLAINTEXT localhost:29092 localhost:29092".to_owned()])
     );
-    let error = resolve(&[(key, "PLAINTEXT://kafka:29092")]).expect_err("for the network");
-    assert!(error.starts_with("advertised.listeners would serve 0.0.0.0:29092") && error.contains(key), "{error}");
+    let error = resolve(&[(key, "PLAINTEXT://kafka:29092")])
+        .expect_err("an unauthenticated non-loopback listener should be rejected");
+    assert!(error.starts_with("advertised.listeners would expose 0.0.0.0:29092") && error.contains(key), "{error}");
     let error = resolve(&[(key, "PLAINTEXT://a:1,SSL://b:1"), ("KAFKA_ALLOW_INSECURE_LISTENERS", "true")]);
-    assert!(error.expect_err("one port").contains("port 1 is used twice"));
+    assert!(error.expect_err("two listeners on one port should be rejected").contains("duplicate port 1 ("));
 }

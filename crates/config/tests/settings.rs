@@ -1,19 +1,23 @@
-//! From layers to typed settings.
+//! Tests the parsing, precedence and validation of settings, from layers to `BrokerConfig` and `TopicConfig`.
 
 use chronik_config::table::{broker_keys, topic_key};
 use chronik_config::{
-    BrokerConfig, CleanupPolicy, ClientAuth, CompressionType, Dynamic, DynamicConfigError, Entry, FlushMode, Layer,
-    Origin, Password, Place, Settings, StoreContent, TimestampType, TlsVersions, TopicConfig, TopicConfigError, Value,
-    Warning, from_env, parse_properties, validate_dynamic, validate_topic_config, validate_topic_overrides,
+    BrokerConfig, CleanupPolicy, ClientAuth, CompressionType, ConfigOrigin, DynamicConfigError, Entry, EntryLocation,
+    FlushMode, Layer, Password, Settings, StoreContent, TimestampType, TlsVersions, TopicConfig, TopicConfigError,
+    UpdateMode, Value, Warning, from_env, parse_properties, validate_dynamic, validate_topic_config,
+    validate_topic_overrides,
 };
 
 fn file(text: &str) -> Layer {
-    Layer::new(Origin::File("server.properties".to_owned()), parse_properties(text).expect("well formed"))
+    Layer::new(
+        ConfigOrigin::File("server.properties".to_owned()),
+        parse_properties(text).expect("the properties should parse"),
+    )
 }
 
 fn flags(pairs: &[(&str, &str)]) -> Layer {
-    let entry = |(key, value): &(&str, &str)| Entry::new(*key, *value, Place::Argument("--set".to_owned()));
-    Layer::new(Origin::Flag, pairs.iter().map(entry).collect())
+    let entry = |(key, value): &(&str, &str)| Entry::new(*key, *value, EntryLocation::Argument("--set".to_owned()));
+    Layer::new(ConfigOrigin::Flag, pairs.iter().map(entry).collect())
 }
 
 fn variables(pairs: &[(&str, &str)]) -> Layer {
@@ -28,9 +32,9 @@ fn settings(text: &str) -> Settings {
     parse(&[file(text)]).0
 }
 
-fn refusal(layers: &[Layer]) -> String {
+fn error_message(layers: &[Layer]) -> String {
     match Settings::parse(layers).and_then(|(settings, _)| BrokerConfig::resolve(&settings)) {
-        Ok(config) => panic!("accepted: {config:?}"),
+        Ok(config) => panic!("the configuration should be rejected: {config:?}"),
         Err(error) => error.to_string(),
     }
 }
@@ -40,7 +44,7 @@ fn broker(text: &str) -> BrokerConfig {
 }
 
 #[test]
-fn later_layers_win_and_tell_where_from() {
+fn later_layers_take_precedence_and_record_their_source() {
     let layers = [
         file("num.partitions=2\nnum.partitions=3\nmax.connections=7\nbroker.rack=a"),
         variables(&[("KAFKA_NUM_PARTITIONS", "4"), ("KAFKA_BROKER_RACK", "b")]),
@@ -48,91 +52,101 @@ fn later_layers_win_and_tell_where_from() {
     ];
     let (settings, warnings) = parse(&layers);
     assert_eq!(warnings, []);
-    let config = BrokerConfig::resolve(&settings).expect("allowed");
+    let config = BrokerConfig::resolve(&settings).expect("the configuration should be valid");
     assert_eq!((config.num_partitions, config.max_connections, config.rack.as_deref()), (5, 7, Some("b")));
-    let told: Vec<String> = ["num.partitions", "max.connections", "broker.rack", "fetch.max.bytes"]
+    let locations: Vec<String> = ["num.partitions", "max.connections", "broker.rack", "fetch.max.bytes"]
         .iter()
-        .map(|key| settings.set_at(key).to_string())
+        .map(|key| settings.location(key).to_string())
         .collect();
     assert_eq!(
-        told,
+        locations,
         ["flag --set", "server.properties, line 3", "environment variable KAFKA_BROKER_RACK", "the default"]
     );
     let all: Vec<&str> = settings.all("num.partitions").iter().map(|setting| setting.text.as_str()).collect();
     assert_eq!(all, ["3", "4", "5"]);
     assert_eq!(
-        settings.set_keys().map(|(key, _)| key).collect::<Vec<_>>(),
+        settings.iter_configured().map(|(key, _)| key).collect::<Vec<_>>(),
         ["broker.rack", "max.connections", "num.partitions"]
     );
 }
 
 #[test]
-fn refusals_name_key_value_place_and_what_is_allowed() {
+fn errors_name_key_value_location_and_valid_values() {
     assert_eq!(
-        refusal(&[file("\nlog.retention.hour=1")]),
-        "unknown key 'log.retention.hour' (server.properties, line 2), did you mean 'log.retention.hours'?"
-    );
-    assert_eq!(refusal(&[flags(&[("quite.something.else", "1")])]), "unknown key 'quite.something.else' (flag --set)");
-    assert_eq!(
-        refusal(&[file("retention.ms=1")]),
-        "'retention.ms' is a topic's key (server.properties, line 1); the broker's default for all topics is 'log.retention.ms'"
+        error_message(&[file("\nlog.retention.hour=1")]),
+        "unknown setting 'log.retention.hour' (server.properties, line 2), did you mean 'log.retention.hours'?"
     );
     assert_eq!(
-        refusal(&[variables(&[("KAFKA_NUM_PARTITIONS", "many")])]),
-        "num.partitions: 'many' is not allowed (environment variable KAFKA_NUM_PARTITIONS); expected a whole number from 1 to 2147483647"
+        error_message(&[flags(&[("quite.something.else", "1")])]),
+        "unknown setting 'quite.something.else' (flag --set)"
     );
     assert_eq!(
-        refusal(&[file("flush.mode=maybe")]),
-        "flush.mode: 'maybe' is not allowed (server.properties, line 1); expected one of sync, async"
+        error_message(&[file("retention.ms=1")]),
+        "'retention.ms' is a topic setting, not a broker setting (server.properties, line 1); to change the default \
+         for all topics, set 'log.retention.ms'"
     );
     assert_eq!(
-        refusal(&[file("node.id=1\nbroker.id=2")]),
-        "node.id and broker.id contradict each other: '1' (server.properties, line 1) and '2' (server.properties, line 2)"
+        error_message(&[variables(&[("KAFKA_NUM_PARTITIONS", "many")])]),
+        "num.partitions: invalid value 'many' (environment variable KAFKA_NUM_PARTITIONS); expected an integer from \
+         1 to 2147483647"
     );
     assert_eq!(
-        refusal(&[file("log.dirs=/a,/b")]),
-        "log.dirs: '/a,/b' is not allowed (server.properties, line 1); expected exactly one directory"
+        error_message(&[file("flush.mode=maybe")]),
+        "flush.mode: invalid value 'maybe' (server.properties, line 1); expected one of sync, async"
     );
-    assert!(refusal(&[file("http.listener=nowhere")]).contains("expected host:port"));
+    assert_eq!(
+        error_message(&[file("node.id=1\nbroker.id=2")]),
+        "conflicting settings: node.id=1 (server.properties, line 1) and broker.id=2 (server.properties, line 2)"
+    );
+    assert_eq!(
+        error_message(&[file("log.dirs=/a,/b")]),
+        "log.dirs: invalid value '/a,/b' (server.properties, line 1); expected exactly one directory"
+    );
+    assert!(error_message(&[file("http.listener=nowhere")]).contains("expected host:port"));
 }
 
 #[test]
-fn a_password_is_not_shown() {
+fn password_keeps_trailing_whitespace() {
     let (settings, _) = parse(&[file("ssl.keystore.password= secret ")]);
-    let Some(Value::Password(password)) = settings.value("ssl.keystore.password") else { panic!("no password") };
+    let Some(Value::Password(password)) = settings.value("ssl.keystore.password") else {
+        panic!("ssl.keystore.password should be a password value")
+    };
     assert_eq!(password.reveal(), "secret ");
 }
 
 #[test]
-fn unknown_variables_are_refused_only_when_they_were_meant_for_a_broker() {
+fn unknown_variable_is_rejected_only_if_meant_for_broker() {
     let (_, warnings) = parse(&[variables(&[("KAFKA_BOOTSTRAP_SERVERS", "x:1")])]);
-    let told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
-    assert_eq!(told, ["variable KAFKA_BOOTSTRAP_SERVERS ignored: there is no key 'bootstrap.servers'"]);
+    let messages: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    assert_eq!(
+        messages,
+        ["ignoring environment variable KAFKA_BOOTSTRAP_SERVERS: 'bootstrap.servers' is not a broker setting"]
+    );
     for variable in ["KAFKA_LOG_RETENTION_HOUR", "KAFKA_CFG_BOOTSTRAP_SERVERS", "CHRONIK_BOOTSTRAP_SERVERS"] {
-        assert!(refusal(&[variables(&[(variable, "1")])]).contains(variable), "{variable}");
+        assert!(error_message(&[variables(&[(variable, "1")])]).contains(variable), "{variable}");
     }
 }
 
 #[test]
-fn keys_without_effect_give_one_warning_each() {
+fn ignored_settings_cause_one_warning_each() {
     let (_, warnings) = parse(&[
         file(
             "num.io.threads=8\nlog.cleaner.threads=2\nlog.cleaner.threads=3\nzookeeper.connect=x:2181\nnum.partitions=9",
         ),
         flags(&[("log.cleaner.threads", "4")]),
     ]);
-    let told: Vec<String> = warnings.iter().map(Warning::to_string).collect();
+    let messages: Vec<String> = warnings.iter().map(Warning::to_string).collect();
     assert_eq!(
-        told,
+        messages,
         [
-            "log.cleaner.threads is accepted but has no effect here (flag --set)",
+            "log.cleaner.threads is accepted but has no effect on this broker (flag --set)",
             "zookeeper.connect was removed from Kafka and has no effect (server.properties, line 4)"
         ]
     );
 }
 
 #[test]
-fn a_usual_kafka_file_is_accepted_whole() {
+fn typical_kafka_properties_file_is_accepted() {
     let text = "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
         controller.quorum.voters=1@localhost:9093\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\ninter.broker.listener.name=PLAINTEXT\n\
         advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\ncontroller.listener.names=CONTROLLER\n\
@@ -143,8 +157,8 @@ fn a_usual_kafka_file_is_accepted_whole() {
         share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\nlog.retention.hours=168\n\
         log.segment.bytes=1073741824\nlog.retention.check.interval.ms=300000\n";
     let (settings, warnings) = parse(&[file(text), flags(&[("allow.insecure.listeners", "true")])]);
-    assert!(warnings.iter().all(|warning| matches!(warning, Warning::NotHonoured { .. })), "{warnings:?}");
-    let config = BrokerConfig::resolve(&settings).expect("allowed");
+    assert!(warnings.iter().all(|warning| matches!(warning, Warning::NoEffect { .. })), "{warnings:?}");
+    let config = BrokerConfig::resolve(&settings).expect("the configuration should be valid");
     let names: Vec<(&str, String, bool)> =
         config.listeners.iter().map(|l| (l.name.as_str(), l.address.to_string(), l.controller)).collect();
     assert_eq!(
@@ -156,7 +170,7 @@ fn a_usual_kafka_file_is_accepted_whole() {
 }
 
 #[test]
-fn listeners_are_read() {
+fn listeners_are_parsed() {
     let config = broker(
         "listeners=plaintext://[::1]:0,B://localhost:9093\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,b:plaintext",
     );
@@ -165,42 +179,42 @@ fn listeners_are_read() {
     assert_eq!(config.listeners[1].name, "B");
     assert_eq!(config.listeners[1].advertised, None);
     assert_eq!(broker("http.listener=").http_listener, None);
-    // A controller's listener needs no entry in a map that is not given.
+    // A controller listener defaults to PLAINTEXT if `listener.security.protocol.map` is not set.
     let config = broker("listeners=PLAINTEXT://127.0.0.1:1,CTL://127.0.0.1:2\ncontroller.listener.names=CTL");
     assert!(config.listeners[1].controller);
 }
 
 #[test]
-fn listeners_that_cannot_work_are_refused() {
+fn invalid_listeners_are_rejected() {
     for (text, part) in [
-        ("listeners=", "is empty"),
-        ("listeners=127.0.0.1:9092", "is not a listener"),
-        ("listeners=PLAINTEXT://127.0.0.1", "is not a listener"),
-        ("listeners=PLAINTEXT://127.0.0.1:65536", "is not a listener"),
-        ("listeners=PLAINTEXT://127.0.0.1:-1", "is not a listener"),
-        ("listeners=PLAINTEXT://127.0.0.1:+1", "is not a listener"),
-        ("listeners=PLAINTEXT://::1:9092", "is not a listener"),
-        ("listeners=PLAINTEXT://[x]:9092", "is not a listener"),
-        ("listeners=PLAINTEXT://a b:9092", "is not a listener"),
-        ("listeners=://127.0.0.1:9092", "is not a listener"),
-        ("listeners=PLAINTEXT://127.0.0.1:1,plaintext://127.0.0.1:2", "occurs twice"),
-        ("listeners=PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:1", "used twice"),
-        ("listeners=PLAINTEXT://127.0.0.1:1,SSL://:1", "used twice"),
+        ("listeners=", "has no listener for clients"),
+        ("listeners=127.0.0.1:9092", "invalid listener"),
+        ("listeners=PLAINTEXT://127.0.0.1", "invalid listener"),
+        ("listeners=PLAINTEXT://127.0.0.1:65536", "invalid listener"),
+        ("listeners=PLAINTEXT://127.0.0.1:-1", "invalid listener"),
+        ("listeners=PLAINTEXT://127.0.0.1:+1", "invalid listener"),
+        ("listeners=PLAINTEXT://::1:9092", "invalid listener"),
+        ("listeners=PLAINTEXT://[x]:9092", "invalid listener"),
+        ("listeners=PLAINTEXT://a b:9092", "invalid listener"),
+        ("listeners=://127.0.0.1:9092", "invalid listener"),
+        ("listeners=PLAINTEXT://127.0.0.1:1,plaintext://127.0.0.1:2", "duplicate listener name"),
+        ("listeners=PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:1", "duplicate port"),
+        ("listeners=PLAINTEXT://127.0.0.1:1,SSL://:1", "duplicate port"),
         ("listeners=MINE://127.0.0.1:1", "add 'MINE:PLAINTEXT'"),
         ("listener.security.protocol.map=A:B", "expected NAME:PROTOCOL"),
-        ("controller.listener.names=PLAINTEXT", "at least one is needed"),
-        ("advertised.listeners=OTHER://a:1", "names OTHER"),
-        ("advertised.listeners=PLAINTEXT://0.0.0.0:1", "0.0.0.0:1 is not an address"),
-        ("advertised.listeners=PLAINTEXT://a:0", "a:0 is not an address"),
+        ("controller.listener.names=PLAINTEXT", "add at least one listener"),
+        ("advertised.listeners=OTHER://a:1", "contains listener OTHER"),
+        ("advertised.listeners=PLAINTEXT://0.0.0.0:1", "cannot connect to 0.0.0.0:1"),
+        ("advertised.listeners=PLAINTEXT://a:0", "cannot connect to a:0"),
     ] {
-        let error = refusal(&[file(text)]);
+        let error = error_message(&[file(text)]);
         assert!(error.contains(part), "{text}: {error}");
         assert!(error.contains("server.properties, line 1") || error.contains("the default"), "{text}: {error}");
     }
 }
 
 #[test]
-fn a_listener_beyond_loopback_needs_consent() {
+fn unauthenticated_non_loopback_listener_requires_insecure() {
     for (text, key) in [
         ("listeners=PLAINTEXT://0.0.0.0:9092", "listeners"),
         ("listeners=PLAINTEXT://:9092", "listeners"),
@@ -209,8 +223,8 @@ fn a_listener_beyond_loopback_needs_consent() {
         ("listeners=PLAINTEXT://host.example:9092", "listeners"),
         ("http.listener=0.0.0.0:80", "http.listener"),
     ] {
-        let error = refusal(&[file(text)]);
-        assert!(error.starts_with(&format!("{key} would serve")) && error.contains("--insecure"), "{text}: {error}");
+        let error = error_message(&[file(text)]);
+        assert!(error.starts_with(&format!("{key} would expose")) && error.contains("--insecure"), "{text}: {error}");
         assert!(broker(&format!("{text}\nallow.insecure.listeners=true")).insecure);
     }
     for text in
@@ -221,13 +235,13 @@ fn a_listener_beyond_loopback_needs_consent() {
 }
 
 #[test]
-fn a_tls_listener_is_read_and_its_own_keys_count_first() {
+fn listener_prefixed_tls_settings_take_precedence() {
     let text = "listeners=SSL://127.0.0.1:1,OUT://127.0.0.1:2,NODES://127.0.0.1:3\n\
         listener.security.protocol.map=SSL:SSL,OUT:SSL,NODES:PLAINTEXT\n\
         ssl.keystore.location=/a.jks\nssl.keystore.password=p\nlistener.name.out.ssl.keystore.location=/b.p12\n\
         listener.name.out.ssl.client.auth=required\nssl.truststore.certificates=PEM\nssl.enabled.protocols=TLSv1.3";
     let listeners = broker(text).listeners;
-    let tls = |index: usize| listeners[index].tls.as_ref().expect("TLS");
+    let tls = |index: usize| listeners[index].tls.as_ref().expect("the listener should use TLS");
     let file = |path: &str| StoreContent::File(path.into());
     assert_eq!((&tls(0).keystore.content, tls(0).client_auth), (&file("/a.jks"), ClientAuth::None));
     assert_eq!((&tls(1).keystore.content, tls(1).client_auth), (&file("/b.p12"), ClientAuth::Required));
@@ -238,86 +252,97 @@ fn a_tls_listener_is_read_and_its_own_keys_count_first() {
 }
 
 #[test]
-fn one_known_cipher_suite_among_older_ones_is_enough() {
+fn one_supported_cipher_suite_is_enough() {
     let text = "listeners=SSL://127.0.0.1:1\nssl.keystore.location=/a\n\
         ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA,TLS_AES_256_GCM_SHA384";
     let listeners = broker(text).listeners;
-    assert!(listeners[0].tls.as_ref().expect("TLS").cipher_suites.contains(&"TLS_AES_256_GCM_SHA384".to_owned()));
+    assert!(
+        listeners[0]
+            .tls
+            .as_ref()
+            .expect("the listener should use TLS")
+            .cipher_suites
+            .contains(&"TLS_AES_256_GCM_SHA384".to_owned())
+    );
 }
 
 #[test]
-fn a_tls_listener_that_cannot_work_is_refused() {
+fn invalid_tls_listener_is_rejected() {
     let keys = "ssl.keystore.location=/a\n";
     for (text, part) in [
-        ("", "set ssl.keystore.location with ssl.keystore.password, or ssl.keystore.key with"),
+        ("", "set ssl.keystore.location and ssl.keystore.password, or ssl.keystore.key and"),
         ("ssl.keystore.key=x", "ssl.keystore.certificate.chain: "),
         ("ssl.keystore.location=/a\nssl.keystore.key=x\nssl.keystore.certificate.chain=x", "ssl.keystore.location: "),
         (&format!("{keys}ssl.client.auth=required"), "set ssl.truststore.location"),
         (&format!("{keys}ssl.enabled.protocols=TLSv1.1"), "expected TLSv1.2, TLSv1.3 or both"),
-        (&format!("{keys}ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA"), "some of TLS_AES_256_GCM_SHA384, "),
+        (&format!("{keys}ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA"), "at least one of TLS_AES_256_GCM_SHA384, "),
         (&format!("{keys}ssl.principal.mapping.rules=RULE:x"), "RULE:pattern/replacement/"),
     ] {
-        let error = refusal(&[file(&format!("listeners=SSL://127.0.0.1:1\n{text}"))]);
+        let error = error_message(&[file(&format!("listeners=SSL://127.0.0.1:1\n{text}"))]);
         assert!(error.contains(part), "{text}: {error}");
     }
 }
 
-/// As Kafka's brokers and controllers find each other; what they say is never less protected than was asked for.
+/// Nodes select their listeners as Kafka does, and never fall back to a weaker protocol than the configured one.
 #[test]
-fn nodes_reach_each_other_by_the_listeners_that_kafka_has_for_it() {
+fn inter_broker_and_controller_listeners_match_kafka() {
     let base = "listeners=PLAINTEXT://127.0.0.1:1,IN://127.0.0.1:2,CONTROLLER://127.0.0.1:3\n\
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,IN:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
         sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256\n\
         listener.name.in.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
         username=\"node\" password=\"p\" user_node=\"p\";\n";
-    let ways = |text: &str| broker(&format!("{base}{text}")).inter_broker;
-    let indexes = |text: &str| (ways(text).brokers.index, ways(text).controllers.index);
+    let inter_broker = |text: &str| broker(&format!("{base}{text}")).inter_broker;
+    let indexes = |text: &str| (inter_broker(text).brokers.index, inter_broker(text).controllers.index);
     assert_eq!(indexes(""), (0, 0));
     assert_eq!(indexes("controller.listener.names=CONTROLLER"), (0, 2));
     assert_eq!(indexes("controller.listener.names=CONTROLLER\ninter.broker.listener.name=IN"), (1, 2));
     assert_eq!(indexes("security.inter.broker.protocol=SASL_PLAINTEXT"), (1, 1));
-    let of_images = "listeners=CONTROLLER://:1,PLAINTEXT_HOST://:2,PLAINTEXT://:3\nallow.insecure.listeners=true\n\
+    let container_config = "listeners=CONTROLLER://:1,PLAINTEXT_HOST://:2,PLAINTEXT://:3\nallow.insecure.listeners=true\n\
         listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT\n\
         controller.listener.names=CONTROLLER";
-    assert_eq!(broker(of_images).inter_broker.brokers.index, 2, "the other one is advertised as localhost");
-    let secured = ways("inter.broker.listener.name=IN\nsasl.mechanism.inter.broker.protocol=PLAIN").brokers;
-    let login = secured.login.expect("the listener asks");
+    assert_eq!(
+        broker(container_config).inter_broker.brokers.index,
+        2,
+        "PLAINTEXT should be preferred to PLAINTEXT_HOST, which is usually advertised as localhost"
+    );
+    let secured = inter_broker("inter.broker.listener.name=IN\nsasl.mechanism.inter.broker.protocol=PLAIN").brokers;
+    let login = secured.login.expect("the SASL listener should have node credentials");
     assert_eq!((login.mechanism.name(), &*login.user, login.password.reveal()), ("PLAIN", "node", "p"));
     assert!(secured.authenticates);
     for (text, part) in [
-        ("inter.broker.listener.name=OUT", "one of the listeners"),
-        ("security.inter.broker.protocol=SASL_SSL", "no such protection here"),
+        ("inter.broker.listener.name=OUT", "the name of a listener that is not in controller.listener.names"),
+        ("security.inter.broker.protocol=SASL_SSL", "unsupported or unused security settings"),
         (
             "controller.quorum.voters=1@a:1,2@b:1\ninter.broker.listener.name=IN\nsasl.mechanism.inter.broker.protocol=SCRAM-SHA-256",
-            "cannot log in at their listener IN",
+            "no credentials to authenticate to other nodes on SASL listener IN",
         ),
     ] {
-        let error = refusal(&[file(&format!("{base}{text}"))]);
+        let error = error_message(&[file(&format!("{base}{text}"))]);
         assert!(error.contains(part), "{text}: {error}");
     }
 }
 
-/// TLS alone hides what is said. It does not ask who says it.
+/// TLS without a required client certificate encrypts traffic but does not authenticate clients.
 #[test]
-fn a_tls_listener_beyond_loopback_asks_who_clients_are() {
+fn non_loopback_tls_listener_requires_authentication() {
     let keys = "ssl.keystore.location=/a\nssl.truststore.location=/b\n";
     let open = format!("listeners=SSL://0.0.0.0:1\n{keys}");
     for text in [&open, &format!("{open}ssl.client.auth=requested")] {
-        let error = refusal(&[file(text)]);
+        let error = error_message(&[file(text)]);
         assert!(error.contains("without authentication"), "{error}");
     }
     broker(&format!("{open}ssl.client.auth=required"));
     let plain = "sasl.enabled.mechanisms=PLAIN\nsasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";";
     let with_sasl = format!("listeners=SASL_SSL://0.0.0.0:1\n{keys}{plain}\nssl.client.auth=required");
-    // Who says so by SASL needs a certificate only where that is set for the listener itself.
-    let tls = |text: &str| broker(text).listeners[0].tls.clone().expect("TLS").client_auth;
-    assert!(refusal(&[file(&with_sasl)]).contains("listener.name.NAME.ssl.client.auth"));
+    // A SASL_SSL listener requires client certificates only if `ssl.client.auth` has the listener's prefix (KIP-684).
+    let tls = |text: &str| broker(text).listeners[0].tls.clone().expect("the listener should use TLS").client_auth;
+    assert!(error_message(&[file(&with_sasl)]).contains("listener.name.NAME.ssl.client.auth"));
     assert_eq!(tls(&format!("{with_sasl}\nallow.insecure.listeners=true")), ClientAuth::None);
     assert_eq!(tls(&format!("{with_sasl}\nlistener.name.sasl_ssl.ssl.client.auth=required")), ClientAuth::Required);
 }
 
 #[test]
-fn fields_take_their_keys_and_minus_one_means_none() {
+fn settings_map_to_fields_and_minus_one_is_none() {
     assert_eq!(broker("broker.id=7").node_id, 7);
     assert_eq!(broker("node.id=7\nbroker.id=7").node_id, 7);
     assert_eq!(broker("node.id=7\nbroker.id=-1").node_id, 7);
@@ -337,7 +362,7 @@ fn topic(broker: &str, overrides: &[(&str, &str)]) -> TopicConfig {
 }
 
 #[test]
-fn a_topic_takes_its_own_value_then_the_brokers_then_the_default() {
+fn topic_override_beats_broker_setting_and_default() {
     assert_eq!(topic("", &[]).retention_ms, 604_800_000);
     assert_eq!(topic("log.retention.hours=1", &[]).retention_ms, 3_600_000);
     assert_eq!(topic("log.retention.hours=1\nlog.retention.minutes=2", &[]).retention_ms, 120_000);
@@ -353,7 +378,7 @@ fn a_topic_takes_its_own_value_then_the_brokers_then_the_default() {
 }
 
 #[test]
-fn words_are_typed() {
+fn enum_settings_are_parsed() {
     let policy = |text| topic("", &[("cleanup.policy", text)]).cleanup_policy;
     assert_eq!(policy("delete"), CleanupPolicy { delete: true, compact: false });
     assert_eq!(policy("compact,delete"), CleanupPolicy { delete: true, compact: true });
@@ -369,12 +394,12 @@ fn words_are_typed() {
     ] {
         assert_eq!(topic("", &[("compression.type", text)]).compression_type, codec);
     }
-    let kind = topic("log.message.timestamp.type=LogAppendTime", &[]).message_timestamp_type;
-    assert_eq!(kind, TimestampType::LogAppendTime);
+    let timestamp_type = topic("log.message.timestamp.type=LogAppendTime", &[]).message_timestamp_type;
+    assert_eq!(timestamp_type, TimestampType::LogAppendTime);
 }
 
 #[test]
-fn an_override_that_is_not_understood_is_passed_over() {
+fn unknown_or_invalid_topic_override_is_ignored() {
     let config = topic(
         "log.retention.ms=3",
         &[("retention.ms", "soon"), ("key.of.tomorrow", "1"), ("message.format.version", "3.0")],
@@ -383,14 +408,14 @@ fn an_override_that_is_not_understood_is_passed_over() {
 }
 
 #[test]
-fn small_segments_only_by_the_internal_key() {
+fn small_segments_require_internal_segment_bytes() {
     assert_eq!(topic("", &[("internal.segment.bytes", "4096")]).segment_bytes, 4096);
     assert_eq!(topic("", &[("internal.segment.bytes", "0")]).segment_bytes, 1_073_741_824);
     assert!(validate_topic_config("segment.bytes", "4096").is_err());
 }
 
 #[test]
-fn a_topics_settings_are_checked() {
+fn topic_settings_are_validated() {
     assert_eq!(validate_topic_config("retention.ms", "-1"), Ok(()));
     assert_eq!(validate_topic_config("message.downconversion.enable", "true"), Ok(()));
     assert_eq!(validate_topic_config("remote.storage.enable", "false"), Ok(()));
@@ -399,24 +424,24 @@ fn a_topics_settings_are_checked() {
         validate_topic_config("retention.m", "1"),
         Err(TopicConfigError::UnknownKey { key: "retention.m".to_owned(), nearest: Some("retention.ms") })
     );
-    let error = validate_topic_config("retention.ms", "x").expect_err("not a number");
+    let error = validate_topic_config("retention.ms", "x").expect_err("a non-numeric value should be rejected");
     assert_eq!(
         error.to_string(),
-        "Invalid value 'x' for configuration retention.ms: expected a whole number from -1 to 9223372036854775807"
+        "Invalid value 'x' for configuration retention.ms: expected an integer from -1 to 9223372036854775807"
     );
     let both = [("min.compaction.lag.ms", "10"), ("max.compaction.lag.ms", "5")];
-    let checked = |settings: &str, overrides: &[(&str, &str)]| {
+    let validate = |settings: &str, overrides: &[(&str, &str)]| {
         validate_topic_overrides(&parse(&[file(settings)]).0, overrides.iter().copied())
     };
-    assert!(matches!(checked("", &both), Err(TopicConfigError::Exceeds { value: 10, limit: 5, .. })));
-    assert_eq!(checked("", &both[..1]), Ok(()));
-    assert!(checked("log.cleaner.max.compaction.lag.ms=5", &both[..1]).is_err());
-    assert!(matches!(checked("", &[("nope", "1")]), Err(TopicConfigError::UnknownKey { .. })));
+    assert!(matches!(validate("", &both), Err(TopicConfigError::Exceeds { value: 10, limit: 5, .. })));
+    assert_eq!(validate("", &both[..1]), Ok(()));
+    assert!(validate("log.cleaner.max.compaction.lag.ms=5", &both[..1]).is_err());
+    assert!(matches!(validate("", &[("nope", "1")]), Err(TopicConfigError::UnknownKey { .. })));
 }
 
 #[test]
-fn settings_without_effect_are_known() {
-    let has_effect = |key, value| topic_key(key).expect("a key").has_effect(value);
+fn has_effect_detects_ignored_values() {
+    let has_effect = |key, value| topic_key(key).expect("the topic setting should exist").has_effect(value);
     assert!(has_effect("retention.ms", "5"));
     assert!(!has_effect("message.format.version", "3.0"));
     assert!(!has_effect("preallocate", "true"));
@@ -424,7 +449,7 @@ fn settings_without_effect_are_known() {
 }
 
 #[test]
-fn changes_while_running_keep_to_their_level() {
+fn dynamic_updates_respect_update_mode() {
     use DynamicConfigError::{InvalidValue, PerBrokerOnly, ReadOnly, UnknownKey};
     assert_eq!(validate_dynamic("message.max.bytes", "5", true), Ok(()));
     assert_eq!(validate_dynamic("ssl.keystore.type", "PEM", false), Ok(()));
@@ -438,23 +463,23 @@ fn changes_while_running_keep_to_their_level() {
 }
 
 #[test]
-fn a_broker_is_drained_only_while_it_runs() {
-    assert!(refusal(&[file("broker.drain=true")]).contains("chronik node drain"));
+fn broker_drain_can_only_be_set_dynamically() {
+    assert!(error_message(&[file("broker.drain=true")]).contains("chronik node drain"));
     let running = Settings::defaults().with_dynamic([], [("broker.drain", "true")]);
     assert!(BrokerConfig::resolve(&running).is_ok());
 }
 
-/// Clients read the metadata log, where it would be kept.
+/// Dynamic settings are stored in the metadata log, which clients can read.
 #[test]
-fn no_secret_is_taken_while_running() {
+fn secrets_cannot_be_set_dynamically() {
     for key in ["ssl.keystore.password", "sasl.jaas.config", "listener.name.a.ssl.key.password"] {
         let error = validate_dynamic(key, "hidden", false).expect_err(key);
         assert_eq!(error, DynamicConfigError::Sensitive { key: key.to_owned() });
     }
 }
 
-/// A value other than the default for every key that the broker acts on and that may change while it runs.
-const CHANGED: [(&str, &str); 36] = [
+/// A non-default value for every supported setting whose update mode is cluster-wide.
+const NON_DEFAULT_VALUES: [(&str, &str); 36] = [
     ("broker.replacement.timeout.ms", "1"),
     ("compression.gzip.level", "9"),
     ("compression.type", "zstd"),
@@ -494,55 +519,60 @@ const CHANGED: [(&str, &str); 36] = [
 ];
 
 #[test]
-fn every_setting_that_may_change_while_running_does() {
-    let of = |settings: &Settings| {
-        (BrokerConfig::resolve(settings).expect("allowed"), TopicConfig::resolve(settings, [].into_iter()))
+fn every_cluster_wide_setting_changes_resolved_config() {
+    let resolve = |settings: &Settings| {
+        (
+            BrokerConfig::resolve(settings).expect("the configuration should be valid"),
+            TopicConfig::resolve(settings, [].into_iter()),
+        )
     };
     let start = settings("");
-    // What is for one broker alone the controller acts on.
-    let may_change = broker_keys().filter(|key| key.honoured() && key.dynamic == Dynamic::ClusterWide);
-    for key in may_change {
-        let value = CHANGED.iter().find(|(name, _)| *name == key.name).map(|(_, value)| *value);
-        let value = value.unwrap_or_else(|| panic!("{} needs a row above", key.name));
+    // Per-broker settings are not covered here. The controller, for example, reads `broker.drain` directly.
+    let dynamic_keys = broker_keys().filter(|key| key.is_supported() && key.update_mode == UpdateMode::ClusterWide);
+    for key in dynamic_keys {
+        let value = NON_DEFAULT_VALUES.iter().find(|(name, _)| *name == key.name).map(|(_, value)| *value);
+        let value = value.unwrap_or_else(|| panic!("add a value for {} to NON_DEFAULT_VALUES", key.name));
         assert_eq!(validate_dynamic(key.name, value, true), Ok(()));
-        assert_ne!(of(&start.with_dynamic([(key.name, value)], [])), of(&start), "{}", key.name);
+        assert_ne!(resolve(&start.with_dynamic([(key.name, value)], [])), resolve(&start), "{}", key.name);
     }
 }
 
 #[test]
-fn values_set_while_running_lie_above_those_set_at_start() {
+fn dynamic_settings_override_static_settings() {
     let start = settings("message.max.bytes=1\nnum.partitions=2");
     let running =
         start.with_dynamic([("message.max.bytes", "3"), ("num.partitions", "9")], [("message.max.bytes", "4")]);
     let max_message_bytes = |running| TopicConfig::resolve(running, [].into_iter()).max_message_bytes;
     assert_eq!(max_message_bytes(&running), 4);
-    assert_eq!(BrokerConfig::resolve(&running).expect("allowed").num_partitions, 2);
+    assert_eq!(BrokerConfig::resolve(&running).expect("the configuration should be valid").num_partitions, 2);
     let running = start.with_dynamic([("message.max.bytes", "3")], [("message.max.bytes", "what?")]);
     assert_eq!(max_message_bytes(&running), 3);
 }
 
 #[test]
-fn settings_of_consumer_groups_bound_each_other() {
-    let refused = |text: &str| {
+fn consumer_group_settings_are_validated_against_bounds() {
+    let resolve_error = |text: &str| {
         let (settings, _) = parse(&[file(text)]);
         BrokerConfig::resolve(&settings).expect_err(text).to_string()
     };
-    let error = refused("group.consumer.session.timeout.ms=6000");
+    let error = resolve_error("group.consumer.session.timeout.ms=6000");
     assert!(error.contains("group.consumer.min.session.timeout.ms"), "{error}");
-    let error = refused("group.consumer.heartbeat.interval.ms=20000");
+    let error = resolve_error("group.consumer.heartbeat.interval.ms=20000");
     assert!(error.contains("group.consumer.max.heartbeat.interval.ms"), "{error}");
-    let error = refused("group.consumer.max.heartbeat.interval.ms=90000\ngroup.consumer.heartbeat.interval.ms=50000");
+    let error =
+        resolve_error("group.consumer.max.heartbeat.interval.ms=90000\ngroup.consumer.heartbeat.interval.ms=50000");
     assert!(error.contains("group.consumer.session.timeout.ms"), "{error}");
-    let error = refused("group.consumer.assignors=uniform,sticky");
+    let error = resolve_error("group.consumer.assignors=uniform,sticky");
     assert!(error.contains("'uniform', 'range' or both"), "{error}");
     let config = broker("group.consumer.assignors=range\ngroup.consumer.migration.policy=Upgrade");
     assert_eq!(config.groups.consumer.assignors, ["range"]);
     assert_eq!(config.groups.consumer.migration_policy, chronik_config::MigrationPolicy::Upgrade);
 }
 
-/// What stands in the `server.properties` and `broker.properties` that Apache Kafka 4 comes with, commented lines included.
+/// Uses the settings from the `server.properties` and `broker.properties` that ship with Apache Kafka 4, including
+/// those that are commented out.
 #[test]
-fn the_files_that_kafka_comes_with_are_understood() {
+fn kafka_sample_properties_files_are_accepted() {
     let (one, both) = ("PLAINTEXT://localhost:9092", "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093");
     for (roles, listeners, advertised) in
         [("broker", one, one), ("broker,controller", "PLAINTEXT://:9092,CONTROLLER://:9093", both)]
@@ -580,7 +610,7 @@ fn the_files_that_kafka_comes_with_are_understood() {
             ("log.retention.check.interval.ms", "300000"),
         ];
         let text: String = entries.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
-        // The wildcard listener is not for everybody's network: that is said on the command line.
+        // The sample file binds all interfaces without authentication, which requires `allow.insecure.listeners`.
         let config = broker(&format!("{text}allow.insecure.listeners=true"));
         assert_eq!((config.node_id, config.num_partitions), (2, 1), "{roles}");
         assert_eq!(config.log_retention_check_interval_ms, 300_000);

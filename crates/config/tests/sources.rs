@@ -1,6 +1,6 @@
-//! Properties files and environment variables.
+//! Tests the parsing of properties files and environment variables.
 
-use chronik_config::{Environment, Place, PropertiesError, from_env, parse_properties, variable_of};
+use chronik_config::{EntryLocation, Environment, PropertiesError, env_variable_name, from_env, parse_properties};
 
 fn pairs(text: &str) -> Vec<(String, String)> {
     let entries = parse_properties(text).unwrap_or_else(|error| panic!("{text:?}: {error}"));
@@ -13,7 +13,7 @@ fn check(text: &str, expect: &[(&str, &str)]) {
 }
 
 #[test]
-fn properties_are_read_as_java_reads_them() {
+fn properties_syntax_matches_java() {
     check("", &[]);
     check("a=b", &[("a", "b")]);
     check("a = b\nc: d\r\ne f\rg", &[("a", "b"), ("c", "d"), ("e", "f"), ("g", "")]);
@@ -38,14 +38,14 @@ fn properties_are_read_as_java_reads_them() {
 }
 
 #[test]
-fn lines_are_counted_from_one_and_name_the_first_of_a_continued_one() {
-    let entries = parse_properties("# x\r\na=1\\\n2\n\nb=3").expect("well formed");
-    let lines: Vec<Place> = entries.into_iter().map(|entry| entry.place).collect();
-    assert_eq!(lines, [Place::Line(2), Place::Line(5)]);
+fn continued_entry_reports_its_first_line_number() {
+    let entries = parse_properties("# x\r\na=1\\\n2\n\nb=3").expect("the properties should parse");
+    let lines: Vec<EntryLocation> = entries.into_iter().map(|entry| entry.location).collect();
+    assert_eq!(lines, [EntryLocation::Line(2), EntryLocation::Line(5)]);
 }
 
 #[test]
-fn malformed_properties_name_their_line() {
+fn properties_errors_report_line_number() {
     for bad in
         ["\\u", "\\u12", "\\u12g4", "\\u+123", "\\uD83D", "\\uD83Dx", "\\uD83D\\u0041", "\\uDE00", "\\u00\u{e4}4"]
     {
@@ -56,9 +56,10 @@ fn malformed_properties_name_their_line() {
     assert_eq!(parse_properties(" : b"), Err(PropertiesError::EmptyKey { line: 1 }));
 }
 
-/// Every text over a small hostile alphabet: an answer, no panic, and no more text than went in.
+/// Parses every string of up to five characters from an alphabet of special characters. The parser must not panic, and
+/// its output must not be longer than its input.
 #[test]
-fn no_short_text_panics() {
+fn short_inputs_never_panic() {
     let alphabet = ['\\', 'u', 'D', '8', '\n', '\r', '=', ' ', '#', 'ä', '\0'];
     let mut texts = vec![String::new()];
     for _ in 0..5 {
@@ -73,7 +74,7 @@ fn no_short_text_panics() {
 }
 
 #[test]
-fn large_texts_are_read_in_one_pass() {
+fn large_inputs_are_parsed_in_one_pass() {
     let slashes = "\\".repeat(1_000_001);
     assert_eq!(pairs(&format!("a={slashes}"))[0].1.len(), 500_000);
     let continued = "x\\\n".repeat(200_000);
@@ -83,7 +84,7 @@ fn large_texts_are_read_in_one_pass() {
 fn environment(variables: &[(&str, &str)]) -> Environment {
     let forwards = from_env(variables.iter().map(|(k, v)| (k.to_string(), v.to_string())));
     let backwards = from_env(variables.iter().rev().map(|(k, v)| (k.to_string(), v.to_string())));
-    assert_eq!(forwards, backwards, "the order of the variables matters");
+    assert_eq!(forwards, backwards, "the result should not depend on the order of the variables");
     forwards
 }
 
@@ -92,7 +93,7 @@ fn keys(variables: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn variables_are_mapped_by_the_images_rule() {
+fn variable_names_follow_kafka_image_convention() {
     for (variable, key) in [
         ("KAFKA_LOG_DIRS", "log.dirs"),
         ("KAFKA_CFG_LOG_DIRS", "log.dirs"),
@@ -108,20 +109,20 @@ fn variables_are_mapped_by_the_images_rule() {
     ] {
         assert_eq!(keys(&[(variable, "x")]), [(key.to_owned(), "x".to_owned())], "{variable}");
         if variable.starts_with("KAFKA_") && !variable.starts_with("KAFKA_CFG_") {
-            assert_eq!(variable_of(key), variable);
+            assert_eq!(env_variable_name(key), variable);
         }
     }
 }
 
 #[test]
-fn of_two_variables_the_later_prefix_comes_last() {
+fn variables_are_ordered_by_prefix_precedence() {
     let entries = keys(&[("CHRONIK_LOG_DIRS", "c"), ("KAFKA_LOG_DIRS", "a"), ("KAFKA_CFG_LOG_DIRS", "b")]);
     let values: Vec<&str> = entries.iter().map(|(_, value)| value.as_str()).collect();
     assert_eq!(values, ["a", "b", "c"]);
 }
 
 #[test]
-fn variables_for_launchers_commands_and_of_kubernetes_are_left_out() {
+fn launcher_cli_and_kubernetes_variables_are_skipped() {
     let none = keys(&[
         ("PATH", "/bin"),
         ("KAFKA_", "x"),
@@ -147,14 +148,14 @@ fn variables_for_launchers_commands_and_of_kubernetes_are_left_out() {
 }
 
 #[test]
-fn cluster_id_and_topics_to_create_are_handed_out_apart() {
-    let found = environment(&[
+fn cluster_id_and_initial_topics_are_not_settings() {
+    let parsed = environment(&[
         ("KAFKA_KRAFT_CLUSTER_ID", "old"),
         ("CLUSTER_ID", "new"),
         ("KAFKA_CREATE_TOPICS", "a:3:1,b:1:1:compact"),
     ]);
-    assert_eq!(found.cluster_id.as_deref(), Some("new"));
-    assert_eq!(found.create_topics.as_deref(), Some("a:3:1,b:1:1:compact"));
-    assert_eq!(found.layer.entries, []);
+    assert_eq!(parsed.cluster_id.as_deref(), Some("new"));
+    assert_eq!(parsed.create_topics.as_deref(), Some("a:3:1,b:1:1:compact"));
+    assert_eq!(parsed.layer.entries, []);
     assert_eq!(environment(&[("CLUSTER_ID", " ")]).cluster_id, None);
 }

@@ -1,10 +1,11 @@
-//! The table itself: what every row must satisfy, and rows pinned against Kafka.
+//! Tests the invariants of the settings table, and compares selected definitions with Apache Kafka's.
 
 use std::collections::BTreeSet;
 
-use chronik_config::table::{BROKER_GROUPS, TOPIC_KEYS, broker_key, broker_keys, topic_key};
+use chronik_config::table::{BROKER_SECTIONS, TOPIC_KEYS, broker_key, broker_keys, topic_key};
 use chronik_config::{
-    BrokerConfig, Dynamic, Key, Kind, Scope, Settings, Status, TopicConfig, Value, allowed, reference_markdown,
+    BrokerConfig, ConfigType, Key, Scope, Settings, SupportStatus, TopicConfig, UpdateMode, Value, reference_markdown,
+    valid_values,
 };
 
 fn all() -> impl Iterator<Item = &'static Key> {
@@ -12,20 +13,20 @@ fn all() -> impl Iterator<Item = &'static Key> {
 }
 
 #[test]
-fn names_are_unique_and_sorted_within_their_group() {
-    for keys in BROKER_GROUPS.iter().map(|group| group.keys).chain([TOPIC_KEYS]) {
+fn names_are_unique_and_sorted_within_each_section() {
+    for keys in BROKER_SECTIONS.iter().map(|section| section.keys).chain([TOPIC_KEYS]) {
         for pair in keys.windows(2) {
-            assert!(pair[0].name < pair[1].name, "{} before {}", pair[0].name, pair[1].name);
+            assert!(pair[0].name < pair[1].name, "{} should sort before {}", pair[0].name, pair[1].name);
         }
     }
-    let rows: usize = BROKER_GROUPS.iter().map(|group| group.keys.len()).sum();
-    assert_eq!(broker_keys().count(), rows, "a broker key stands in two groups");
-    assert!(BROKER_GROUPS.iter().flat_map(|group| group.keys).all(|key| key.scope == Scope::Broker));
+    let rows: usize = BROKER_SECTIONS.iter().map(|section| section.keys.len()).sum();
+    assert_eq!(broker_keys().count(), rows, "a broker setting is defined in more than one section");
+    assert!(BROKER_SECTIONS.iter().flat_map(|section| section.keys).all(|key| key.scope == Scope::Broker));
     assert!(TOPIC_KEYS.iter().all(|key| key.scope == Scope::Topic));
 }
 
 #[test]
-fn names_are_found_and_spelled_as_keys() {
+fn names_can_be_looked_up_and_use_valid_characters() {
     for key in all() {
         let found = if key.scope == Scope::Topic { topic_key(key.name) } else { broker_key(key.name) };
         assert_eq!(found.map(|key| key.name), Some(key.name));
@@ -34,7 +35,7 @@ fn names_are_found_and_spelled_as_keys() {
 }
 
 #[test]
-fn defaults_pass_their_own_validators_and_display_as_written() {
+fn defaults_pass_validation_and_round_trip() {
     for key in all() {
         let Some(text) = key.default else { continue };
         let value = key.parse(text).unwrap_or_else(|error| panic!("{}: {text}: expected {error}", key.name));
@@ -43,26 +44,31 @@ fn defaults_pass_their_own_validators_and_display_as_written() {
 }
 
 #[test]
-fn every_synonym_is_a_broker_key_of_a_type_that_fits() {
+fn synonyms_are_broker_settings_of_compatible_type() {
     for key in all() {
         for name in key.synonyms {
-            let row = broker_key(name).unwrap_or_else(|| panic!("{}: no broker key {name}", key.name));
+            let row =
+                broker_key(name).unwrap_or_else(|| panic!("synonym of {} is not a broker setting: {name}", key.name));
             assert_eq!(row.name, *name);
             let converted = name.ends_with(".hours") || name.ends_with(".minutes");
-            let wanted = if converted { Kind::Int } else { key.kind };
-            assert_eq!(row.kind, wanted, "{} from {name}", key.name);
+            let expected_type = if converted { ConfigType::Int } else { key.config_type };
+            assert_eq!(row.config_type, expected_type, "{} and its synonym {name} have incompatible types", key.name);
         }
         if key.scope == Scope::Topic
-            && key.honoured()
+            && key.is_supported()
             && let Some(last) = key.synonyms.last()
         {
-            assert!(broker_key(last).is_some_and(Key::honoured), "{} is honoured and {last} is not", key.name);
+            assert!(
+                broker_key(last).is_some_and(Key::is_supported),
+                "{} is supported but its synonym {last} is not",
+                key.name
+            );
         }
     }
 }
 
 #[test]
-fn every_row_has_a_text_of_whole_sentences() {
+fn every_description_is_capitalized_and_ends_with_period() {
     for key in all() {
         assert!(key.doc.ends_with('.') && key.doc.len() > 10, "{}: {}", key.name, key.doc);
         assert!(
@@ -71,14 +77,14 @@ fn every_row_has_a_text_of_whole_sentences() {
             key.name,
             key.doc
         );
-        assert!(!allowed(key).is_empty());
+        assert!(!valid_values(key).is_empty());
     }
 }
 
 #[test]
-fn the_defaults_resolve() {
+fn default_settings_resolve() {
     let settings = Settings::defaults();
-    let broker = BrokerConfig::resolve(&settings).expect("the defaults agree with each other");
+    let broker = BrokerConfig::resolve(&settings).expect("the defaults should be consistent");
     assert_eq!(broker.listeners.len(), 1);
     assert_eq!(broker.listeners[0].address.to_string(), "127.0.0.1:9092");
     assert_eq!(broker.http_listener.map(|address| address.to_string()).as_deref(), Some("127.0.0.1:9644"));
@@ -86,69 +92,76 @@ fn the_defaults_resolve() {
     assert_eq!(TopicConfig::resolve(&settings, std::iter::empty()).retention_ms, 604_800_000);
 }
 
-/// Every least value that a row allows can be typed: the conversions in `BrokerConfig` and `TopicConfig` rely on it.
+/// The integer conversions in `BrokerConfig` and `TopicConfig` must not panic on the smallest value that a validator
+/// accepts.
 #[test]
-fn the_least_values_resolve() {
-    use chronik_config::{Entry, Layer, Origin, Place, Validator};
-    // These bound each other.
+fn minimum_values_resolve() {
+    use chronik_config::{ConfigOrigin, Entry, EntryLocation, Layer, Validator};
+    // These settings are skipped because they constrain each other.
     let bounded = |name: &str| {
         name.starts_with("group.consumer.") && (name.ends_with(".interval.ms") || name.ends_with(".session.timeout.ms"))
     };
-    for key in broker_keys().filter(|key| key.honoured() && !bounded(key.name)) {
-        let least = match key.validator {
+    for key in broker_keys().filter(|key| key.is_supported() && !bounded(key.name)) {
+        let min = match key.validator {
             Validator::AtLeast(low) | Validator::Between(low, _) => low,
-            Validator::Any if matches!(key.kind, Kind::Int | Kind::Long) => -1,
+            Validator::Any if matches!(key.config_type, ConfigType::Int | ConfigType::Long) => -1,
             _ => continue,
         };
-        let entries = vec![Entry::new(key.name, least.to_string(), Place::Unknown)];
-        let (settings, _) = Settings::parse(&[Layer::new(Origin::Flag, entries)]).expect("the row allows it");
-        BrokerConfig::resolve(&settings).unwrap_or_else(|error| panic!("{}={least}: {error}", key.name));
+        let entries = vec![Entry::new(key.name, min.to_string(), EntryLocation::Unknown)];
+        let (settings, _) =
+            Settings::parse(&[Layer::new(ConfigOrigin::Flag, entries)]).expect("the minimum should pass validation");
+        BrokerConfig::resolve(&settings).unwrap_or_else(|error| panic!("{}={min}: {error}", key.name));
         TopicConfig::resolve(&settings, std::iter::empty());
     }
     for key in TOPIC_KEYS {
-        let least = match key.validator {
+        let min = match key.validator {
             Validator::AtLeast(low) | Validator::Between(low, _) | Validator::BetweenOr(low, _, _) => low,
             _ => continue,
         };
-        TopicConfig::resolve(&Settings::defaults(), std::iter::once((key.name, least.to_string().as_str())));
+        TopicConfig::resolve(&Settings::defaults(), std::iter::once((key.name, min.to_string().as_str())));
     }
 }
 
-/// Name, type, default: read from Apache Kafka 4.3.1's own definitions.
+/// The expected types, defaults and update modes come from the definitions in Apache Kafka 4.3.1.
 #[test]
-fn rows_are_kafkas() {
+fn definitions_match_kafka() {
     let pinned = [
-        ("message.max.bytes", Kind::Int, Some("1048588"), Dynamic::ClusterWide),
-        ("fetch.max.bytes", Kind::Int, Some("57671680"), Dynamic::ReadOnly),
-        ("socket.request.max.bytes", Kind::Int, Some("104857600"), Dynamic::ReadOnly),
-        ("connections.max.idle.ms", Kind::Long, Some("600000"), Dynamic::ReadOnly),
-        ("log.retention.hours", Kind::Int, Some("168"), Dynamic::ReadOnly),
-        ("log.retention.ms", Kind::Long, None, Dynamic::ClusterWide),
-        ("log.segment.bytes", Kind::Int, Some("1073741824"), Dynamic::ClusterWide),
-        ("offsets.topic.replication.factor", Kind::Short, Some("3"), Dynamic::ReadOnly),
-        ("log.cleaner.io.max.bytes.per.second", Kind::Double, Some("1.7976931348623157E308"), Dynamic::ClusterWide),
-        ("ssl.keystore.password", Kind::Password, None, Dynamic::PerBroker),
-        ("num.recovery.threads.per.data.dir", Kind::Int, Some("2"), Dynamic::ClusterWide),
-        ("log.message.timestamp.after.max.ms", Kind::Long, Some("3600000"), Dynamic::ClusterWide),
+        ("message.max.bytes", ConfigType::Int, Some("1048588"), UpdateMode::ClusterWide),
+        ("fetch.max.bytes", ConfigType::Int, Some("57671680"), UpdateMode::ReadOnly),
+        ("socket.request.max.bytes", ConfigType::Int, Some("104857600"), UpdateMode::ReadOnly),
+        ("connections.max.idle.ms", ConfigType::Long, Some("600000"), UpdateMode::ReadOnly),
+        ("log.retention.hours", ConfigType::Int, Some("168"), UpdateMode::ReadOnly),
+        ("log.retention.ms", ConfigType::Long, None, UpdateMode::ClusterWide),
+        ("log.segment.bytes", ConfigType::Int, Some("1073741824"), UpdateMode::ClusterWide),
+        ("offsets.topic.replication.factor", ConfigType::Short, Some("3"), UpdateMode::ReadOnly),
+        (
+            "log.cleaner.io.max.bytes.per.second",
+            ConfigType::Double,
+            Some("1.7976931348623157E308"),
+            UpdateMode::ClusterWide,
+        ),
+        ("ssl.keystore.password", ConfigType::Password, None, UpdateMode::PerBroker),
+        ("num.recovery.threads.per.data.dir", ConfigType::Int, Some("2"), UpdateMode::ClusterWide),
+        ("log.message.timestamp.after.max.ms", ConfigType::Long, Some("3600000"), UpdateMode::ClusterWide),
     ];
-    for (name, kind, default, dynamic) in pinned {
+    for (name, config_type, default, update_mode) in pinned {
         let key = broker_key(name).expect(name);
-        assert_eq!((key.kind, key.default, key.dynamic), (kind, default, dynamic), "{name}");
+        assert_eq!((key.config_type, key.default, key.update_mode), (config_type, default, update_mode), "{name}");
     }
-    let kafkas = |key: &&Key| !matches!(key.status, Status::Own | Status::Retired);
-    assert_eq!(TOPIC_KEYS.iter().filter(kafkas).count(), 34);
-    // 360 of its table and 5 that Kafka reads elsewhere.
-    assert_eq!(broker_keys().filter(kafkas).count(), 365);
+    let is_kafka_setting = |key: &&Key| !matches!(key.status, SupportStatus::Extension | SupportStatus::Removed);
+    assert_eq!(TOPIC_KEYS.iter().filter(is_kafka_setting).count(), 34);
+    // Kafka declares 360 settings in its broker `ConfigDef` and reads 5 more elsewhere.
+    assert_eq!(broker_keys().filter(is_kafka_setting).count(), 365);
 }
 
 #[test]
-fn values_are_read_as_kafka_reads_them() {
+fn value_parsing_matches_kafka() {
     let check = |name: &str, text: &str, expect: Option<&str>| {
         let key = topic_key(name).expect(name);
         let value = key.parse(text).ok().map(|value| value.to_string());
         assert_eq!(value.as_deref(), expect, "{name}={text}");
     };
-    // Each answer was observed of Apache Kafka 4.3.1.
+    // Each expected result was observed on Apache Kafka 4.3.1.
     check("cleanup.policy", "", Some(""));
     check("cleanup.policy", "delete,delete", Some("delete"));
     check("cleanup.policy", "delete , compact", Some("delete,compact"));
@@ -177,12 +190,12 @@ fn values_are_read_as_kafka_reads_them() {
     check("leader.replication.throttled.replicas", "0:1, 1:2", Some("0:1,1:2"));
     check("leader.replication.throttled.replicas", "none", None);
     check("message.timestamp.type", "createtime", None);
-    // Retired: anything goes.
+    // A setting that Kafka has removed accepts any value.
     check("message.format.version", "whatever", Some("whatever"));
 }
 
 #[test]
-fn doubles_are_written_as_java_does() {
+fn doubles_are_formatted_like_java() {
     for (value, text) in [
         (0.5, "0.5"),
         (1.0, "1.0"),
@@ -197,7 +210,7 @@ fn doubles_are_written_as_java_does() {
 }
 
 #[test]
-fn keys_narrowed_to_a_listener_have_the_row_they_narrow() {
+fn listener_prefixed_name_resolves_to_base_setting() {
     let base = |name: &str| broker_key(name).map(|key| key.name);
     assert_eq!(base("listener.name.internal.ssl.keystore.location"), Some("ssl.keystore.location"));
     assert_eq!(base("listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config"), Some("sasl.jaas.config"));
@@ -208,7 +221,7 @@ fn keys_narrowed_to_a_listener_have_the_row_they_narrow() {
 }
 
 #[test]
-fn the_reference_page_shows_each_public_key_once() {
+fn reference_lists_every_non_internal_setting() {
     let page = reference_markdown();
     assert_eq!(page, reference_markdown());
     let lines: BTreeSet<&str> = page.lines().collect();
@@ -217,10 +230,10 @@ fn the_reference_page_shows_each_public_key_once() {
         let row = lines.iter().any(|line| line.starts_with(&format!("| `{}` |", key.name)));
         let item = lines.iter().any(|line| line.starts_with(&format!("- `{}` (", key.name)));
         match key.status {
-            Status::Honoured | Status::Own => assert!(heading, "{}", key.name),
-            Status::Ignored | Status::Protecting => assert!(row, "{}", key.name),
-            Status::Retired => assert!(item, "{}", key.name),
-            Status::Internal => assert!(!heading && !row && !item, "{}", key.name),
+            SupportStatus::Supported | SupportStatus::Extension => assert!(heading, "{}", key.name),
+            SupportStatus::Ignored | SupportStatus::UnsupportedSecurity => assert!(row, "{}", key.name),
+            SupportStatus::Removed => assert!(item, "{}", key.name),
+            SupportStatus::Internal => assert!(!heading && !row && !item, "{}", key.name),
         }
     }
     assert!(!page.contains("\n\n\n"));

@@ -1,69 +1,87 @@
-//! Why elections begin, as far as a member can tell from what it does itself.
+//! Infers why an election started from the local node's Raft state transitions.
 
 use raft::{INVALID_ID, Raft, StateRole};
 
 use crate::engine::MemberId;
 use crate::store::Store;
 
-/// Why there is to be a leader, another one or the same anew.
+/// The reason that this node started an election or resigned as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// This member stands for election: it has heard nothing from the leader for so many ticks, or of any where it knew none.
-    Silence { leader: Option<MemberId>, ticks: usize },
-    /// It stands again: nobody has won since, or most of the others still hear the leader that it does not hear.
+pub enum ElectionCause {
+    /// The election timeout expired without a message from a leader.
+    LeaderTimeout {
+        /// The leader that stopped responding, or `None` if no leader was known.
+        leader: Option<MemberId>,
+        /// The number of ticks that this node waited.
+        ticks: usize,
+    },
+    /// This node is retrying an election. Either no candidate won, or a majority can still reach a leader that this
+    /// node cannot.
     NoWinner,
-    /// It stands because the leader has asked it to.
-    HandedOver { by: MemberId },
-    /// It leads without an election: nobody else has a vote.
-    Alone,
-    /// It led, and gave up: most of the voters did not answer any more.
-    LostVoters,
+    /// The leader transferred leadership to this node.
+    LeadershipTransfer {
+        /// The previous leader.
+        from: MemberId,
+    },
+    /// This node became leader immediately because it is the only voter.
+    SoleVoter,
+    /// This node resigned as leader because it no longer received responses from a majority of voters.
+    LostMajority,
 }
 
+/// The parts of the Raft state that are compared between steps.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct ObservedState {
     state: StateRole,
     term: u64,
     leader: MemberId,
-    /// Ticks since the leader was heard of, or since this member stood for election.
+    /// Ticks since the last message from the leader, or since this node became a candidate.
     elapsed: usize,
 }
 
-/// Notes causes by comparing a member before and after each step.
+/// A tracker that detects elections by comparing the Raft state before and after each step.
 #[derive(Default)]
-pub(crate) struct Watch {
-    before: Seen,
-    /// Whether it has stood since it knew a leader.
-    has_stood: bool,
-    causes: Vec<Cause>,
+pub(crate) struct ElectionTracker {
+    previous: ObservedState,
+    /// Whether this node has started an election since it last knew of a leader.
+    has_campaigned: bool,
+    causes: Vec<ElectionCause>,
 }
 
-impl Watch {
-    /// To be told after each step.
-    pub fn look(&mut self, raft: &Raft<Store>) {
-        let now = Seen { state: raft.state, term: raft.term, leader: raft.leader_id, elapsed: raft.election_elapsed };
-        let before = std::mem::replace(&mut self.before, now);
+impl ElectionTracker {
+    /// Records the cause of any election that the latest step started. Must be called after every step.
+    pub fn observe(&mut self, raft: &Raft<Store>) {
+        let now = ObservedState {
+            state: raft.state,
+            term: raft.term,
+            leader: raft.leader_id,
+            elapsed: raft.election_elapsed,
+        };
+        let before = std::mem::replace(&mut self.previous, now);
         let cause = match (before.state, now.state) {
-            // The votes of this attempt are still being counted.
+            // The current pre-vote round is still in progress.
             (StateRole::PreCandidate, StateRole::PreCandidate) if now.elapsed >= before.elapsed => None,
-            (StateRole::Follower, StateRole::PreCandidate) if !self.has_stood => {
+            (StateRole::Follower, StateRole::PreCandidate) if !self.has_campaigned => {
                 let leader = Some(before.leader).filter(|id| *id != INVALID_ID);
-                Some(Cause::Silence { leader, ticks: before.elapsed + 1 })
+                Some(ElectionCause::LeaderTimeout { leader, ticks: before.elapsed + 1 })
             }
-            (_, StateRole::PreCandidate) => Some(Cause::NoWinner),
-            // Whoever is asked to lead does not ask first whether it may stand.
-            (StateRole::Follower, StateRole::Candidate) => Some(Cause::HandedOver { by: before.leader }),
-            (StateRole::Follower, StateRole::Leader) => Some(Cause::Alone),
-            // Where another one stands or leads there is a later term.
-            (StateRole::Leader, StateRole::Follower) if now.term == before.term => Some(Cause::LostVoters),
+            (_, StateRole::PreCandidate) => Some(ElectionCause::NoWinner),
+            // Only a leadership transfer skips the pre-vote phase.
+            (StateRole::Follower, StateRole::Candidate) => {
+                Some(ElectionCause::LeadershipTransfer { from: before.leader })
+            }
+            (StateRole::Follower, StateRole::Leader) => Some(ElectionCause::SoleVoter),
+            // A leader that is displaced by another node moves to a higher term, so an unchanged term means that it
+            // lost its majority.
+            (StateRole::Leader, StateRole::Follower) if now.term == before.term => Some(ElectionCause::LostMajority),
             _ => None,
         };
         self.causes.extend(cause);
-        self.has_stood = now.leader == INVALID_ID && (self.has_stood || now.state == StateRole::PreCandidate);
+        self.has_campaigned = now.leader == INVALID_ID && (self.has_campaigned || now.state == StateRole::PreCandidate);
     }
 
-    /// What was noted since this was last asked.
-    pub fn take(&mut self) -> Vec<Cause> {
+    /// Returns the causes recorded since the previous call.
+    pub fn take_causes(&mut self) -> Vec<ElectionCause> {
         std::mem::take(&mut self.causes)
     }
 }

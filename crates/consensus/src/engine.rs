@@ -1,186 +1,223 @@
-//! One member of the quorum.
+//! The Raft state machine of one quorum member, built on raft-rs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use chronik_protocol::dice::Dice;
+use chronik_protocol::rng::Rng;
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use raft::eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, MessageType};
 use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 
-use crate::elections::{Cause, Watch};
+use crate::elections::{ElectionCause, ElectionTracker};
+use crate::fault_injection::{self, Fault, is_injected};
 use crate::message::{self, MessageError};
-use crate::planted::{self, Fault, planted};
 use crate::store::{self, Store};
 
-/// A member of the quorum: one past the offset of the entry that admitted it, and so never used twice.
+/// The ID of a quorum member. It is the offset of the log entry that added the member plus one, so IDs are never
+/// reused.
 pub type MemberId = u64;
 
-/// What a member of the quorum does. A learner has the log and no vote.
+/// The role of a member in the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    Learner,
+    /// A member that replicates the log but does not vote (a learner in Raft terms).
+    Observer,
+    /// A member that votes in elections and counts toward the majority needed to commit.
     Voter,
 }
 
-/// What an entry changes of the quorum once it is committed.
+/// A change to the quorum's membership, which takes effect when its log entry is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberChange {
+    /// The member to add, update or remove.
     pub member: MemberId,
-    /// `None`: it is no member any more.
+    /// The member's new role, or `None` to remove the member.
     pub role: Option<Role>,
 }
 
-/// An entry of the log at its place.
+/// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
+    /// The entry's position in the log, starting at 0.
     pub offset: Offset,
+    /// The epoch of the leader that appended the entry.
     pub epoch: LeaderEpoch,
-    /// Empty in the entry with which a leader begins its epoch.
+    /// The payload. Empty for the no-op entry that a leader appends at the start of its epoch.
     pub value: Bytes,
 }
 
-/// What has to survive a crash beside the log. Durable before it is acted upon, or two leaders may share an epoch.
+/// The Raft state that is persisted in addition to the log. A new epoch or vote must be durable before the node acts on
+/// it, or two leaders could be elected in the same epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
-    /// The newest epoch seen; -1 = none.
+    /// The highest leader epoch that this node has seen, or -1 if it has seen none.
     pub epoch: LeaderEpoch,
-    /// Who got this node's vote in it.
-    pub member: Option<MemberId>,
-    /// One past the last entry known to be committed. May be behind.
+    /// The member that this node voted for in `epoch`, if any.
+    pub voted_for: Option<MemberId>,
+    /// The exclusive end offset of the entries known to be committed. May lag behind the actual commit offset.
     pub commit_end: Offset,
 }
 
-/// The image up to an entry, in place of all that led to it.
+/// A serialized metadata image that replaces all log entries up to and including `offset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Of the last entry in it.
+    /// The offset of the last entry included in the snapshot.
     pub offset: Offset,
+    /// The leader epoch of the last included entry.
     pub epoch: LeaderEpoch,
+    /// The quorum membership as of `offset`.
     pub members: Vec<(MemberId, Role)>,
+    /// The serialized image, which the engine does not interpret.
     pub bytes: Bytes,
 }
 
-/// What a node begins with: what it finds on its disk.
+/// The state that a node loads from disk to initialize its [`Engine`].
 #[derive(Clone, Debug)]
-pub struct Restored {
+pub struct RestoredState {
+    /// The persisted epoch, vote and commit offset.
     pub vote: Vote,
-    /// The offset up to which the image has everything, and who the members are there. Not behind `log_start` - 1.
+    /// The offset of the last entry applied to the metadata image. Must be at least `log_start - 1`.
     pub applied: Offset,
+    /// The quorum membership as of `applied`.
     pub members: Vec<(MemberId, Role)>,
-    /// Offset of the first entry given here, and the epoch of the one before it.
+    /// The offset of the first entry in `entries`.
     pub log_start: Offset,
-    pub epoch_before: LeaderEpoch,
-    /// Up to the end of the log, committed or not.
+    /// The leader epoch of the entry before `log_start`. Ignored if `log_start` is 0.
+    pub prev_epoch: LeaderEpoch,
+    /// All entries from `log_start` to the end of the log, including uncommitted ones.
     pub entries: Vec<LogEntry>,
 }
 
-/// How a node takes part. Times in ticks.
+/// The configuration of an [`Engine`]. Durations are counted in calls to [`Engine::tick`].
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct EngineOptions {
+    /// This node's member ID.
     pub id: MemberId,
-    /// A follower that has not heard of a leader for this long, or up to twice as long, stands for election.
+    /// The minimum election timeout. A follower starts an election if it receives nothing from a leader for a random
+    /// time between this value and twice this value.
     pub election_ticks: usize,
+    /// The interval between the leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// Bytes of entries that are kept for followers; who lacks more gets a snapshot. As many again may wait to be written.
-    pub kept_bytes: usize,
-    /// What an entry changes of the quorum.
-    pub change_of: fn(&[u8]) -> Option<MemberChange>,
+    /// The size in bytes of the entries retained in memory for followers. A follower that is further behind receives a
+    /// snapshot. The same amount again may be waiting to be flushed.
+    pub retained_bytes: usize,
+    /// A function that returns the membership change in an entry's payload, or `None` for an ordinary entry.
+    pub parse_change: fn(&[u8]) -> Option<MemberChange>,
 }
 
-/// Bytes for another member.
+/// An encoded Raft message to send to another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outgoing {
+pub struct OutgoingMessage {
+    /// The recipient.
     pub to: MemberId,
+    /// The encoded message, which the recipient passes to [`Engine::receive`].
     pub bytes: Bytes,
-    /// Whether it carries a snapshot: then its sender is told what became of it, by [`Engine::sent_snapshot`].
+    /// Whether the message contains a snapshot. If so, the caller must report the result of sending it with
+    /// [`Engine::on_snapshot_sent`].
     pub is_snapshot: bool,
 }
 
-/// What is to be made durable, as a whole and in the order in which it is given; then [`Engine::written`] is told.
+/// State that the caller must flush to disk. Batches must be flushed completely and in order, and then reported with
+/// [`Engine::on_write_durable`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Write {
+pub struct WriteBatch {
+    /// The batch's sequence number, which increases with each batch.
     pub number: u64,
-    /// Stands for all that is there.
+    /// A snapshot that replaces the entire local log.
     pub snapshot: Option<Snapshot>,
-    /// They follow each other, and replace what is there from the first one on.
+    /// Consecutive entries to append. Existing entries at or after the first one's offset must be truncated first.
     pub entries: Vec<LogEntry>,
+    /// The vote to persist, or `None` if the persisted vote does not need to be updated.
     pub vote: Option<Vote>,
-    /// To be sent after it, and not before.
-    pub then_send: Vec<Outgoing>,
+    /// Messages that must not be sent until this batch is durable.
+    pub send_after_flush: Vec<OutgoingMessage>,
 }
 
-/// What follows from what the engine was told.
+/// The work that the engine hands to its caller, as returned by [`Engine::effects`].
 #[derive(Debug, Default)]
 pub struct Effects {
-    pub messages: Vec<Outgoing>,
-    pub writes: VecDeque<Write>,
-    /// Entries that are committed, and durable here. Each comes once.
+    /// Messages that can be sent immediately.
+    pub messages: Vec<OutgoingMessage>,
+    /// Batches to flush, in order.
+    pub writes: VecDeque<WriteBatch>,
+    /// Entries that are committed and also durable on this node. Each entry is returned once.
     pub committed: Vec<LogEntry>,
-    /// Reads that may be served by an image of this offset.
+    /// Completed [`Engine::read`] requests as (read ID, offset). The read can be served once the metadata image has
+    /// reached the offset.
     pub reads: Vec<(u64, Offset)>,
-    /// Why elections have begun.
-    pub elections: Vec<Cause>,
+    /// The causes of the elections that this node has triggered since the previous call.
+    pub elections: Vec<ElectionCause>,
 }
 
-/// Who leads, as far as this node knows.
+/// This node's view of the current leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
+    /// The leader, or `None` if no leader is known.
     pub leader: Option<MemberId>,
-    /// -1 before the first election.
+    /// The current leader epoch, or -1 before the first election.
     pub epoch: LeaderEpoch,
-    /// Whether this node leads, and has been given all that was committed before it did.
-    pub is_here: bool,
+    /// Whether this node is the leader and the engine has returned all committed entries of earlier epochs.
+    pub is_active_leader: bool,
 }
 
-/// How far a member is.
+/// The leader's view of one member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
+    /// The member's ID.
     pub member: MemberId,
-    /// One past the last entry that it is known to have.
+    /// The log end offset up to which the member is known to match the leader's log.
     pub log_end: Offset,
-    /// For how long it has not answered.
+    /// Ticks since the last message from the member.
     pub silent_ticks: u64,
 }
 
-/// Why entries were not appended. None of them was.
+/// The reason that [`Engine::propose`] rejected a proposal. None of its entries were appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
-    #[error("this node does not lead under epoch {0}")]
+pub enum ProposalRejected {
+    /// This node is not the active leader of the given epoch, or is transferring leadership.
+    #[error("this node is not accepting proposals as the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
-    #[error("the log goes on at offset {0}")]
+    /// The proposal's base offset differs from the log end offset, which the variant contains.
+    #[error("the proposal does not start at the log end offset {0}")]
     Stale(Offset),
-    #[error("another change of the quorum is on its way")]
-    Busy,
+    /// The proposal contains several membership changes, or contains one while another is pending.
+    #[error("only one quorum membership change can be in progress at a time")]
+    ChangeInProgress,
 }
 
-/// Entries that may be committed before it is written down how far: after a crash they wait for a leader to say so.
-const COMMIT_LAG: Offset = 1_000;
+/// The number of entries by which the persisted commit offset may lag. After a crash, the node learns from the leader
+/// that the remaining entries are committed.
+const MAX_PERSISTED_COMMIT_LAG: Offset = 1_000;
 
+/// The Raft state machine of one quorum member. After giving it input, call [`Engine::effects`] to collect the
+/// resulting work.
 pub struct Engine {
     node: RawNode<Store>,
-    options: Options,
-    chance: Dice,
-    /// Ticks until this node stands for election, and the term and role for which they were drawn.
+    options: EngineOptions,
+    rng: Rng,
+    /// The current randomized election timeout, in ticks.
     election_timeout: usize,
-    drawn_for: (u64, StateRole),
-    /// The last write that was given out, and the last that is durable.
-    given_out: u64,
-    written: u64,
-    /// The last write with a snapshot. Until it is durable this node stands for no election: what is to be applied before that is in
-    /// neither the image nor the log.
-    last_snapshot: u64,
-    /// The last vote that was given out to be written, and whether members came or went since.
-    written_vote: Vote,
-    has_new_members: bool,
+    /// The term and Raft role for which `election_timeout` was chosen.
+    timeout_chosen_for: (u64, StateRole),
+    /// The sequence number of the last write batch returned to the caller.
+    last_issued_write: u64,
+    last_durable_write: u64,
+    /// The sequence number of the last write batch that contained a snapshot. This node starts no election until that
+    /// batch is durable, because the entries that the snapshot covers are in neither the image nor the log until then.
+    last_snapshot_write: u64,
+    /// The last vote returned to the caller for flushing.
+    last_issued_vote: Vote,
+    /// Whether a membership change has been committed since that vote was returned.
+    membership_changed: bool,
     ticks: u64,
-    /// When each member was last heard, and since when this one has its role, in ticks.
-    heard: BTreeMap<MemberId, u64>,
-    leads_since: u64,
-    /// Whom this node followed last.
-    followed: MemberId,
-    watch: Watch,
+    /// The tick at which the last message from each member arrived.
+    last_contact: BTreeMap<MemberId, u64>,
+    /// The tick at which this node's term or Raft role last changed.
+    role_since: u64,
+    /// The last leader that this node followed.
+    previous_leader: MemberId,
+    election_tracker: ElectionTracker,
 }
 
 pub(crate) fn term(epoch: LeaderEpoch) -> u64 {
@@ -200,10 +237,13 @@ pub(crate) fn offset(index: u64) -> Offset {
 }
 
 impl Engine {
+    /// Creates an engine from the state on disk. `seed` seeds the RNG that chooses election timeouts.
+    ///
     /// # Panics
-    /// What was found makes no sense together.
-    pub fn new(options: Options, mut restored: Restored, chance: u64) -> Self {
-        if planted(Fault::AppliedApartFromImage) {
+    ///
+    /// Panics if `options` is invalid or `restored` is inconsistent.
+    pub fn new(options: EngineOptions, mut restored: RestoredState, seed: u64) -> Self {
+        if is_injected(Fault::AppliedOffsetAheadOfImage) {
             restored.applied = restored.applied.max(restored.vote.commit_end - 1);
         }
         let config = Config {
@@ -219,300 +259,339 @@ impl Engine {
             max_committed_size_per_ready: 8 << 20,
             ..Config::default()
         };
-        let written_vote = restored.vote;
-        let store = Store::new(restored, options.change_of);
+        let last_issued_vote = restored.vote;
+        let store = Store::new(restored, options.parse_change);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, store, &logger)
-            .expect("a configuration that is valid, and a store that does not fail");
+            .expect("the Raft configuration is valid and the in-memory store cannot fail");
         let mut engine = Engine {
             node,
             options,
-            chance: Dice(chance),
+            rng: Rng(seed),
             election_timeout: 0,
-            drawn_for: (0, StateRole::Leader),
-            given_out: 0,
-            written: 0,
-            last_snapshot: 0,
-            written_vote,
-            has_new_members: false,
+            timeout_chosen_for: (0, StateRole::Leader),
+            last_issued_write: 0,
+            last_durable_write: 0,
+            last_snapshot_write: 0,
+            last_issued_vote,
+            membership_changed: false,
             ticks: 0,
-            heard: BTreeMap::new(),
-            leads_since: 0,
-            followed: raft::INVALID_ID,
-            watch: Watch::default(),
+            last_contact: BTreeMap::new(),
+            role_since: 0,
+            previous_leader: raft::INVALID_ID,
+            election_tracker: ElectionTracker::default(),
         };
-        engine.settle();
+        engine.after_step();
         engine
     }
 
-    /// Time passes.
+    /// Advances the election and heartbeat timers by one tick. The timers are paused while a snapshot is being
+    /// installed.
     pub fn tick(&mut self) {
         self.ticks += 1;
-        if !self.is_installing() {
+        if !self.is_installing_snapshot() {
             self.node.tick();
-            self.settle();
+            self.after_step();
         }
     }
 
-    fn is_installing(&self) -> bool {
-        self.written < self.last_snapshot
+    fn is_installing_snapshot(&self) -> bool {
+        self.last_durable_write < self.last_snapshot_write
     }
 
-    /// Stands for election at once, if it has a vote: for a quorum of one, nobody is to be waited for.
+    /// Starts an election immediately if this node is a voter. A single-voter quorum uses this to avoid waiting for the
+    /// election timeout.
     pub fn campaign(&mut self) {
-        if !self.is_installing() && self.node.raft.promotable() {
-            // Whoever may not, does not.
+        if !self.is_installing_snapshot() && self.node.raft.promotable() {
+            // An error only means that no election was started.
             let _ = self.node.campaign();
-            self.settle();
+            self.after_step();
         }
     }
 
-    /// Takes a message. One that makes no sense here, or is from somebody who is no member any more, changes nothing.
+    /// Handles a message from another member. Stale or misaddressed messages and responses from removed members are
+    /// ignored.
     ///
     /// # Errors
-    /// The bytes are no message, or show that this member has lost entries.
+    ///
+    /// Returns [`MessageError::Protobuf`] or [`MessageError::UnknownType`] if the message cannot be decoded, and
+    /// [`MessageError::LostAcknowledgedEntries`] if it shows that this node has lost entries that it acknowledged.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<(), MessageError> {
-        let mut message = message::decode(bytes, self.options.change_of)?;
+        let mut message = message::decode(bytes, self.options.parse_change)?;
         if self.node.raft.prs().get(message.from).is_some() {
-            self.heard.insert(message.from, self.ticks);
+            self.last_contact.insert(message.from, self.ticks);
         }
-        planted::misread(&mut message, self.node.raft.term, self.node.store());
-        if message.to == self.options.id && !self.has_to_wait(&message) {
+        fault_injection::tamper_with_message(&mut message, self.node.raft.term, self.node.store());
+        if message.to == self.options.id && !self.should_drop(&message) {
             let raft = &self.node.raft;
             let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat && message.term >= raft.term;
             if is_heartbeat && message.commit > raft.raft_log.last_index() {
-                return Err(MessageError::Forgotten);
+                return Err(MessageError::LostAcknowledgedEntries);
             }
             let _ = self.node.step(message);
-            self.settle();
+            self.after_step();
         }
         Ok(())
     }
 
-    /// Whether a message is dropped, to come again later: this node is behind with what it has to write.
-    fn has_to_wait(&self, message: &eraftpb::Message) -> bool {
+    /// Returns whether to drop a message because this node has a backlog of unflushed writes. The leader sends dropped
+    /// entries and snapshots again.
+    fn should_drop(&self, message: &eraftpb::Message) -> bool {
         match message.get_msg_type() {
-            MessageType::MsgTimeoutNow | MessageType::MsgSnapshot => self.is_installing(),
-            // A disk may be full for long, and entries go on coming.
+            MessageType::MsgTimeoutNow | MessageType::MsgSnapshot => self.is_installing_snapshot(),
+            // The disk can stay full for a long time while the leader keeps sending entries, so memory use must be
+            // bounded.
             MessageType::MsgAppend if !message.entries.is_empty() => {
-                self.written < self.given_out && self.node.store().bytes() > 2 * self.options.kept_bytes
+                self.last_durable_write < self.last_issued_write
+                    && self.node.store().bytes() > 2 * self.options.retained_bytes
             }
             _ => false,
         }
     }
 
-    /// Appends entries that were decided under `epoch` for `base_offset` and those after it. All or none of them.
+    /// Appends `values` as consecutive entries starting at `base_offset`, provided that this node is the leader of
+    /// `epoch`. Either all values are appended or none are.
     ///
     /// # Errors
-    /// This node does not lead under that epoch, or the log has gone on, or a change of the quorum has to wait.
-    pub fn propose(&mut self, epoch: LeaderEpoch, base_offset: Offset, values: &[Bytes]) -> Result<(), Refused> {
-        if planted(Fault::SecondChangeAtOnce) {
+    ///
+    /// Returns [`ProposalRejected`] if this node is not the active leader of `epoch`, if `base_offset` is not the log
+    /// end offset, or if more than one membership change would be in progress.
+    pub fn propose(
+        &mut self,
+        epoch: LeaderEpoch,
+        base_offset: Offset,
+        values: &[Bytes],
+    ) -> Result<(), ProposalRejected> {
+        if is_injected(Fault::ConcurrentMembershipChanges) {
             self.node.raft.pending_conf_index = 0;
         }
         let raft = &self.node.raft;
-        // Whoever is about to hand over takes nothing more: the next leader is at hand.
-        if !self.leadership().is_here || raft.term != term(epoch) || raft.lead_transferee.is_some() {
-            return Err(Refused::NotLeader(epoch));
+        // A leader that is transferring leadership rejects proposals so that the caller can retry them on its
+        // successor.
+        if !self.leadership().is_active_leader || raft.term != term(epoch) || raft.lead_transferee.is_some() {
+            return Err(ProposalRejected::NotLeader(epoch));
         }
         let log_end = offset(raft.raft_log.last_index()) + 1;
         if base_offset != log_end {
-            return Err(Refused::Stale(log_end));
+            return Err(ProposalRejected::Stale(log_end));
         }
-        let changes = values.iter().filter(|value| (self.options.change_of)(value).is_some()).count();
+        let changes = values.iter().filter(|value| (self.options.parse_change)(value).is_some()).count();
         if changes > 1 || (changes == 1 && raft.has_pending_conf()) {
-            return Err(Refused::Busy);
+            return Err(ProposalRejected::ChangeInProgress);
         }
-        const TAKES_ALL: &str = "a leader that hands over to nobody, and without a limit, takes what is proposed";
+        const PROPOSAL_ACCEPTED: &str =
+            "a leader with no transfer in progress and no size limit accepts every proposal";
         if changes == 0 {
-            // All in one message, so that they go to the others together.
+            // A single proposal message lets raft-rs replicate the entries together.
             let entries = values.iter().map(|value| Entry { data: value.clone(), ..Entry::default() });
             let mut message = eraftpb::Message { from: self.options.id, ..eraftpb::Message::default() };
             message.set_msg_type(MessageType::MsgPropose);
             message.entries = entries.collect::<Vec<_>>().into();
-            self.node.step(message).expect(TAKES_ALL);
+            self.node.step(message).expect(PROPOSAL_ACCEPTED);
         }
         for value in values.iter().filter(|_| changes > 0) {
-            let proposed = match (self.options.change_of)(value) {
+            let proposed = match (self.options.parse_change)(value) {
                 Some(change) => self.node.propose_conf_change(value.to_vec(), conf_change(change)),
                 None => self.node.propose(Vec::new(), value.to_vec()),
             };
-            proposed.expect(TAKES_ALL);
+            proposed.expect(PROPOSAL_ACCEPTED);
         }
-        self.settle();
+        self.after_step();
         Ok(())
     }
 
-    /// Asks from which image on a read is linearizable; [`Effects::reads`] has the answer. There may be none, as when no leader is known:
-    /// then it is to be asked again. No two reads of this member may have the same id, not even before and after a restart.
+    /// Requests the offset at which a read is linearizable (Raft ReadIndex). The result is returned in
+    /// [`Effects::reads`].
+    ///
+    /// The request can be lost, for example if no leader is known, so the caller must retry it. `id` must be unique
+    /// among this member's reads, even across restarts.
     pub fn read(&mut self, id: u64) {
-        // The leader tells reads apart by this alone, those of all members.
+        // The leader identifies the reads of all members only by this context, so the context includes the member ID.
         self.node.read_index([self.options.id.to_be_bytes(), id.to_be_bytes()].concat());
-        self.settle();
+        self.after_step();
     }
 
-    /// Hands the leadership to another voter, if this node has it.
+    /// Starts transferring leadership to the voter `to`. Intended to be called on the leader.
     pub fn transfer(&mut self, to: MemberId) {
         self.node.transfer_leader(to);
-        self.settle();
+        self.after_step();
     }
 
-    /// For a leader that cannot write: hands the leadership to another voter, where those that live and have written more than this one are a
-    /// majority. They hear its heartbeats, and would not elect one of their own. A transfer that is under way is left to go on.
-    pub fn transfer_to_one_ahead(&mut self) {
+    /// Transfers leadership to the voter with the longest log, if the responsive voters that have flushed more than
+    /// this node form a majority. Does nothing if a transfer is already in progress.
+    ///
+    /// A leader that cannot write to its disk calls this. Its followers still receive heartbeats, so they would never
+    /// elect a replacement themselves.
+    pub fn transfer_to_voter_ahead(&mut self) {
         let progress = self.progress();
-        let Some(own) = progress.iter().find(|one| one.member == self.options.id) else { return };
+        let Some(own) = progress.iter().find(|candidate| candidate.member == self.options.id) else { return };
         let members = self.node.raft.prs();
-        let is_ahead = |one: &&Progress| {
-            let lives = one.silent_ticks < self.options.election_ticks as u64;
-            lives && one.log_end > own.log_end && members.conf().voters().contains(one.member)
+        let is_ahead = |candidate: &&Progress| {
+            let is_responsive = candidate.silent_ticks < self.options.election_ticks as u64;
+            is_responsive && candidate.log_end > own.log_end && members.conf().voters().contains(candidate.member)
         };
         let ahead = progress.iter().filter(is_ahead);
         if self.node.raft.lead_transferee.is_none()
-            && members.has_quorum(&ahead.clone().map(|one| one.member).collect())
-            && let Some(furthest) = ahead.min_by_key(|one| Reverse(one.log_end))
+            && members.has_quorum(&ahead.clone().map(|candidate| candidate.member).collect())
+            && let Some(furthest) = ahead.min_by_key(|candidate| Reverse(candidate.log_end))
         {
             self.transfer(furthest.member);
         }
     }
 
-    /// A write is durable, and with it all before it.
-    pub fn written(&mut self, write: &Write) {
-        self.written = if planted(Fault::WritesOutOfOrder) { self.given_out } else { write.number };
-        self.node.on_persist_ready(self.written);
+    /// Reports that `write` and all earlier batches are durable.
+    pub fn on_write_durable(&mut self, write: &WriteBatch) {
+        self.last_durable_write =
+            if is_injected(Fault::WritesOutOfOrder) { self.last_issued_write } else { write.number };
+        self.node.on_persist_ready(self.last_durable_write);
         if let Some(snapshot) = &write.snapshot {
             self.node.advance_apply_to(index(snapshot.offset));
         }
-        self.settle();
+        self.after_step();
     }
 
-    /// Whether a follower lacks more than is kept, and waits for [`Engine::offer_snapshot`].
-    pub fn wants_snapshot(&self) -> bool {
-        self.node.store().wants_snapshot()
+    /// Returns whether a follower needs entries that are no longer retained, in which case the caller should call
+    /// [`Engine::offer_snapshot`].
+    pub fn needs_snapshot(&self) -> bool {
+        self.node.store().needs_snapshot()
     }
 
-    /// Has followers that lack much begin with this image, of what was committed here.
+    /// Supplies the snapshot for followers whose next entry is no longer retained. It must contain committed state
+    /// only.
     pub fn offer_snapshot(&mut self, snapshot: &Snapshot) {
         self.node.mut_store().offer_snapshot(snapshot);
     }
 
-    /// A snapshot was sent whole to a member, or could not be.
-    pub fn sent_snapshot(&mut self, to: MemberId, is_sent: bool) {
+    /// Reports whether a snapshot was sent completely to the member `to`.
+    pub fn on_snapshot_sent(&mut self, to: MemberId, is_sent: bool) {
         self.node.report_snapshot(to, if is_sent { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
-        self.settle();
+        self.after_step();
     }
 
-    /// What is to survive now; written with [`Write`]s as far as it has to be.
+    /// Returns the current epoch, vote and commit offset. These can be newer than the values persisted through
+    /// [`WriteBatch`]es.
     pub fn vote(&self) -> Vote {
         store::vote_of(&self.node.raft.hard_state())
     }
 
+    /// Returns this node's view of the current leader and epoch.
     pub fn leadership(&self) -> Leadership {
         let raft = &self.node.raft;
         Leadership {
             leader: Some(raft.leader_id).filter(|id| *id != raft::INVALID_ID),
             epoch: epoch(raft.term),
-            is_here: raft.state == StateRole::Leader && raft.apply_to_current_term(),
+            is_active_leader: raft.state == StateRole::Leader && raft.apply_to_current_term(),
         }
     }
 
-    /// How far the members are, as the leader knows. Empty where this node does not lead.
+    /// Returns each member's replication progress, ordered by member ID. Returns an empty list if this node is not the
+    /// leader.
     pub fn progress(&self) -> Vec<Progress> {
         if self.node.raft.state != StateRole::Leader {
             return Vec::new();
         }
-        let of = |(member, of): (&MemberId, &raft::Progress)| {
-            // Followers hear the leader alone: of the others it is not known yet for how long they are silent. And the leader before may
-            // have been out of reach, and no longer be: it has some time to show that.
-            let counted = if *member == self.followed { self.options.election_ticks as u64 } else { 0 };
-            let known_since = self.leads_since.saturating_sub(counted);
-            let heard = self.heard.get(member).copied().unwrap_or(0).max(known_since);
-            let is_here = *member == self.options.id;
-            let silent_ticks = if is_here { 0 } else { self.ticks - heard };
-            Progress { member: *member, log_end: of.matched as Offset, silent_ticks }
+        let to_progress = |(member, to_progress): (&MemberId, &raft::Progress)| {
+            // Followers only exchange messages with the leader, so a new leader measures each member's silence from its
+            // own election. The previous leader is counted as silent for one additional election timeout, but no
+            // longer, because it may be reachable again.
+            let extra_ticks = if *member == self.previous_leader { self.options.election_ticks as u64 } else { 0 };
+            let measured_since = self.role_since.saturating_sub(extra_ticks);
+            let last_contact = self.last_contact.get(member).copied().unwrap_or(0).max(measured_since);
+            let is_self = *member == self.options.id;
+            let silent_ticks = if is_self { 0 } else { self.ticks - last_contact };
+            Progress { member: *member, log_end: to_progress.matched as Offset, silent_ticks }
         };
-        let mut progress: Vec<_> = self.node.raft.prs().iter().map(of).collect();
+        let mut progress: Vec<_> = self.node.raft.prs().iter().map(to_progress).collect();
         progress.sort_unstable_by_key(|progress| progress.member);
         progress
     }
 
-    /// Chance comes from outside, so that a seed replays.
-    fn settle(&mut self) {
-        self.watch.look(&self.node.raft);
+    /// Updates derived state after each Raft step. This includes choosing the election timeout from the seeded RNG, so
+    /// that a run can be replayed from its seed.
+    fn after_step(&mut self) {
+        self.election_tracker.observe(&self.node.raft);
         let raft = &mut self.node.raft;
         if ![raft::INVALID_ID, self.options.id].contains(&raft.leader_id) {
-            self.followed = raft.leader_id;
+            self.previous_leader = raft.leader_id;
         }
-        if self.drawn_for != (raft.term, raft.state) || self.election_timeout == 0 {
-            self.leads_since = self.ticks;
-            self.drawn_for = (raft.term, raft.state);
+        if self.timeout_chosen_for != (raft.term, raft.state) || self.election_timeout == 0 {
+            self.role_since = self.ticks;
+            self.timeout_chosen_for = (raft.term, raft.state);
             let ticks = self.options.election_ticks;
-            self.election_timeout = ticks + self.chance.below(ticks as u64) as usize;
+            self.election_timeout = ticks + self.rng.below(ticks as u64) as usize;
         }
         raft.set_randomized_election_timeout(self.election_timeout);
-        // raft-rs#555, mended after the last release: what a follower is known to have is not sent again.
+        // This works around raft-rs#555, whose fix is unreleased, so that entries a follower has acknowledged are not
+        // sent again.
         for (_, progress) in raft.mut_prs().iter_mut() {
             progress.next_idx = progress.next_idx.max(progress.matched + 1);
         }
     }
 
-    /// All that is to be done by now.
+    /// Returns the messages, writes, committed entries and read results produced since the previous call.
     pub fn effects(&mut self) -> Effects {
         let mut effects = Effects::default();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             effects.messages.extend(ready.take_messages().into_iter().map(message::encode));
             let mut persisted = ready.take_persisted_messages();
-            let goes_now = |message: &mut eraftpb::Message| !is_promise(message) || planted::goes_too_early(message);
-            effects.messages.extend(persisted.extract_if(.., goes_now).map(message::encode));
-            let then_send: Vec<_> = persisted.into_iter().map(message::encode).collect();
+            let can_send_now = |message: &mut eraftpb::Message| {
+                !requires_flush(message) || fault_injection::is_sent_before_flush(message)
+            };
+            effects.messages.extend(persisted.extract_if(.., can_send_now).map(message::encode));
+            let send_after_flush: Vec<_> = persisted.into_iter().map(message::encode).collect();
             let committed = ready.take_committed_entries();
             for read in ready.take_read_states() {
                 if let Some(id) = read.request_ctx.last_chunk() {
-                    let index = if planted(Fault::ReadBeforeApplied) { 0 } else { read.index };
+                    let index = if is_injected(Fault::ReadBeforeApplied) { 0 } else { read.index };
                     effects.reads.push((u64::from_be_bytes(*id), offset(index)));
                 }
             }
             let snapshot = (!ready.snapshot().is_empty()).then(|| store::snapshot_of(ready.snapshot()));
             let entries: Vec<_> = ready.entries().iter().map(store::log_entry).collect();
             let hard_state = self.node.raft.hard_state();
-            self.has_new_members |=
+            self.membership_changed |=
                 committed.iter().any(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2);
-            let has_to_write = ready.must_sync() || self.has_new_members;
-            let vote = has_to_write.then(|| self.vote_to_write()).flatten().map(planted::written);
-            let write = Write { number: ready.number(), snapshot, entries, vote, then_send };
-            self.node.mut_store().take(&ready, hard_state);
+            let must_write = ready.must_sync() || self.membership_changed;
+            let vote = must_write.then(|| self.vote_to_write()).flatten().map(fault_injection::tamper_with_vote);
+            let write = WriteBatch { number: ready.number(), snapshot, entries, vote, send_after_flush };
+            self.node.mut_store().apply_ready(&ready, hard_state);
             self.node.advance_append_async(ready);
             if write.snapshot.is_some() {
-                self.last_snapshot = write.number;
+                self.last_snapshot_write = write.number;
             }
-            self.hand_out(write, &mut effects);
+            self.issue_write(write, &mut effects);
             self.apply(&committed);
             effects.committed.extend(committed.iter().map(store::log_entry));
         }
-        self.settle();
-        effects.elections = self.watch.take();
+        self.after_step();
+        effects.elections = self.election_tracker.take_causes();
         effects
     }
 
-    /// What was written last will do while it says the same but for how far the log is committed, which costs a sync of its own. Not after
-    /// a change of the members: a node looks for the others by those that it knows of when it starts.
+    /// Returns the vote to persist, or `None` if the last persisted vote is still sufficient.
+    ///
+    /// Persisting a vote costs an extra fsync, so a change that only affects the commit offset is skipped until the lag
+    /// reaches `MAX_PERSISTED_COMMIT_LAG`. The vote is always persisted after a membership change, because a restarted
+    /// node finds its peers through the committed membership.
     fn vote_to_write(&mut self) -> Option<Vote> {
-        let (last, vote) = (self.written_vote, self.vote());
-        let is_new = (vote.epoch, vote.member) != (last.epoch, last.member);
-        let is_far = vote.commit_end >= last.commit_end + COMMIT_LAG;
-        if !is_new && !is_far && !self.has_new_members {
+        let (last, vote) = (self.last_issued_vote, self.vote());
+        let is_new = (vote.epoch, vote.voted_for) != (last.epoch, last.voted_for);
+        let is_commit_lagging = vote.commit_end >= last.commit_end + MAX_PERSISTED_COMMIT_LAG;
+        if !is_new && !is_commit_lagging && !self.membership_changed {
             return None;
         }
-        (self.written_vote, self.has_new_members) = (vote, false);
+        (self.last_issued_vote, self.membership_changed) = (vote, false);
         Some(vote)
     }
 
-    /// One without content has to wait for those before it all the same.
-    fn hand_out(&mut self, write: Write, effects: &mut Effects) {
+    /// Adds `write` to `effects`. An empty batch completes immediately unless earlier batches are still pending, in
+    /// which case it must stay in order behind them.
+    fn issue_write(&mut self, write: WriteBatch, effects: &mut Effects) {
         let has_log = !write.entries.is_empty() || write.snapshot.is_some();
-        let has_content = has_log || write.vote.is_some() || !write.then_send.is_empty();
-        if has_content || self.written < self.given_out {
-            self.given_out = write.number;
+        let has_content = has_log || write.vote.is_some() || !write.send_after_flush.is_empty();
+        if has_content || self.last_durable_write < self.last_issued_write {
+            self.last_issued_write = write.number;
             effects.writes.push_back(write);
         } else {
             self.node.on_persist_ready(write.number);
@@ -522,18 +601,20 @@ impl Engine {
     fn apply(&mut self, committed: &[raft::eraftpb::Entry]) {
         let Some(last) = committed.last() else { return };
         for entry in committed.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2) {
-            let Some(change) = (self.options.change_of)(&entry.context) else { continue };
+            let Some(change) = (self.options.parse_change)(&entry.context) else { continue };
             let members = self.node.apply_conf_change(&conf_change(change));
-            self.node.mut_store().set_members(members.expect("only a change that can be made is proposed"));
+            self.node.mut_store().set_members(members.expect("only valid membership changes are proposed"));
         }
         self.node.advance_apply_to(last.index);
-        self.node.mut_store().trim(last.index, self.options.kept_bytes);
+        self.node.mut_store().trim(last.index, self.options.retained_bytes);
     }
 }
 
-/// Whether a message says what is on the disk of its sender. An answer to a heartbeat does not, and must not wait for one that is slow: a leader
-/// that hears of no majority gives up.
-fn is_promise(message: &eraftpb::Message) -> bool {
+/// Returns whether a message depends on the sender's durable state and must therefore wait for the flush.
+///
+/// Heartbeat responses do not, and must not be delayed by a slow disk, because a leader resigns if a majority stops
+/// responding.
+fn requires_flush(message: &eraftpb::Message) -> bool {
     let kind = message.get_msg_type();
     !matches!(kind, MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
 }
@@ -542,7 +623,7 @@ fn conf_change(change: MemberChange) -> ConfChangeV2 {
     let mut single = ConfChangeSingle { node_id: change.member, ..ConfChangeSingle::default() };
     single.set_change_type(match change.role {
         None => ConfChangeType::RemoveNode,
-        Some(Role::Learner) => ConfChangeType::AddLearnerNode,
+        Some(Role::Observer) => ConfChangeType::AddLearnerNode,
         Some(Role::Voter) => ConfChangeType::AddNode,
     });
     ConfChangeV2 { changes: vec![single].into(), ..ConfChangeV2::default() }

@@ -1,21 +1,62 @@
-//! Consensus as a value (Raft): messages, proposals and ticks go in; what to write, send and publish comes out. No I/O, no clock, no
-//! chance.
+//! Raft consensus for the metadata log, as a deterministic state machine.
 //!
-//! Whoever drives it owes it this: writes become durable in the order in which they are given, and are reported only then; what they say
-//! is to be sent after them goes out no sooner. `tests/worlds` shows what becomes of a quorum where that is not so.
+//! The caller feeds an [`Engine`] with messages, proposals and clock ticks. In return it gets [`Effects`]: messages to
+//! send, [`WriteBatch`]es to flush and committed [`LogEntry`]s to apply. This crate performs no I/O and never reads a
+//! clock or a source of entropy.
 //!
-//! Only here is the crate `raft` known. It counts from 1 where Kafka counts from 0: an index is one more than an offset, a term one more
-//! than a leader epoch.
+//! Safety depends on three rules that the caller must follow. The tests in `tests/simulation` show how a quorum fails
+//! if they are broken.
+//!
+//! - Flush write batches in the order in which the engine returns them.
+//! - Call [`Engine::on_write_durable`] only after the batch is durable.
+//! - Send the messages in [`WriteBatch::send_after_flush`] only after the batch is durable.
+//!
+//! This is the only crate that depends on raft-rs (the `raft` crate). raft-rs counts from 1 and Kafka counts from 0, so
+//! a Raft index is an offset plus one, and a Raft term is a leader epoch plus one.
+//!
+//! # Examples
+//!
+//! A single voter elects itself and commits the empty entry that starts its epoch:
+//!
+//! ```
+//! use chronik_consensus::{Engine, EngineOptions, RestoredState, Role, Vote};
+//!
+//! let options = EngineOptions {
+//!     id: 1,
+//!     election_ticks: 10,
+//!     heartbeat_ticks: 2,
+//!     retained_bytes: 1 << 20,
+//!     parse_change: |_| None,
+//! };
+//! let state = RestoredState {
+//!     vote: Vote { epoch: -1, voted_for: None, commit_end: 0 },
+//!     applied: -1,
+//!     members: vec![(1, Role::Voter)],
+//!     log_start: 0,
+//!     prev_epoch: -1,
+//!     entries: Vec::new(),
+//! };
+//! let mut engine = Engine::new(options, state, 42);
+//! engine.campaign();
+//!
+//! // A real caller flushes each batch to disk before reporting it as durable.
+//! for write in engine.effects().writes {
+//!     engine.on_write_durable(&write);
+//! }
+//!
+//! assert_eq!(engine.effects().committed.len(), 1);
+//! assert!(engine.leadership().is_active_leader);
+//! ```
 
 mod elections;
 mod engine;
+pub mod fault_injection;
 mod message;
-pub mod planted;
 mod store;
 
-pub use elections::Cause;
+pub use elections::ElectionCause;
 pub use engine::{
-    Effects, Engine, Leadership, LogEntry, MemberChange, MemberId, Options, Outgoing, Progress, Refused, Restored,
-    Role, Snapshot, Vote, Write,
+    Effects, Engine, EngineOptions, Leadership, LogEntry, MemberChange, MemberId, OutgoingMessage, Progress,
+    ProposalRejected, RestoredState, Role, Snapshot, Vote, WriteBatch,
 };
 pub use message::MessageError;

@@ -1,26 +1,33 @@
-//! The engine's messages as bytes. Ours, not the crate's: a protobuf message whose fields may be added to.
+//! The wire format of Raft messages. Chronik defines its own protobuf schema instead of using that of raft-rs, so that
+//! it can add fields compatibly.
 
 use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb::{self, Entry, MessageType};
 
-use crate::engine::{MemberChange, MemberId, Outgoing, Role};
+use crate::engine::{MemberChange, MemberId, OutgoingMessage, Role};
 use crate::store::{conf_state, members_of, raft_entry, value_of};
 
-/// Why a message is not taken.
+/// The reason that an incoming Raft message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
+    /// The message is not valid protobuf.
     #[error("{0}")]
     Protobuf(#[from] prost::DecodeError),
-    #[error("messages of type {0} are not known here")]
-    Type(i32),
-    /// The leader counts on entries that this member has lost. It may have forgotten votes as well, and must not go on.
-    #[error("this node has less of the metadata than it has acknowledged: its data directory is a copy from earlier")]
-    Forgotten,
+    /// The message type is unknown or is not allowed between nodes.
+    #[error("unsupported Raft message type {0}")]
+    UnknownType(i32),
+    /// The leader's heartbeat refers to entries that this node acknowledged but no longer has. The node may also have
+    /// lost its votes, so it must stop participating in the quorum.
+    #[error(
+        "this node's metadata log is missing entries that it previously acknowledged to the leader: its data \
+         directory is an outdated copy, or its disk lost flushed writes"
+    )]
+    LostAcknowledgedEntries,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Wire {
+struct WireMessage {
     #[prost(int32, tag = "1")]
     kind: i32,
     #[prost(uint64, tag = "2")]
@@ -70,17 +77,18 @@ struct WireSnapshot {
     #[prost(uint64, repeated, tag = "3")]
     voters: Vec<MemberId>,
     #[prost(uint64, repeated, tag = "4")]
-    learners: Vec<MemberId>,
+    observers: Vec<MemberId>,
     #[prost(bytes = "bytes", tag = "5")]
     data: Bytes,
 }
 
-/// Only here are entries those of the log; elsewhere they say which read is meant.
+/// Returns whether the `entries` field of this message type contains log entries. Other types use the field to identify
+/// a read request.
 fn has_log_entries(kind: MessageType) -> bool {
     kind == MessageType::MsgAppend
 }
 
-pub(crate) fn encode(message: eraftpb::Message) -> Outgoing {
+pub(crate) fn encode(message: eraftpb::Message) -> OutgoingMessage {
     let kind = message.get_msg_type();
     let is_snapshot = kind == MessageType::MsgSnapshot;
     let entry = |entry: &Entry| WireEntry {
@@ -89,19 +97,20 @@ pub(crate) fn encode(message: eraftpb::Message) -> Outgoing {
         value: if has_log_entries(kind) { value_of(entry) } else { entry.data.clone() },
     };
     let snapshot = is_snapshot.then(|| {
-        let place = message.get_snapshot().get_metadata();
-        let members = members_of(place.get_conf_state());
-        let of = |role| members.iter().filter(|(_, known)| *known == role).map(|(id, _)| *id).collect();
+        let metadata = message.get_snapshot().get_metadata();
+        let members = members_of(metadata.get_conf_state());
+        let with_role =
+            |role| members.iter().filter(|(_, member_role)| *member_role == role).map(|(id, _)| *id).collect();
         let data = message.get_snapshot().data.clone();
         WireSnapshot {
-            index: place.index,
-            term: place.term,
-            voters: of(Role::Voter),
-            learners: of(Role::Learner),
+            index: metadata.index,
+            term: metadata.term,
+            voters: with_role(Role::Voter),
+            observers: with_role(Role::Observer),
             data,
         }
     });
-    let wire = Wire {
+    let wire = WireMessage {
         kind: kind as i32,
         to: message.to,
         from: message.from,
@@ -117,17 +126,21 @@ pub(crate) fn encode(message: eraftpb::Message) -> Outgoing {
         context: message.context.clone(),
         snapshot,
     };
-    Outgoing { to: message.to, bytes: wire.encode_to_vec().into(), is_snapshot }
+    OutgoingMessage { to: message.to, bytes: wire.encode_to_vec().into(), is_snapshot }
 }
 
 pub(crate) fn decode(
     bytes: &[u8],
-    change_of: fn(&[u8]) -> Option<MemberChange>,
+    parse_change: fn(&[u8]) -> Option<MemberChange>,
 ) -> Result<eraftpb::Message, MessageError> {
-    let wire = Wire::decode(bytes)?;
-    let kind = KINDS.iter().copied().find(|kind| *kind as i32 == wire.kind).ok_or(MessageError::Type(wire.kind))?;
+    let wire = WireMessage::decode(bytes)?;
+    let kind = REMOTE_MESSAGE_TYPES
+        .iter()
+        .copied()
+        .find(|kind| *kind as i32 == wire.kind)
+        .ok_or(MessageError::UnknownType(wire.kind))?;
     let entry = |entry: WireEntry| match has_log_entries(kind) {
-        true => raft_entry((entry.index, entry.term), entry.value, change_of),
+        true => raft_entry((entry.index, entry.term), entry.value, parse_change),
         false => Entry { index: entry.index, term: entry.term, data: entry.value, ..Entry::default() },
     };
     let mut message = eraftpb::Message {
@@ -148,18 +161,18 @@ pub(crate) fn decode(
     message.set_msg_type(kind);
     if let Some(snapshot) = wire.snapshot {
         let voters = snapshot.voters.into_iter().map(|id| (id, Role::Voter));
-        let members: Vec<_> = voters.chain(snapshot.learners.into_iter().map(|id| (id, Role::Learner))).collect();
+        let members: Vec<_> = voters.chain(snapshot.observers.into_iter().map(|id| (id, Role::Observer))).collect();
         let raft_snapshot = message.mut_snapshot();
         raft_snapshot.data = snapshot.data;
-        let place = raft_snapshot.mut_metadata();
-        (place.index, place.term) = (snapshot.index, snapshot.term);
-        place.set_conf_state(conf_state(&members));
+        let metadata = raft_snapshot.mut_metadata();
+        (metadata.index, metadata.term) = (snapshot.index, snapshot.term);
+        metadata.set_conf_state(conf_state(&members));
     }
     Ok(message)
 }
 
-/// What may come from another node.
-const KINDS: [MessageType; 13] = [
+/// The message types that are accepted from other nodes.
+const REMOTE_MESSAGE_TYPES: [MessageType; 13] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgRequestVote,
@@ -179,21 +192,21 @@ const KINDS: [MessageType; 13] = [
 mod tests {
     use super::*;
 
-    fn change_of(value: &[u8]) -> Option<MemberChange> {
+    fn parse_change(value: &[u8]) -> Option<MemberChange> {
         (value == b"change").then_some(MemberChange { member: 7, role: Some(Role::Voter) })
     }
 
     fn entry(index: u64, value: &'static [u8]) -> Entry {
-        raft_entry((index, 3), Bytes::from_static(value), change_of)
+        raft_entry((index, 3), Bytes::from_static(value), parse_change)
     }
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Members of different versions talk to each other.
+    /// The encoding must not change, because members that run different versions exchange messages.
     #[test]
-    fn messages_are_pinned() {
+    fn message_encoding_is_stable() {
         let mut append =
             eraftpb::Message { to: 2, from: 1, term: 3, log_term: 2, index: 9, commit: 8, ..Default::default() };
         append.set_msg_type(MessageType::MsgAppend);
@@ -201,25 +214,25 @@ mod tests {
         let mut snapshot = eraftpb::Message { to: 2, from: 1, term: 3, ..Default::default() };
         snapshot.set_msg_type(MessageType::MsgSnapshot);
         snapshot.mut_snapshot().data = Bytes::from_static(b"image");
-        let place = snapshot.mut_snapshot().mut_metadata();
-        (place.index, place.term) = (50, 2);
-        place.set_conf_state(conf_state(&[(1, Role::Voter), (2, Role::Learner)]));
+        let metadata = snapshot.mut_snapshot().mut_metadata();
+        (metadata.index, metadata.term) = (50, 2);
+        metadata.set_conf_state(conf_state(&[(1, Role::Voter), (2, Role::Observer)]));
         for (message, pinned) in [
             (append, "0803100218012003280230093a04080a10033a0b080b10031a0576616c75653a0c080c10031a066368616e67654008"),
             (snapshot, "08071002180120037211083210021a01012201022a05696d616765"),
         ] {
-            let Outgoing { to, bytes, is_snapshot } = encode(message.clone());
+            let OutgoingMessage { to, bytes, is_snapshot } = encode(message.clone());
             assert_eq!((to, is_snapshot), (2, message.get_msg_type() == MessageType::MsgSnapshot));
             assert_eq!(hex(&bytes), pinned);
-            assert_eq!(decode(&bytes, change_of), Ok(message));
+            assert_eq!(decode(&bytes, parse_change), Ok(message));
         }
     }
 
     #[test]
-    fn what_is_no_message_is_refused() {
-        assert!(matches!(decode(b"\xff\xff", change_of), Err(MessageError::Protobuf(_))));
-        // What a member tells itself does not come from others.
-        let local = Wire { kind: MessageType::MsgHup as i32, ..Wire::default() };
-        assert_eq!(decode(&local.encode_to_vec(), change_of), Err(MessageError::Type(0)));
+    fn malformed_and_local_only_messages_are_rejected() {
+        assert!(matches!(decode(b"\xff\xff", parse_change), Err(MessageError::Protobuf(_))));
+        // `MsgHup` is internal to a node and must not be accepted from the network.
+        let local = WireMessage { kind: MessageType::MsgHup as i32, ..WireMessage::default() };
+        assert_eq!(decode(&local.encode_to_vec(), parse_change), Err(MessageError::UnknownType(0)));
     }
 }

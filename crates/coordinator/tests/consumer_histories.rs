@@ -1,338 +1,355 @@
-//! Random histories of a consumer group (KIP-848), classic members among the others: members come, go, stay away, fall silent, answers are lost, topics
-//! come, grow and go, the disk fails, the coordinator restarts.
+//! Randomized tests of a consumer group (KIP-848) that includes classic members. Members join, leave, leave temporarily
+//! and pause, responses are lost, topics are created, expanded and deleted, writes fail, and the coordinator restarts.
 //!
-//! At every step each partition is one member's at most, and nobody consumes what is not its own; a member's epoch never
-//! goes back. Once all is quiet, every partition is consumed and nothing is written any more.
+//! After every step, each partition has at most one owner, no member consumes a partition that it does not own, and
+//! member epochs never decrease. After the faults stop, every subscribed partition is consumed and the group stops
+//! writing.
 //!
-//! `HISTORIES` sets how many are run; a failure names the seed to run alone with `SEED`.
+//! `HISTORIES` sets the number of runs. A failure prints its seed, which `SEED` replays.
 
-mod consumer_world;
+mod consumer_fixture;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_coordinator::{Assignment, Heartbeat, Heartbeaten, Leaver, Refusal};
-use chronik_protocol::dice::Dice;
+use chronik_coordinator::{Assignment, ConsumerGroupError, Heartbeat, HeartbeatResult, LeavingMember};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::rng::Rng;
 use chronik_protocol::types::TopicId;
-use consumer_world::classic::ClassicClient;
-use consumer_world::*;
+use consumer_fixture::classic::ClassicClient;
+use consumer_fixture::*;
 
-/// A member of the classic protocol, eager or cooperative.
-struct Old {
+/// A simulated classic protocol member, eager or cooperative.
+struct ClassicMember {
     client: ClassicClient,
-    is_in: bool,
-    silent_until_ms: i64,
+    is_member: bool,
+    paused_until_ms: i64,
 }
 
-/// A client and what it has yet to do.
+/// A simulated consumer protocol member.
 #[derive(Default)]
-struct Player {
+struct SimulatedMember {
     client: Client,
-    is_in: bool,
-    /// What it was last told to have.
-    told: Option<Assignment>,
-    /// Whether the next heartbeat has to say all: the last answer did not come.
-    says_all: bool,
-    /// What it last said it has.
-    said: Option<Assignment>,
-    silent_until_ms: i64,
+    is_member: bool,
+    /// An assignment that the member has received but not applied yet.
+    pending_assignment: Option<Assignment>,
+    /// Whether the next heartbeat must be a full request, for example because a response was lost.
+    needs_full_request: bool,
+    /// The owned partitions that the member last reported.
+    reported: Option<Assignment>,
+    paused_until_ms: i64,
 }
 
 struct History {
-    bench: Bench,
-    dice: Dice,
-    players: Vec<Player>,
-    olds: Vec<Old>,
+    fixture: ConsumerFixture,
+    rng: Rng,
+    members: Vec<SimulatedMember>,
+    classic_members: Vec<ClassicMember>,
     incarnations: u32,
-    /// The last epoch each member was told of.
+    /// The last epoch that each member received.
     epochs: BTreeMap<String, i32>,
 }
 
 const NAMES: [&str; 4] = ["t", "u", "tv", "w"];
 
-/// What begins with a `t`. Of letters: a class of all characters takes far longer to compile.
+/// A regex for topics that start with `t`. It uses `[a-z]` because `.` is much slower to compile.
 const PATTERN: &str = "t[a-z]*";
 
-/// How often members heartbeat once nothing changes any more.
+/// The heartbeat interval after the group has stopped changing.
 const QUIET_ROUND_MS: i64 = 5_000;
 
 impl History {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let mut bench = Bench::new(&[("t", 1 + dice.below(6) as i32), ("u", 1 + dice.below(3) as i32)]);
-        bench.settings.assignment_interval_ms = if dice.one_in(2) { 1_000 } else { 0 };
-        let count = 2 + dice.below(4);
-        let players = (0..count).map(|n| {
+        let mut rng = Rng(seed);
+        let mut fixture = ConsumerFixture::new(&[("t", 1 + rng.below(6) as i32), ("u", 1 + rng.below(3) as i32)]);
+        fixture.settings.assignment_interval_ms = if rng.one_in(2) { 1_000 } else { 0 };
+        let count = 2 + rng.below(4);
+        let members = (0..count).map(|n| {
             let mut client = Client::new("", &[]);
-            client.instance = dice.one_in(3).then(|| format!("i{n}"));
-            client.assignor = dice.one_in(3).then(|| "range".to_owned());
-            Player { client, ..Player::default() }
+            client.instance = rng.one_in(3).then(|| format!("i{n}"));
+            client.assignor = rng.one_in(3).then(|| "range".to_owned());
+            SimulatedMember { client, ..SimulatedMember::default() }
         });
-        let players = players.collect();
-        let mut olds = Vec::new();
-        for n in 0..dice.below(3) {
-            let topics: Vec<_> = NAMES.into_iter().filter(|_| !dice.one_in(3)).collect();
-            let client = ClassicClient { eager: dice.one_in(2), ..ClassicClient::new(&format!("old{n}"), &topics) };
-            olds.push(Old { client, is_in: false, silent_until_ms: 0 });
+        let members = members.collect();
+        let mut classic_members = Vec::new();
+        for n in 0..rng.below(3) {
+            let topics: Vec<_> = NAMES.into_iter().filter(|_| !rng.one_in(3)).collect();
+            let client = ClassicClient { eager: rng.one_in(2), ..ClassicClient::new(&format!("old{n}"), &topics) };
+            classic_members.push(ClassicMember { client, is_member: false, paused_until_ms: 0 });
         }
-        let mut history = History { bench, dice, players, olds, incarnations: 0, epochs: BTreeMap::new() };
-        (0..count as usize).for_each(|at| history.begin_anew(at));
+        let mut history = History { fixture, rng, members, classic_members, incarnations: 0, epochs: BTreeMap::new() };
+        (0..count as usize).for_each(|index| history.restart_client(index));
         history
     }
 
-    /// Another process of the client: another member.
-    fn begin_anew(&mut self, at: usize) {
+    /// Simulates a client restart, which creates a new member ID.
+    fn restart_client(&mut self, index: usize) {
         self.incarnations += 1;
-        let player = &mut self.players[at];
-        player.client.member_id = format!("m{at}.{}", self.incarnations);
-        player.client.epoch = 0;
-        player.client.owned.clear();
-        (player.is_in, player.told, player.says_all, player.said) = (false, None, true, None);
-        self.resubscribe(at);
+        let member = &mut self.members[index];
+        member.client.member_id = format!("m{index}.{}", self.incarnations);
+        member.client.epoch = 0;
+        member.client.owned.clear();
+        (member.is_member, member.pending_assignment, member.needs_full_request, member.reported) =
+            (false, None, true, None);
+        self.resubscribe(index);
     }
 
-    fn resubscribe(&mut self, at: usize) {
-        let by_pattern = self.dice.one_in(4);
-        let names = NAMES.iter().filter(|_| !self.dice.one_in(3)).map(|name| (*name).to_owned()).collect();
-        let client = &mut self.players[at].client;
+    fn resubscribe(&mut self, index: usize) {
+        let by_pattern = self.rng.one_in(4);
+        let names = NAMES.iter().filter(|_| !self.rng.one_in(3)).map(|name| (*name).to_owned()).collect();
+        let client = &mut self.members[index].client;
         client.regex = Some(if by_pattern { PATTERN.to_owned() } else { String::new() });
         client.names = if by_pattern { Vec::new() } else { names };
-        self.players[at].says_all = true;
+        self.members[index].needs_full_request = true;
     }
 
     fn step(&mut self) {
-        let at = self.dice.below(self.players.len() as u64) as usize;
-        match self.dice.below(40) {
-            0 => self.resubscribe(at),
-            1 => self.leave(at, -1),
-            2 => self.leave(at, -2),
-            // The process dies.
-            3 => self.begin_anew(at),
-            4 => self.players[at].silent_until_ms = self.bench.now_ms + self.dice.below(90_000) as i64,
+        let index = self.rng.below(self.members.len() as u64) as usize;
+        match self.rng.below(40) {
+            0 => self.resubscribe(index),
+            1 => self.leave(index, -1),
+            2 => self.leave(index, -2),
+            // The client crashes without leaving the group.
+            3 => self.restart_client(index),
+            4 => self.members[index].paused_until_ms = self.fixture.now_ms + self.rng.below(90_000) as i64,
             5 => {
-                let name = NAMES[self.dice.below(4) as usize];
-                let partitions = 1 + self.dice.below(8) as i32;
-                let known = self.bench.world.all().find(|(known, _)| *known == name).map_or(0, |(_, t)| t.partitions);
-                self.bench.world.put(name, partitions.max(known));
+                let name = NAMES[self.rng.below(4) as usize];
+                let partitions = 1 + self.rng.below(8) as i32;
+                let existing =
+                    self.fixture.topics.all().find(|(existing, _)| *existing == name).map_or(0, |(_, t)| t.partitions);
+                self.fixture.topics.put(name, partitions.max(existing));
             }
-            6 if self.dice.one_in(2) => self.bench.world.remove(NAMES[self.dice.below(4) as usize]),
-            7 => self.bench.restart(),
+            6 if self.rng.one_in(2) => self.fixture.topics.remove(NAMES[self.rng.below(4) as usize]),
+            7 => self.fixture.restart(),
             8..=12 => {
-                let ms = self.dice.below(4_000) as i64;
-                self.bench.pass(ms);
+                let ms = self.rng.below(4_000) as i64;
+                self.fixture.advance(ms);
             }
-            13..=20 if !self.olds.is_empty() => self.old_step(),
-            _ => self.beat(at),
+            13..=20 if !self.classic_members.is_empty() => self.classic_step(),
+            _ => self.heartbeat(index),
         }
         self.check();
     }
 
-    fn old_step(&mut self) {
-        let at = self.dice.below(self.olds.len() as u64) as usize;
-        match self.dice.below(12) {
-            0 => self.olds[at].silent_until_ms = self.bench.now_ms + self.dice.below(30_000) as i64,
+    fn classic_step(&mut self) {
+        let index = self.rng.below(self.classic_members.len() as u64) as usize;
+        match self.rng.below(12) {
+            0 => self.classic_members[index].paused_until_ms = self.fixture.now_ms + self.rng.below(30_000) as i64,
             1 => {
-                let member_id = self.olds[at].client.member_id.clone();
-                let leaver = Leaver { member_id, instance_id: None };
-                // Whatever comes of it: the process ends.
-                let _ = self.bench.with(|group, view| group.leave_classic(view, &[leaver]));
-                self.bench.store();
-                self.olds[at].is_in = false;
-                self.olds[at].client.owned.clear();
+                let member_id = self.classic_members[index].client.member_id.clone();
+                let leaver = LeavingMember { member_id, instance_id: None };
+                // The result is ignored because the client exits either way.
+                let _ = self.fixture.with(|group, view| group.leave_classic(view, &[leaver]));
+                self.fixture.store();
+                self.classic_members[index].is_member = false;
+                self.classic_members[index].client.owned.clear();
             }
-            _ => self.old_beat(at),
+            _ => self.classic_heartbeat(index),
         }
     }
 
-    fn old_beat(&mut self, at: usize) {
-        let old = &mut self.olds[at];
-        if old.silent_until_ms > self.bench.now_ms {
+    fn classic_heartbeat(&mut self, index: usize) {
+        let classic = &mut self.classic_members[index];
+        if classic.paused_until_ms > self.fixture.now_ms {
             return;
         }
-        let outcome = if old.is_in { old.client.beat(&mut self.bench) } else { old.client.rejoin(&mut self.bench) };
-        match outcome {
-            Ok(()) | Err(ErrorCode::RebalanceInProgress) => old.is_in = true,
+        let result = if classic.is_member {
+            classic.client.heartbeat(&mut self.fixture)
+        } else {
+            classic.client.rejoin(&mut self.fixture)
+        };
+        match result {
+            Ok(()) | Err(ErrorCode::RebalanceInProgress) => classic.is_member = true,
             Err(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                old.is_in = false;
-                old.client.owned.clear();
+                classic.is_member = false;
+                classic.client.owned.clear();
             }
-            Err(other) => panic!("{other:?}"),
+            Err(other) => panic!("unexpected error for a classic member: {other:?}"),
         }
     }
 
-    fn leave(&mut self, at: usize, member_epoch: i32) {
-        let player = &self.players[at];
-        if member_epoch == -2 && player.client.instance.is_none() {
+    fn leave(&mut self, index: usize, member_epoch: i32) {
+        let member = &self.members[index];
+        if member_epoch == -2 && member.client.instance.is_none() {
             return;
         }
-        let beat = Heartbeat { member_epoch, ..player.client.brief() };
-        // Whatever comes of it: the process ends.
-        let _ = self.bench.beat(beat);
-        self.begin_anew(at);
+        let request = Heartbeat { member_epoch, ..member.client.minimal_request() };
+        // The result is ignored because the client exits either way.
+        let _ = self.fixture.heartbeat(request);
+        self.restart_client(index);
     }
 
-    fn beat(&mut self, at: usize) {
-        let player = &mut self.players[at];
-        if player.silent_until_ms > self.bench.now_ms {
+    fn heartbeat(&mut self, index: usize) {
+        let member = &mut self.members[index];
+        if member.paused_until_ms > self.fixture.now_ms {
             return;
         }
-        // First it lets go of what it was told to, sometimes not at once.
-        if let Some(told) = player.told.take_if(|_| !self.dice.one_in(3)) {
-            player.client.owned = told;
+        // The member applies its pending assignment first, sometimes only after a delay.
+        if let Some(pending) = member.pending_assignment.take_if(|_| !self.rng.one_in(3)) {
+            member.client.owned = pending;
         }
-        let mut beat =
-            if player.says_all || self.dice.one_in(8) { player.client.full() } else { player.client.brief() };
-        if player.client.epoch == 0 {
-            player.client.owned.clear();
-            player.told = None;
-            beat = player.client.full();
-        } else if beat.owned.is_none() && player.said.as_ref() != Some(&player.client.owned) {
-            beat.owned = Some(player.client.owned.clone());
+        let mut request = if member.needs_full_request || self.rng.one_in(8) {
+            member.client.full_request()
+        } else {
+            member.client.minimal_request()
+        };
+        if member.client.epoch == 0 {
+            member.client.owned.clear();
+            member.pending_assignment = None;
+            request = member.client.full_request();
+        } else if request.owned.is_none() && member.reported.as_ref() != Some(&member.client.owned) {
+            request.owned = Some(member.client.owned.clone());
         }
-        let said = beat.owned.clone();
-        let outcome = self.bench.beat_unstored(beat);
-        if self.bench.group.has_changes() && self.dice.one_in(20) {
-            // The disk fails: what was not stored is forgotten, and nobody is told of it.
-            self.bench.restart();
-            self.players[at].says_all = true;
+        let reported = request.owned.clone();
+        let result = self.fixture.heartbeat_unstored(request);
+        if self.fixture.group.has_changes() && self.rng.one_in(20) {
+            // The write fails, so the unstored changes are lost and no response is sent.
+            self.fixture.restart();
+            self.members[index].needs_full_request = true;
             return;
         }
-        self.bench.store();
-        if self.dice.one_in(10) {
-            self.players[at].says_all = true;
+        self.fixture.store();
+        if self.rng.one_in(10) {
+            self.members[index].needs_full_request = true;
             return;
         }
-        match outcome {
-            Ok(answer) => self.answered(at, answer, said),
-            Err(refusal) => self.refused(at, &refusal),
+        match result {
+            Ok(response) => self.on_response(index, response, reported),
+            Err(rejection) => self.on_error(index, &rejection),
         }
     }
 
-    fn answered(&mut self, at: usize, answer: Heartbeaten, said: Option<Assignment>) {
-        let last = self.epochs.entry(answer.member_id.clone()).or_default();
-        assert!(answer.member_epoch >= *last, "the epoch of {} goes back from {last}", answer.member_id);
-        *last = answer.member_epoch;
-        let player = &mut self.players[at];
-        (player.client.epoch, player.is_in, player.says_all) = (answer.member_epoch, true, false);
-        player.said = said.or(player.said.take());
-        let Some(assignment) = answer.assignment else { return };
-        // What it has already it may let go of later.
+    fn on_response(&mut self, index: usize, response: HeartbeatResult, reported: Option<Assignment>) {
+        let last = self.epochs.entry(response.member_id.clone()).or_default();
+        assert!(response.member_epoch >= *last, "epoch of member {} decreased from {last}", response.member_id);
+        *last = response.member_epoch;
+        let member = &mut self.members[index];
+        (member.client.epoch, member.is_member, member.needs_full_request) = (response.member_epoch, true, false);
+        member.reported = reported.or(member.reported.take());
+        let Some(assignment) = response.assignment else { return };
+        // New partitions are applied immediately, but a revocation may be delayed.
         let mut kept = Assignment::new();
-        for (topic_id, partitions) in &player.client.owned {
-            let told = assignment.get(topic_id);
-            let both: BTreeSet<i32> =
-                partitions.iter().copied().filter(|at| told.is_some_and(|told| told.contains(at))).collect();
+        for (topic_id, partitions) in &member.client.owned {
+            let assigned = assignment.get(topic_id);
+            let both: BTreeSet<i32> = partitions
+                .iter()
+                .copied()
+                .filter(|partition| assigned.is_some_and(|assigned| assigned.contains(partition)))
+                .collect();
             if !both.is_empty() {
                 kept.insert(*topic_id, both);
             }
         }
-        if kept == player.client.owned {
-            player.client.owned = assignment;
-            player.told = None;
+        if kept == member.client.owned {
+            member.client.owned = assignment;
+            member.pending_assignment = None;
         } else {
-            player.told = Some(assignment);
+            member.pending_assignment = Some(assignment);
         }
     }
 
-    fn refused(&mut self, at: usize, refusal: &Refusal) {
-        match refusal.error {
+    fn on_error(&mut self, index: usize, rejection: &ConsumerGroupError) {
+        match rejection.error {
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => {
-                let player = &mut self.players[at];
-                self.epochs.remove(&player.client.member_id);
-                player.client.epoch = 0;
-                player.client.owned.clear();
-                (player.is_in, player.told, player.said) = (false, None, None);
+                let member = &mut self.members[index];
+                self.epochs.remove(&member.client.member_id);
+                member.client.epoch = 0;
+                member.client.owned.clear();
+                (member.is_member, member.pending_assignment, member.reported) = (false, None, None);
             }
-            // Its former self is still in the group.
+            // The previous member with this instance ID is still in the group.
             ErrorCode::UnreleasedInstanceId => {}
-            ErrorCode::FencedInstanceId => self.begin_anew(at),
-            other => panic!("{other:?}: {}", refusal.message),
+            ErrorCode::FencedInstanceId => self.restart_client(index),
+            other => panic!("unexpected error {other:?}: {}", rejection.message),
         }
     }
 
     fn check(&self) {
-        let (mut held, mut present) = (Vec::with_capacity(32), Vec::with_capacity(8));
-        for (member_id, epoch, holdings) in self.bench.group.holdings() {
+        let (mut owners, mut present) = (Vec::with_capacity(32), Vec::with_capacity(8));
+        for (member_id, epoch, owned_sets) in self.fixture.group.member_partitions() {
             if epoch >= 0 {
                 present.push(member_id);
             }
-            for (topic_id, partitions) in holdings.into_iter().flatten() {
-                held.extend(partitions.keys().map(|partition| ((*topic_id, *partition), member_id)));
+            for (topic_id, partitions) in owned_sets.into_iter().flatten() {
+                owners.extend(partitions.keys().map(|partition| ((*topic_id, *partition), member_id)));
             }
         }
-        held.sort_unstable();
-        for pair in held.windows(2) {
-            let [(place, one), (other_place, other)] = pair else { unreachable!("windows of two") };
-            assert!(place != other_place, "{place:?} is both {one}'s and {other}'s");
+        owners.sort_unstable();
+        for pair in owners.windows(2) {
+            let [(key, one), (other_key, other)] = pair else { unreachable!("windows(2) yields pairs") };
+            assert!(key != other_key, "partition {key:?} is owned by both {one} and {other}");
         }
-        let new = self.players.iter().filter(|player| player.is_in);
-        let new = new.map(|player| (&player.client.member_id, &player.client.owned));
-        let old = self.olds.iter().filter(|old| old.is_in).map(|old| (&old.client.member_id, &old.client.owned));
-        for (member_id, owned) in new.chain(old) {
+        let new = self.members.iter().filter(|member| member.is_member);
+        let new = new.map(|member| (&member.client.member_id, &member.client.owned));
+        let classic = self
+            .classic_members
+            .iter()
+            .filter(|classic| classic.is_member)
+            .map(|classic| (&classic.client.member_id, &classic.client.owned));
+        for (member_id, owned) in new.chain(classic) {
             if !present.contains(&member_id.as_str()) {
-                // It was given up, and learns of it with its next heartbeat.
+                // The member was removed and finds out with its next heartbeat.
                 continue;
             }
-            for place in places(owned) {
-                let owner = held.binary_search_by_key(&place, |(place, _)| *place).ok().map(|at| held[at].1);
-                assert_eq!(owner, Some(member_id.as_str()), "{place:?} is consumed by {member_id}");
+            for key in topic_partitions(owned) {
+                let owner = owners.binary_search_by_key(&key, |(key, _)| *key).ok().map(|index| owners[index].1);
+                assert_eq!(owner, Some(member_id.as_str()), "{member_id} consumes partition {key:?} without owning it");
             }
         }
     }
 
-    /// Nothing happens any more but heartbeats.
-    fn come_to_rest(&mut self) {
-        self.players.iter_mut().for_each(|player| player.silent_until_ms = 0);
-        self.olds.iter_mut().for_each(|old| old.silent_until_ms = 0);
+    /// Stops injecting faults and sends heartbeats until the group converges.
+    fn run_until_stable(&mut self) {
+        self.members.iter_mut().for_each(|member| member.paused_until_ms = 0);
+        self.classic_members.iter_mut().for_each(|classic| classic.paused_until_ms = 0);
         let mut quiet = 0;
         for _ in 0..400 {
-            let before = self.bench.writes;
-            self.bench.pass(if quiet == 0 { 1_000 } else { QUIET_ROUND_MS });
-            for at in 0..self.players.len() {
-                self.quiet_beat(at);
+            let before = self.fixture.writes;
+            self.fixture.advance(if quiet == 0 { 1_000 } else { QUIET_ROUND_MS });
+            for index in 0..self.members.len() {
+                self.reliable_heartbeat(index);
                 self.check();
             }
-            for at in 0..self.olds.len() {
-                self.old_beat(at);
+            for index in 0..self.classic_members.len() {
+                self.classic_heartbeat(index);
                 self.check();
             }
-            quiet = if self.bench.writes == before { quiet + 1 } else { 0 };
-            // Long enough for all sessions of the past to be over, and for patterns to be looked at again.
+            quiet = if self.fixture.writes == before { quiet + 1 } else { 0 };
+            // One minute is long enough for stale sessions to expire and for regexes to be resolved again.
             if quiet * QUIET_ROUND_MS > 60_000 {
-                return self.check_rest();
+                return self.check_converged();
             }
         }
-        panic!("the group does not come to rest: {:?}", self.bench.group);
+        panic!("group did not converge: {:?}", self.fixture.group);
     }
 
-    fn quiet_beat(&mut self, at: usize) {
-        let player = &mut self.players[at];
-        if let Some(told) = player.told.take() {
-            player.client.owned = told;
+    fn reliable_heartbeat(&mut self, index: usize) {
+        let member = &mut self.members[index];
+        if let Some(pending) = member.pending_assignment.take() {
+            member.client.owned = pending;
         }
-        let beat = player.client.full();
-        let said = beat.owned.clone();
-        match self.bench.beat(beat) {
-            Ok(answer) => self.answered(at, answer, said),
-            Err(refusal) => self.refused(at, &refusal),
+        let request = member.client.full_request();
+        let reported = request.owned.clone();
+        match self.fixture.heartbeat(request) {
+            Ok(response) => self.on_response(index, response, reported),
+            Err(rejection) => self.on_error(index, &rejection),
         }
     }
 
-    fn check_rest(&self) {
-        assert_eq!(self.bench.state(), "Stable");
+    fn check_converged(&self) {
+        assert_eq!(self.fixture.state(), "Stable");
         let mut consumed: BTreeSet<_> = BTreeSet::new();
-        for player in &self.players {
-            consumed.extend(places(&player.client.owned));
+        for member in &self.members {
+            consumed.extend(topic_partitions(&member.client.owned));
         }
-        for old in &self.olds {
-            consumed.extend(places(&old.client.owned));
+        for classic in &self.classic_members {
+            consumed.extend(topic_partitions(&classic.client.owned));
         }
-        for (name, topic) in self.bench.world.all() {
+        for (name, topic) in self.fixture.topics.all() {
             let subscribes = |client: &Client| {
                 client.names.contains(name) || (client.regex.as_deref() == Some(PATTERN) && name.starts_with('t'))
             };
-            let by_classic = self.olds.iter().any(|old| old.client.topics.contains(name));
-            let subscribed = by_classic || self.players.iter().any(|player| subscribes(&player.client));
+            let by_classic = self.classic_members.iter().any(|classic| classic.client.topics.contains(name));
+            let subscribed = by_classic || self.members.iter().any(|member| subscribes(&member.client));
             for partition in 0..topic.partitions {
                 assert_eq!(consumed.contains(&(topic.id, partition)), subscribed, "{name}-{partition}");
             }
@@ -340,19 +357,19 @@ impl History {
     }
 }
 
-fn places(assignment: &Assignment) -> impl Iterator<Item = (TopicId, i32)> {
+fn topic_partitions(assignment: &Assignment) -> impl Iterator<Item = (TopicId, i32)> {
     assignment.iter().flat_map(|(topic_id, partitions)| partitions.iter().map(|partition| (*topic_id, *partition)))
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[test]
-fn histories() {
-    let seeds = match number("SEED") {
+fn invariants_hold_for_all_seeds() {
+    let seeds = match env_number("SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("HISTORIES").unwrap_or(1_000),
+        None => 0..env_number("HISTORIES").unwrap_or(1_000),
     };
     let (mut epochs, mut restarts) = (0, 0);
     for seed in seeds {
@@ -361,17 +378,17 @@ fn histories() {
             for _ in 0..300 {
                 history.step();
             }
-            history.come_to_rest();
-            (history.bench.group.epoch(), history.bench.restarts)
+            history.run_until_stable();
+            (history.fixture.group.epoch(), history.fixture.restarts)
         });
         match run {
-            Ok((of_run, restarts_of_run)) => {
-                epochs += i64::from(of_run);
+            Ok((run_epochs, restarts_of_run)) => {
+                epochs += i64::from(run_epochs);
                 restarts += u64::from(restarts_of_run);
             }
-            Err(why) => {
+            Err(payload) => {
                 eprintln!("SEED={seed}");
-                std::panic::resume_unwind(why);
+                std::panic::resume_unwind(payload);
             }
         }
     }

@@ -1,17 +1,17 @@
-//! Scenarios of groups that change their protocol, and of those with members of both.
+//! Scenario tests for protocol upgrades and downgrades, and for groups with members of both protocols.
 
-mod consumer_world;
+mod consumer_fixture;
 
 use chronik_coordinator::{
-    Assignment, ClassicGroup, Commits, ConsumerGroup, Effects, Heartbeat, Join, Leaver, Migration, Protocol, Refusal,
-    Settings, State,
+    Assignment, ClassicGroup, ClassicSettings, ClassicState, CommitScope, ConsumerGroup, ConsumerGroupError, Effects,
+    Heartbeat, JoinRequest, LeavingMember, MemberTimeout, Migration, Protocol,
 };
 use chronik_metadata::record::{GroupMember, GroupRecord};
 use chronik_protocol::error::ErrorCode;
-use consumer_world::classic::*;
-use consumer_world::*;
+use consumer_fixture::classic::*;
+use consumer_fixture::*;
 
-const CLASSIC: Settings = Settings {
+const CLASSIC: ClassicSettings = ClassicSettings {
     min_session_timeout_ms: 6_000,
     max_session_timeout_ms: 1_800_000,
     max_size: usize::MAX,
@@ -19,13 +19,13 @@ const CLASSIC: Settings = Settings {
 };
 const GENERATION: i32 = 7;
 
-/// A stable classic group of `a` and `b`, which share the four partitions of `t`.
-fn classic_pair() -> (Bench, ClassicGroup, ClassicClient, ClassicClient) {
-    let bench = Bench::new(&[("t", 4)]);
-    let half = |partitions: std::ops::Range<i32>| Named::from([("t".to_owned(), partitions.collect())]);
+/// Creates a stable classic group in which `a` and `b` share the four partitions of topic `t`.
+fn classic_pair() -> (ConsumerFixture, ClassicGroup, ClassicClient, ClassicClient) {
+    let fixture = ConsumerFixture::new(&[("t", 4)]);
+    let half = |partitions: std::ops::Range<i32>| PartitionsByName::from([("t".to_owned(), partitions.collect())]);
     let clients = [("a", half(0..2)), ("b", half(2..4))].map(|(name, owned)| ClassicClient {
         generation: GENERATION,
-        owned: bench.by_id(&owned),
+        owned: fixture.by_id(&owned),
         ..ClassicClient::new(name, &["t"])
     });
     let members = clients.iter().map(|client| GroupMember {
@@ -35,8 +35,8 @@ fn classic_pair() -> (Bench, ClassicGroup, ClassicClient, ClassicClient) {
         client_host: "/127.0.0.1".into(),
         session_timeout_ms: 10_000,
         rebalance_timeout_ms: 60_000,
-        metadata: subscription(&client.topics, &Named::new()),
-        assignment: assignment_bytes(&bench.by_name(&client.owned)),
+        metadata: subscription(&client.topics, &PartitionsByName::new()),
+        assignment: assignment_bytes(&fixture.by_name(&client.owned)),
     });
     let stored = GroupRecord {
         protocol_type: Some("consumer".into()),
@@ -48,83 +48,87 @@ fn classic_pair() -> (Bench, ClassicGroup, ClassicClient, ClassicClient) {
     };
     let group = ClassicGroup::restore(CLASSIC, &stored, 0);
     let [a, b] = clients;
-    (bench, group, a, b)
+    (fixture, group, a, b)
 }
 
-fn upgrade(bench: &mut Bench, classic: &ClassicGroup) -> Result<(), Refusal> {
-    bench.group = bench.with(|_, view| ConsumerGroup::upgraded(view, classic))?;
-    bench.store();
+fn upgrade(fixture: &mut ConsumerFixture, classic: &ClassicGroup) -> Result<(), ConsumerGroupError> {
+    fixture.group = fixture.with(|_, view| ConsumerGroup::upgraded(view, classic))?;
+    fixture.store();
     Ok(())
 }
 
-/// The group with the consumer `c` in it, and at rest.
-fn mixed() -> (Bench, ClassicClient, ClassicClient, Client) {
-    let (mut bench, classic, mut a, mut b) = classic_pair();
-    upgrade(&mut bench, &classic).expect("it may");
+/// Creates a stable consumer group with classic members `a` and `b` and consumer protocol member `c`.
+fn mixed() -> (ConsumerFixture, ClassicClient, ClassicClient, Client) {
+    let (mut fixture, classic, mut a, mut b) = classic_pair();
+    upgrade(&mut fixture, &classic).expect("migration should be allowed");
     let mut c = Client::new("c", &["t"]);
-    rest(&mut bench, &mut [&mut a, &mut b], &mut [&mut c]);
-    (bench, a, b, c)
+    stabilize_mixed(&mut fixture, &mut [&mut a, &mut b], &mut [&mut c]);
+    (fixture, a, b, c)
 }
 
-fn rest(bench: &mut Bench, classic: &mut [&mut ClassicClient], new: &mut [&mut Client]) {
+fn stabilize_mixed(fixture: &mut ConsumerFixture, classic: &mut [&mut ClassicClient], new: &mut [&mut Client]) {
     for _ in 0..20 {
-        let before = bench.writes;
-        bench.now_ms += 1_000;
+        let before = fixture.writes;
+        fixture.now_ms += 1_000;
         for client in new.iter_mut() {
-            client.beat(bench).unwrap_or_else(|refusal| panic!("{}: {refusal:?}", client.member_id));
+            client
+                .heartbeat(fixture)
+                .unwrap_or_else(|rejection| panic!("heartbeat of member {} failed: {rejection:?}", client.member_id));
         }
         for client in classic.iter_mut() {
-            client.beat(bench).unwrap_or_else(|error| panic!("{}: {error:?}", client.member_id));
+            client
+                .heartbeat(fixture)
+                .unwrap_or_else(|error| panic!("heartbeat of classic member {} failed: {error:?}", client.member_id));
         }
-        let mut owned: Vec<_> = classic.iter().flat_map(|client| client.has(bench)).collect();
-        owned.extend(new.iter().flat_map(|client| client.has(bench)));
+        let mut owned: Vec<_> = classic.iter().flat_map(|client| client.owned_names(fixture)).collect();
+        owned.extend(new.iter().flat_map(|client| client.owned_names(fixture)));
         let all = owned.len();
         owned.sort_unstable();
         owned.dedup();
-        assert_eq!(owned.len(), all, "no partition is two members'");
-        if bench.writes == before {
-            assert_eq!((bench.state(), all), ("Stable", 4));
+        assert_eq!(owned.len(), all, "no partition should have two owners");
+        if fixture.writes == before {
+            assert_eq!((fixture.state(), all), ("Stable", 4));
             return;
         }
     }
-    panic!("the group does not come to rest: {:?}", bench.group);
+    panic!("group did not converge: {:?}", fixture.group);
 }
 
 #[test]
-fn a_consumer_joins_classic_members() {
-    let (mut bench, a, b, c) = mixed();
-    let counts = [a.has(&bench).len(), b.has(&bench).len(), c.has(&bench).len()];
+fn consumer_member_shares_partitions_with_classic_members() {
+    let (mut fixture, a, b, c) = mixed();
+    let counts = [a.owned_names(&fixture).len(), b.owned_names(&fixture).len(), c.owned_names(&fixture).len()];
     assert_eq!((counts.iter().sum::<usize>(), counts.iter().min()), (4, Some(&1)));
-    assert!(bench.member("a").expect("it is there").is_classic);
-    assert!(!bench.member("c").expect("it is there").is_classic);
-    assert!(c.epoch > GENERATION, "{}", c.epoch);
+    assert!(fixture.member("a").expect("member should be in the group").is_classic);
+    assert!(!fixture.member("c").expect("member should be in the group").is_classic);
+    assert!(c.epoch > GENERATION, "epoch {} should be above the last classic generation", c.epoch);
 }
 
 #[test]
-fn eager_members_get_on_too() {
-    let (mut bench, classic, a, b) = classic_pair();
-    upgrade(&mut bench, &classic).expect("it may");
+fn mixed_group_with_eager_members_converges() {
+    let (mut fixture, classic, a, b) = classic_pair();
+    upgrade(&mut fixture, &classic).expect("migration should be allowed");
     let (mut a, mut b) = (ClassicClient { eager: true, ..a }, ClassicClient { eager: true, ..b });
     let mut c = Client::new("c", &["t"]);
-    rest(&mut bench, &mut [&mut a, &mut b], &mut [&mut c]);
+    stabilize_mixed(&mut fixture, &mut [&mut a, &mut b], &mut [&mut c]);
 }
 
 #[test]
-fn an_upgrade_alone_changes_nothing() {
-    let (mut bench, classic, mut a, mut b) = classic_pair();
-    upgrade(&mut bench, &classic).expect("it may");
-    let writes = bench.writes;
-    a.beat(&mut bench).expect("it need not join again");
-    b.beat(&mut bench).expect("it need not join again");
-    assert_eq!((bench.writes, bench.group.epoch(), bench.state()), (writes, GENERATION, "Stable"));
+fn upgrade_by_itself_causes_no_rebalance() {
+    let (mut fixture, classic, mut a, mut b) = classic_pair();
+    upgrade(&mut fixture, &classic).expect("migration should be allowed");
+    let writes = fixture.writes;
+    a.heartbeat(&mut fixture).expect("heartbeat should succeed after the upgrade");
+    b.heartbeat(&mut fixture).expect("heartbeat should succeed after the upgrade");
+    assert_eq!((fixture.writes, fixture.group.epoch(), fixture.state()), (writes, GENERATION, "Stable"));
 }
 
 #[test]
-fn an_upgrade_amid_a_rebalance_leaves_members_what_they_have() {
-    let (mut bench, mut classic, a, b) = classic_pair();
+fn upgrade_during_rebalance_preserves_ownership() {
+    let (mut fixture, mut classic, a, b) = classic_pair();
     for (waiter, client) in (0..).zip([&a, &b]) {
-        let metadata = subscription(&client.topics, &bench.by_name(&client.owned));
-        let join = Join {
+        let metadata = subscription(&client.topics, &fixture.by_name(&client.owned));
+        let join = JoinRequest {
             member_id: client.member_id.clone(),
             instance_id: None,
             client_id: "client".into(),
@@ -138,180 +142,214 @@ fn an_upgrade_amid_a_rebalance_leaves_members_what_they_have() {
         };
         classic.join(0, join, String::new(), waiter, &mut Effects::default());
     }
-    assert_eq!(classic.state(), State::CompletingRebalance);
-    classic.leave(0, &[Leaver { member_id: "b".into(), instance_id: None }], &mut Effects::default());
-    upgrade(&mut bench, &classic).expect("it may");
+    assert_eq!(classic.state(), ClassicState::CompletingRebalance);
+    classic.leave(0, &[LeavingMember { member_id: "b".into(), instance_id: None }], &mut Effects::default());
+    upgrade(&mut fixture, &classic).expect("migration should be allowed");
     let mut c = Client::new("c", &["t"]);
-    c.beat(&mut bench).expect("it joins");
-    let taken: Vec<_> = c.has(&bench).into_iter().filter(|place| a.has(&bench).contains(place)).collect();
-    assert!(taken.is_empty(), "{taken:?}");
+    c.heartbeat(&mut fixture).expect("member should join");
+    let taken: Vec<_> =
+        c.owned_names(&fixture).into_iter().filter(|partition| a.owned_names(&fixture).contains(partition)).collect();
+    assert!(taken.is_empty(), "partitions owned by both members: {taken:?}");
 }
 
 #[test]
-fn what_may_not_be_upgraded_is_not() {
-    let (mut bench, classic, ..) = classic_pair();
+fn upgrade_respects_migration_policy_and_max_size() {
+    let (mut fixture, classic, ..) = classic_pair();
     for migration in [Migration::Disabled, Migration::Downgrade] {
-        bench.settings.migration = migration;
-        assert_eq!(upgrade(&mut bench, &classic).expect_err("it may not").error, ErrorCode::GroupIdNotFound);
+        fixture.settings.migration = migration;
+        assert_eq!(
+            upgrade(&mut fixture, &classic).expect_err("migration should be rejected").error,
+            ErrorCode::GroupIdNotFound
+        );
     }
-    bench.settings.migration = Migration::Upgrade;
-    bench.settings.max_size = 1;
-    assert_eq!(upgrade(&mut bench, &classic).expect_err("it may not").error, ErrorCode::GroupIdNotFound);
-    bench.settings.max_size = 2;
-    upgrade(&mut bench, &classic).expect("it may");
+    fixture.settings.migration = Migration::Upgrade;
+    fixture.settings.max_size = 1;
+    assert_eq!(
+        upgrade(&mut fixture, &classic).expect_err("migration should be rejected").error,
+        ErrorCode::GroupIdNotFound
+    );
+    fixture.settings.max_size = 2;
+    upgrade(&mut fixture, &classic).expect("migration should be allowed");
 }
 
 #[test]
-fn a_group_goes_back_when_only_classic_members_are_left() {
-    let (mut bench, a, b, c) = mixed();
-    let downgraded = |bench: &mut Bench| {
+fn group_downgrades_when_only_classic_members_remain() {
+    let (mut fixture, a, b, c) = mixed();
+    let downgraded = |fixture: &mut ConsumerFixture| {
         let mut out = Effects::default();
-        let classic = bench.with(|group, view| group.downgraded(view, CLASSIC, true, &mut out));
+        let classic = fixture.with(|group, view| group.downgraded(view, CLASSIC, true, &mut out));
         classic.map(|classic| (classic, out))
     };
-    assert!(downgraded(&mut bench).is_none(), "there is a consumer");
-    bench.beat(Heartbeat { member_epoch: -1, ..c.brief() }).expect("it leaves");
-    bench.settings.migration = Migration::Upgrade;
-    assert!(downgraded(&mut bench).is_none(), "it may not");
-    bench.settings.migration = Migration::Downgrade;
-    let (mut classic, out) = downgraded(&mut bench).expect("it may");
-    assert_eq!((classic.state(), classic.generation()), (State::PreparingRebalance, bench.group.target_epoch()));
-    let stored = out.store.expect("it is stored");
+    assert!(downgraded(&mut fixture).is_none(), "a consumer protocol member should prevent the downgrade");
+    fixture.heartbeat(Heartbeat { member_epoch: -1, ..c.minimal_request() }).expect("member should leave");
+    fixture.settings.migration = Migration::Upgrade;
+    assert!(downgraded(&mut fixture).is_none(), "migration should be rejected");
+    fixture.settings.migration = Migration::Downgrade;
+    let (mut classic, out) = downgraded(&mut fixture).expect("migration should be allowed");
+    assert_eq!(
+        (classic.state(), classic.generation()),
+        (ClassicState::PreparingRebalance, fixture.group.target_epoch())
+    );
+    let stored = out.store.expect("group should be stored");
     assert_eq!((stored.members.len(), stored.protocol.as_deref()), (2, Some("range")));
     for client in [a, b] {
-        let beat = classic.heartbeat(bench.now_ms, &client.member_id, None, client.generation);
-        assert_eq!(beat, Err(ErrorCode::RebalanceInProgress), "it joins again");
+        let beat = classic.heartbeat(fixture.now_ms, &client.member_id, None, client.generation);
+        assert_eq!(
+            beat,
+            Err(ErrorCode::RebalanceInProgress),
+            "classic members should be asked to rejoin after the downgrade"
+        );
     }
 }
 
 #[test]
-fn classic_members_are_given_up_like_others() {
-    let (mut bench, mut a, b, mut c) = mixed();
-    bench.now_ms += 9_000;
-    a.beat(&mut bench).expect("it is a member");
-    c.beat(&mut bench).expect("it is a member");
-    assert_eq!(bench.pass(1_000), ["b"], "its own session timeout counts");
-    let mut back = b;
-    assert_eq!(back.beat(&mut bench), Err(ErrorCode::UnknownMemberId));
-    back.owned = Assignment::new();
-    back.rejoin(&mut bench).expect("it joins again");
-    rest(&mut bench, &mut [&mut a, &mut back], &mut [&mut c]);
-    // It is told to join again, and does not.
-    bench.world.put("t", 9);
-    let deadline_ms = bench.now_ms + 60_000;
-    let mut gone = Vec::new();
-    while bench.now_ms <= deadline_ms + 1_000 {
-        gone.extend(bench.pass(5_000));
-        let _ = a.beat(&mut bench);
-        let _ = c.beat(&mut bench);
-        let generation = back.generation;
-        let _ = bench.with(|group, view| group.heartbeat_classic(view, "b", None, generation));
+fn classic_member_expires_on_session_or_rejoin_timeout() {
+    let (mut fixture, mut a, b, mut c) = mixed();
+    fixture.now_ms += 9_000;
+    a.heartbeat(&mut fixture).expect("heartbeat should succeed");
+    c.heartbeat(&mut fixture).expect("heartbeat should succeed");
+    assert_eq!(
+        fixture.advance(1_000),
+        [("b".to_owned(), MemberTimeout::Session)],
+        "a classic member should expire after its own session timeout"
+    );
+    let mut rejoining = b;
+    assert_eq!(rejoining.heartbeat(&mut fixture), Err(ErrorCode::UnknownMemberId));
+    rejoining.owned = Assignment::new();
+    rejoining.rejoin(&mut fixture).expect("member should rejoin");
+    stabilize_mixed(&mut fixture, &mut [&mut a, &mut rejoining], &mut [&mut c]);
+    // Member `b` keeps sending heartbeats but ignores the request to rejoin.
+    fixture.topics.put("t", 9);
+    let deadline_ms = fixture.now_ms + 60_000;
+    let mut expired = Vec::new();
+    while fixture.now_ms <= deadline_ms + 1_000 {
+        expired.extend(fixture.advance(5_000));
+        let _ = a.heartbeat(&mut fixture);
+        let _ = c.heartbeat(&mut fixture);
+        let generation = rejoining.generation;
+        let _ = fixture.with(|group, view| group.heartbeat_classic(view, "b", None, generation));
     }
-    assert_eq!(gone, ["b"]);
+    assert_eq!(expired, [("b".to_owned(), MemberTimeout::Rebalance)]);
 }
 
 #[test]
-fn identities_of_classic_members_are_checked() {
-    let (mut bench, a, _, c) = mixed();
+fn classic_member_identity_is_validated() {
+    let (mut fixture, a, _, c) = mixed();
     let mut beat = |member: &str, instance: Option<&str>, generation| {
-        bench.with(|group, view| group.heartbeat_classic(view, member, instance, generation))
+        fixture.with(|group, view| group.heartbeat_classic(view, member, instance, generation))
     };
     assert_eq!(beat("a", None, a.generation), Ok(()));
     assert_eq!(beat("a", None, a.generation - 1), Err(ErrorCode::IllegalGeneration));
     assert_eq!(beat("x", None, a.generation), Err(ErrorCode::UnknownMemberId));
     assert_eq!(beat("a", Some("i"), a.generation), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(beat("c", None, c.epoch), Err(ErrorCode::UnknownMemberId), "it is no classic member");
-    assert_eq!(bench.group.check_commit("a", a.generation, false), Ok(Commits::All));
-    assert_eq!(bench.group.check_commit("a", a.generation + 1, true), Err(ErrorCode::IllegalGeneration));
-    assert_eq!(bench.group.check_fetch(Some("a"), a.generation - 1), Err(ErrorCode::IllegalGeneration));
-    let join = |bench: &mut Bench, client: &ClassicClient| {
-        let join = client.join(bench);
-        bench.with(|group, view| group.join_classic(view, join, "new".into())).map(|joined| joined.error)
+    assert_eq!(
+        beat("c", None, c.epoch),
+        Err(ErrorCode::UnknownMemberId),
+        "a consumer protocol member should not be able to use Heartbeat"
+    );
+    assert_eq!(fixture.group.check_commit("a", a.generation, false), Ok(CommitScope::All));
+    assert_eq!(fixture.group.check_commit("a", a.generation + 1, true), Err(ErrorCode::IllegalGeneration));
+    assert_eq!(fixture.group.check_fetch(Some("a"), a.generation - 1), Err(ErrorCode::IllegalGeneration));
+    let join = |fixture: &mut ConsumerFixture, client: &ClassicClient| {
+        let join = client.join(fixture);
+        fixture.with(|group, view| group.join_classic(view, join, "new".into())).map(|joined| joined.error)
     };
-    let mut stranger = ClassicClient::new("", &["t"]);
-    bench.settings.migration = Migration::Disabled;
-    assert_eq!(join(&mut bench, &stranger), Err(ErrorCode::InconsistentGroupProtocol));
-    bench.settings.migration = Migration::Bidirectional;
-    stranger.member_id = "d".into();
-    stranger.instance = Some("i".into());
-    assert_eq!(join(&mut bench, &stranger), Err(ErrorCode::UnknownMemberId), "it says that it is known");
-    let leave = |id: &str| Leaver { member_id: id.to_owned(), instance_id: None };
-    let left = bench.with(|group, view| group.leave_classic(view, &[leave("a"), leave("x")]));
+    let mut newcomer = ClassicClient::new("", &["t"]);
+    fixture.settings.migration = Migration::Disabled;
+    assert_eq!(join(&mut fixture, &newcomer), Err(ErrorCode::InconsistentGroupProtocol));
+    fixture.settings.migration = Migration::Bidirectional;
+    newcomer.member_id = "d".into();
+    newcomer.instance = Some("i".into());
+    assert_eq!(
+        join(&mut fixture, &newcomer),
+        Err(ErrorCode::UnknownMemberId),
+        "a member ID with an unknown instance ID should be rejected"
+    );
+    let leave = |id: &str| LeavingMember { member_id: id.to_owned(), instance_id: None };
+    let left = fixture.with(|group, view| group.leave_classic(view, &[leave("a"), leave("x")]));
     assert_eq!(left, [Ok(()), Err(ErrorCode::UnknownMemberId)]);
 }
 
 #[test]
-fn a_static_member_is_upgraded_in_its_place() {
-    let (mut bench, _, mut b, mut c) = mixed();
-    let leaver = Leaver { member_id: "a".into(), instance_id: None };
-    bench.with(|group, view| group.leave_classic(view, &[leaver])).pop().expect("one").expect("it leaves");
-    let mut fixed = ClassicClient { instance: Some("i".into()), ..ClassicClient::new("", &["t"]) };
-    let join = fixed.join(&bench);
-    let joined = bench.with(|group, view| group.join_classic(view, join, "s".into())).expect("it joins");
-    fixed.member_id = joined.member_id;
-    fixed.rejoin(&mut bench).expect("the answer to its first try was lost");
-    rest(&mut bench, &mut [&mut b, &mut fixed], &mut [&mut c]);
-    let had = fixed.owned.clone();
-    let mut new = Client::new("n", &["t"]).fixed("i");
-    new.beat(&mut bench).expect("it takes the place of its former self");
-    assert_eq!(new.owned, had);
-    assert_eq!(fixed.beat(&mut bench), Err(ErrorCode::FencedInstanceId));
-    rest(&mut bench, &mut [&mut b], &mut [&mut c, &mut new]);
+fn static_member_keeps_partitions_when_upgraded() {
+    let (mut fixture, _, mut b, mut c) = mixed();
+    let leaving = LeavingMember { member_id: "a".into(), instance_id: None };
+    fixture
+        .with(|group, view| group.leave_classic(view, &[leaving]))
+        .pop()
+        .expect("LeaveGroup should return one result")
+        .expect("member should leave");
+    let mut static_member = ClassicClient { instance: Some("i".into()), ..ClassicClient::new("", &["t"]) };
+    let join = static_member.join(&fixture);
+    let joined = fixture.with(|group, view| group.join_classic(view, join, "s".into())).expect("member should join");
+    static_member.member_id = joined.member_id;
+    static_member.rejoin(&mut fixture).expect("a repeated JoinGroup should succeed");
+    stabilize_mixed(&mut fixture, &mut [&mut b, &mut static_member], &mut [&mut c]);
+    let previous = static_member.owned.clone();
+    let mut new = Client::new("n", &["t"]).with_instance_id("i");
+    new.heartbeat(&mut fixture).expect("the consumer protocol member should replace the classic static member");
+    assert_eq!(new.owned, previous);
+    assert_eq!(static_member.heartbeat(&mut fixture), Err(ErrorCode::FencedInstanceId));
+    stabilize_mixed(&mut fixture, &mut [&mut b], &mut [&mut c, &mut new]);
 }
 
 #[test]
-fn a_restart_is_not_noticed_by_classic_members() {
-    let (mut bench, mut a, mut b, mut c) = mixed();
-    let writes = bench.writes;
-    bench.restart();
-    assert_eq!(bench.pass(9_999), Vec::<String>::new());
-    rest(&mut bench, &mut [&mut a, &mut b], &mut [&mut c]);
-    assert_eq!(bench.writes, writes);
+fn restart_is_transparent_to_classic_members() {
+    let (mut fixture, mut a, mut b, mut c) = mixed();
+    let writes = fixture.writes;
+    fixture.restart();
+    assert_eq!(fixture.advance(9_999), []);
+    stabilize_mixed(&mut fixture, &mut [&mut a, &mut b], &mut [&mut c]);
+    assert_eq!(fixture.writes, writes);
 }
 
 #[test]
-fn a_consumer_that_comes_back_by_the_classic_protocol_makes_nobody_rebalance() {
-    let mut bench = Bench::new(&[("t", 4)]);
-    let mut c = Client::new("c", &["t"]).fixed("i");
-    rest(&mut bench, &mut [], &mut [&mut c]);
-    let mut fixed = ClassicClient { instance: Some("i".into()), ..ClassicClient::new("", &["t"]) };
-    let join = fixed.join(&bench);
-    let joined = bench.with(|group, view| group.join_classic(view, join, "s".into())).expect("it joins");
-    fixed.member_id = joined.member_id;
+fn static_member_downgrade_causes_no_rebalance() {
+    let mut fixture = ConsumerFixture::new(&[("t", 4)]);
+    let mut c = Client::new("c", &["t"]).with_instance_id("i");
+    stabilize_mixed(&mut fixture, &mut [], &mut [&mut c]);
+    let mut static_member = ClassicClient { instance: Some("i".into()), ..ClassicClient::new("", &["t"]) };
+    let join = static_member.join(&fixture);
+    let joined = fixture.with(|group, view| group.join_classic(view, join, "s".into())).expect("member should join");
+    static_member.member_id = joined.member_id;
     let mut out = Effects::default();
-    let downgraded = bench.with(|group, view| group.downgraded(view, CLASSIC, false, &mut out));
-    let mut classic = downgraded.expect("only classic members are left");
-    assert_eq!((classic.state(), classic.generation()), (State::Stable, joined.generation));
-    assert_eq!(classic.heartbeat(bench.now_ms, "s", Some("i"), joined.generation), Ok(()));
-    let stored = out.store.expect("it is stored");
-    let all = Named::from([("t".to_owned(), (0..4).collect())]);
-    assert_eq!(stored.members[0].assignment, assignment_bytes(&all), "it has what it had");
+    let downgraded = fixture.with(|group, view| group.downgraded(view, CLASSIC, false, &mut out));
+    let mut classic = downgraded.expect("a group with only classic members should downgrade");
+    assert_eq!((classic.state(), classic.generation()), (ClassicState::Stable, joined.generation));
+    assert_eq!(classic.heartbeat(fixture.now_ms, "s", Some("i"), joined.generation), Ok(()));
+    let stored = out.store.expect("group should be stored");
+    let all = PartitionsByName::from([("t".to_owned(), (0..4).collect())]);
+    assert_eq!(stored.members[0].assignment, assignment_bytes(&all), "the assignment should be unchanged");
 }
 
 #[test]
-fn a_group_that_is_not_at_rest_rebalances_however_it_goes_back() {
-    let (mut bench, ..) = mixed();
-    bench.world.put("t", 6);
-    let leaver = Leaver { member_id: "c".into(), instance_id: None };
-    bench.with(|group, view| group.leave_classic(view, &[leaver])).pop().expect("one").expect("it leaves");
+fn downgrade_of_unstable_group_triggers_rebalance() {
+    let (mut fixture, ..) = mixed();
+    fixture.topics.put("t", 6);
+    let leaving = LeavingMember { member_id: "c".into(), instance_id: None };
+    fixture
+        .with(|group, view| group.leave_classic(view, &[leaving]))
+        .pop()
+        .expect("LeaveGroup should return one result")
+        .expect("member should leave");
     let mut out = Effects::default();
-    let downgraded = bench.with(|group, view| group.downgraded(view, CLASSIC, false, &mut out));
-    assert_eq!(downgraded.map(|classic| classic.state()), Some(State::PreparingRebalance));
+    let downgraded = fixture.with(|group, view| group.downgraded(view, CLASSIC, false, &mut out));
+    assert_eq!(downgraded.map(|classic| classic.state()), Some(ClassicState::PreparingRebalance));
 }
 
 #[test]
-fn a_classic_member_that_becomes_a_consumer_need_not_join_in_time() {
-    let (mut bench, a, mut b, mut c) = mixed();
-    bench.world.put("t", 5);
-    let told = bench.with(|group, view| group.heartbeat_classic(view, "a", None, a.generation));
-    assert_eq!(told, Err(ErrorCode::RebalanceInProgress), "it has to join again in time");
+fn rejoin_timeout_is_cancelled_when_member_upgrades() {
+    let (mut fixture, a, mut b, mut c) = mixed();
+    fixture.topics.put("t", 5);
+    let result = fixture.with(|group, view| group.heartbeat_classic(view, "a", None, a.generation));
+    assert_eq!(result, Err(ErrorCode::RebalanceInProgress), "the classic member should be asked to rejoin");
     let mut a = Client { epoch: a.generation, owned: a.owned, ..Client::new("a", &["t"]) };
-    let deadline_ms = bench.now_ms + 60_000;
-    while bench.now_ms <= deadline_ms {
-        assert_eq!(bench.pass(2_000), Vec::<String>::new());
-        a.beat(&mut bench).expect("it is a consumer now");
-        b.beat(&mut bench).expect("it is a member");
-        c.beat(&mut bench).expect("it is a member");
+    let deadline_ms = fixture.now_ms + 60_000;
+    while fixture.now_ms <= deadline_ms {
+        assert_eq!(fixture.advance(2_000), []);
+        a.heartbeat(&mut fixture).expect("heartbeat should succeed after switching protocols");
+        b.heartbeat(&mut fixture).expect("heartbeat should succeed");
+        c.heartbeat(&mut fixture).expect("heartbeat should succeed");
     }
-    assert!(!bench.member("a").expect("it is there").is_classic);
+    assert!(!fixture.member("a").expect("member should be in the group").is_classic);
 }

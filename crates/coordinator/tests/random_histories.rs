@@ -1,42 +1,44 @@
-//! Random histories of a classic group: members come, go, fall silent and are cut off, the disk fails, the coordinator
-//! restarts. What members are told is held against what a member may rely on. One member of each generation has a partition
-//! and commits how far it has got in it: whoever has it next goes on from there.
+//! Randomized tests of a classic group. Members join, leave, pause and lose connections, writes fail, and the
+//! coordinator restarts. Every response is checked against the protocol's guarantees.
 //!
-//! `HISTORIES` sets how many are run; a failure names the seed to run alone with `SEED`.
+//! In each generation one member owns a single partition and commits its position. The next owner must resume from that
+//! offset.
+//!
+//! `HISTORIES` sets the number of runs. A failure prints its seed, which `SEED` replays.
 
 mod common;
 
 use std::collections::BTreeMap;
 
-use chronik_coordinator::{ClassicGroup, Join, Settings, Waiter};
-use chronik_protocol::dice::Dice;
+use chronik_coordinator::{ClassicGroup, ClassicSettings, JoinRequest, Waiter};
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::rng::Rng;
 use common::*;
 
-/// What a client does now.
+/// A client's phase in the group protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Doing {
-    Nothing,
+enum ClientPhase {
+    Idle,
     Joining(Waiter),
     Syncing(Waiter),
     Consuming,
 }
 
-/// A client as it knows itself.
+/// The state of a simulated client.
 struct Client {
     instance: Option<String>,
-    asks_for_id: bool,
+    requires_member_id: bool,
     member_id: String,
     generation: i32,
-    /// Set while it leads: what it assigned.
+    /// The members to assign if this client is the leader, otherwise empty.
     assigned: Vec<String>,
-    doing: Doing,
+    phase: ClientPhase,
     last_beat_ms: i64,
-    /// How far it has got, while it has the partition.
+    /// The client's position in the partition, or `None` if it does not own the partition.
     position: Option<i64>,
 }
 
-/// A commit as it is on its way.
+/// An offset commit that is in flight.
 struct Commit {
     member_id: String,
     instance: Option<String>,
@@ -44,146 +46,153 @@ struct Commit {
     offset: i64,
 }
 
-/// The group's offset in the partition, on its way to the disk behind what the group stores.
+/// The group's committed offset for the partition. Commits become durable in order with the group's other writes.
 #[derive(Default)]
-struct Register {
+struct OffsetStore {
     durable: i64,
-    /// Accepted, in this order, and neither durable nor acknowledged yet.
+    /// Commits that were accepted but are not durable or acknowledged yet, in order.
     queued: Vec<i64>,
     acknowledged: i64,
-    /// Of the last commit accepted.
+    /// The generation of the last accepted commit.
     generation: i32,
     accepted: u64,
 }
 
-impl Register {
+impl OffsetStore {
     fn accept(&mut self, generation: i32, offset: i64) {
-        assert!(generation >= self.generation, "generation {generation} commits after {}", self.generation);
+        assert!(
+            generation >= self.generation,
+            "commit from generation {generation} was accepted after one from generation {}",
+            self.generation
+        );
         let latest = self.queued.last().copied().unwrap_or(self.durable);
-        assert!(offset > latest, "{offset} of generation {generation} is committed over {latest}");
+        assert!(
+            offset > latest,
+            "commit of offset {offset} in generation {generation} does not advance past offset {latest}"
+        );
         self.generation = generation;
         self.queued.push(offset);
         self.accepted += 1;
     }
 
-    /// The disk takes so many of the commits, and no more.
-    fn keep(&mut self, count: usize) {
+    /// Makes the first `count` queued commits durable and drops the rest.
+    fn persist(&mut self, count: usize) {
         self.durable = self.queued.drain(..).take(count).next_back().unwrap_or(self.durable);
-        assert!(self.durable >= self.acknowledged, "an acknowledged commit is lost");
+        assert!(self.durable >= self.acknowledged, "an acknowledged commit was lost");
     }
 }
 
-/// What the share of the member ends with that has the partition.
+/// The suffix that marks the assignment that contains the partition.
 const PARTITION: &str = " with the partition";
 
 struct History {
-    world: World,
-    dice: Dice,
+    fixture: ClassicFixture,
+    rng: Rng,
     clients: Vec<Client>,
-    /// What the leader of each generation assigned, by member.
+    /// The leader's assignment by generation and member ID.
     plans: BTreeMap<(i32, String), String>,
-    /// The members each generation began with, as its leader was told.
+    /// The members of each generation, as listed in the leader's JoinGroup response.
     rosters: BTreeMap<i32, Vec<String>>,
-    /// The latest generation in which anyone was given an assignment.
-    given: i32,
+    /// The latest generation in which a member received an assignment.
+    last_assigned_generation: i32,
     restarts: u32,
-    register: Register,
-    /// Sent by members whose process has ended since.
-    late: Vec<Commit>,
+    offsets: OffsetStore,
+    /// Delayed commits from clients that have since crashed.
+    delayed_commits: Vec<Commit>,
 }
 
 impl History {
     fn new(seed: u64) -> Self {
-        let mut dice = Dice(seed);
-        let settings = Settings {
-            initial_rebalance_delay_ms: if dice.one_in(3) { 3000 } else { 0 },
-            max_size: if dice.one_in(8) { 2 } else { usize::MAX },
+        let mut rng = Rng(seed);
+        let settings = ClassicSettings {
+            initial_rebalance_delay_ms: if rng.one_in(3) { 3000 } else { 0 },
+            max_size: if rng.one_in(8) { 2 } else { usize::MAX },
             ..SETTINGS
         };
-        let clients = (0..2 + dice.below(3)).map(|n| Client {
-            instance: (dice.one_in(3)).then(|| format!("i{n}")),
-            asks_for_id: !dice.one_in(3),
+        let clients = (0..2 + rng.below(3)).map(|n| Client {
+            instance: (rng.one_in(3)).then(|| format!("i{n}")),
+            requires_member_id: !rng.one_in(3),
             member_id: String::new(),
             generation: -1,
             assigned: Vec::new(),
-            doing: Doing::Nothing,
+            phase: ClientPhase::Idle,
             last_beat_ms: 0,
             position: None,
         });
         let clients = clients.collect();
         History {
-            world: World::new(settings),
-            dice,
+            fixture: ClassicFixture::new(settings),
+            rng,
             clients,
             plans: BTreeMap::new(),
             rosters: BTreeMap::new(),
-            given: 0,
+            last_assigned_generation: 0,
             restarts: 0,
-            register: Register::default(),
-            late: Vec::new(),
+            offsets: OffsetStore::default(),
+            delayed_commits: Vec::new(),
         }
     }
 
     fn step(&mut self) {
-        let who = self.dice.below(self.clients.len() as u64) as usize;
-        match self.dice.below(24) {
-            0..=6 => self.go_on(who),
-            7 => self.join(who),
-            8 => self.leave(who),
-            9 => self.forget(who),
-            10..=14 => self.settle(),
+        let index = self.rng.below(self.clients.len() as u64) as usize;
+        match self.rng.below(24) {
+            0..=6 => self.advance_client(index),
+            7 => self.join(index),
+            8 => self.leave(index),
+            9 => self.crash_client(index),
+            10..=14 => self.complete_writes(),
             15 => {
-                self.register.keep(0);
-                self.world.settle(Err(ErrorCode::KafkaStorageError));
+                self.offsets.persist(0);
+                self.fixture.complete_write(Err(ErrorCode::KafkaStorageError));
             }
             16 => self.restart(),
-            17 => self.late_beat(who),
-            18 if !self.late.is_empty() => self.late_commit(),
+            17 => self.stale_heartbeat(index),
+            18 if !self.delayed_commits.is_empty() => self.late_commit(),
             18 => {
-                let far = self.dice.below(70_000) as i64;
-                self.world.pass(far);
+                let far = self.rng.below(70_000) as i64;
+                self.fixture.advance(far);
             }
             _ => {
-                let near = self.dice.below(900) as i64;
-                self.world.pass(near);
+                let near = self.rng.below(900) as i64;
+                self.fixture.advance(near);
             }
         }
         for client in 0..self.clients.len() {
-            self.hear(client);
+            self.poll_response(client);
         }
     }
 
-    /// All that is on its way to the disk gets there.
-    fn settle(&mut self) {
-        self.register.keep(usize::MAX);
-        self.register.acknowledged = self.register.durable;
-        self.world.settle(Ok(()));
+    /// Completes all pending writes successfully.
+    fn complete_writes(&mut self) {
+        self.offsets.persist(usize::MAX);
+        self.offsets.acknowledged = self.offsets.durable;
+        self.fixture.complete_write(Ok(()));
     }
 
-    /// Does what a client in this place does next.
-    fn go_on(&mut self, who: usize) {
-        match self.clients[who].doing {
-            Doing::Nothing => self.join(who),
-            Doing::Joining(_) | Doing::Syncing(_) => {}
-            Doing::Consuming => self.beat(who),
+    /// Performs the client's next regular action: join, wait or heartbeat.
+    fn advance_client(&mut self, index: usize) {
+        match self.clients[index].phase {
+            ClientPhase::Idle => self.join(index),
+            ClientPhase::Joining(_) | ClientPhase::Syncing(_) => {}
+            ClientPhase::Consuming => self.heartbeat(index),
         }
     }
 
-    /// Joins, or joins again: also while it still waits, as a client does whose connection was cut.
-    fn join(&mut self, who: usize) {
-        let client = &self.clients[who];
-        let protocols: &[&str] = if self.dice.one_in(4) { &["sticky", "range"] } else { &["range", "sticky"] };
-        let request = Join {
+    /// Sends JoinGroup, even if a request is still pending, as a client does after losing its connection.
+    fn join(&mut self, index: usize) {
+        let client = &self.clients[index];
+        let protocols: &[&str] = if self.rng.one_in(4) { &["sticky", "range"] } else { &["range", "sticky"] };
+        let request = JoinRequest {
             instance_id: client.instance.clone(),
-            requires_member_id: client.asks_for_id,
+            requires_member_id: client.requires_member_id,
             protocols: protocols_of(protocols),
             ..join(&client.member_id)
         };
-        self.clients[who].doing = Doing::Joining(self.world.begin_join(request));
+        self.clients[index].phase = ClientPhase::Joining(self.fixture.begin_join(request));
     }
 
-    fn sync(&mut self, who: usize) {
-        let client = &self.clients[who];
+    fn sync(&mut self, index: usize) {
+        let client = &self.clients[index];
         let (generation, member_id) = (client.generation, client.member_id.clone());
         let mut plan = Vec::new();
         for (number, member) in client.assigned.iter().enumerate() {
@@ -192,121 +201,137 @@ impl History {
             plan.push((member.clone(), share));
         }
         for (member, share) in &plan {
-            // Only what the leader sends first is taken; it may have to say it again.
+            // Only the leader's first assignment in a generation counts, although the leader may send it again.
             self.plans.entry((generation, member.clone())).or_insert_with(|| share.clone());
         }
         let plan: Vec<_> = plan.iter().map(|(member, share)| (member.as_str(), share.as_str())).collect();
-        let waiter = self.world.begin_sync(&member_id, generation, &plan);
-        self.clients[who].doing = Doing::Syncing(waiter);
+        let waiter = self.fixture.begin_sync(&member_id, generation, &plan);
+        self.clients[index].phase = ClientPhase::Syncing(waiter);
     }
 
-    fn beat(&mut self, who: usize) {
-        let now_ms = self.world.now_ms;
-        let client = &mut self.clients[who];
+    fn heartbeat(&mut self, index: usize) {
+        let now_ms = self.fixture.now_ms;
+        let client = &mut self.clients[index];
         let instance = client.instance.as_deref();
-        let outcome = self.world.group.heartbeat(now_ms, &client.member_id, instance, client.generation);
-        let commit = self.world.group.check_commit(now_ms, &client.member_id, instance, client.generation);
-        match outcome {
+        let result = self.fixture.group.heartbeat(now_ms, &client.member_id, instance, client.generation);
+        let commit = self.fixture.group.check_commit(now_ms, &client.member_id, instance, client.generation);
+        match result {
             Ok(()) => {
-                assert_eq!(client.generation, self.world.group.generation(), "a heartbeat of an old generation");
+                assert_eq!(
+                    client.generation,
+                    self.fixture.group.generation(),
+                    "a heartbeat from an old generation was accepted"
+                );
                 client.last_beat_ms = now_ms;
             }
             Err(ErrorCode::RebalanceInProgress) => {
-                assert_eq!(commit, Ok(()), "it may commit what it read before it joins again");
-                client.doing = Doing::Nothing;
+                assert_eq!(commit, Ok(()), "a member should be able to commit before it rejoins");
+                client.phase = ClientPhase::Idle;
             }
-            Err(error) => client.refused(error),
+            Err(error) => client.on_error(error),
         }
         if commit.is_ok() {
-            assert_eq!(client.generation, self.world.group.generation(), "a commit of an old generation");
+            assert_eq!(
+                client.generation,
+                self.fixture.group.generation(),
+                "a commit from an old generation was accepted"
+            );
             if let Some(position) = &mut client.position {
                 *position += 1;
-                self.register.accept(client.generation, *position);
+                self.offsets.accept(client.generation, *position);
             }
         }
     }
 
-    /// A heartbeat and a commit of a generation that is over, from wherever they were held up.
-    fn late_beat(&mut self, who: usize) {
-        let client = &self.clients[who];
-        let (now_ms, instance) = (self.world.now_ms, client.instance.as_deref());
-        let old = self.world.group.generation() - 1;
+    /// Checks that a delayed heartbeat and commit from the previous generation are rejected.
+    fn stale_heartbeat(&mut self, index: usize) {
+        let client = &self.clients[index];
+        let (now_ms, instance) = (self.fixture.now_ms, client.instance.as_deref());
+        let old = self.fixture.group.generation() - 1;
         if old > 0 {
-            assert!(self.world.group.heartbeat(now_ms, &client.member_id, instance, old).is_err());
-            assert!(self.world.group.check_commit(now_ms, &client.member_id, instance, old).is_err());
+            assert!(self.fixture.group.heartbeat(now_ms, &client.member_id, instance, old).is_err());
+            assert!(self.fixture.group.check_commit(now_ms, &client.member_id, instance, old).is_err());
         }
     }
 
-    /// A commit arrives whose sender has ended.
+    /// Delivers a delayed commit from a client that has crashed.
     fn late_commit(&mut self) {
-        let Commit { member_id, instance, generation, offset } = self.late.remove(0);
-        let group = &mut self.world.group;
-        if group.check_commit(self.world.now_ms, &member_id, instance.as_deref(), generation).is_ok() {
-            self.register.accept(generation, offset);
+        let Commit { member_id, instance, generation, offset } = self.delayed_commits.remove(0);
+        let group = &mut self.fixture.group;
+        if group.check_commit(self.fixture.now_ms, &member_id, instance.as_deref(), generation).is_ok() {
+            self.offsets.accept(generation, offset);
         }
     }
 
-    fn leave(&mut self, who: usize) {
-        let client = &mut self.clients[who];
+    fn leave(&mut self, index: usize) {
+        let client = &mut self.clients[index];
         let (member_id, instance) = (std::mem::take(&mut client.member_id), client.instance.clone());
-        (client.doing, client.position) = (Doing::Nothing, None);
-        self.world.leave(&[(&member_id, instance.as_deref())]);
+        (client.phase, client.position) = (ClientPhase::Idle, None);
+        self.fixture.leave(&[(&member_id, instance.as_deref())]);
     }
 
-    /// The process ends without a word and another takes its place.
-    fn forget(&mut self, who: usize) {
-        let client = &mut self.clients[who];
+    /// Simulates a client that crashes without leaving the group and restarts.
+    fn crash_client(&mut self, index: usize) {
+        let client = &mut self.clients[index];
         let (member_id, instance) = (std::mem::take(&mut client.member_id), client.instance.clone());
-        client.doing = Doing::Nothing;
+        client.phase = ClientPhase::Idle;
         if let Some(position) = client.position.take() {
-            self.late.push(Commit { member_id, instance, generation: client.generation, offset: position + 1 });
+            self.delayed_commits.push(Commit {
+                member_id,
+                instance,
+                generation: client.generation,
+                offset: position + 1,
+            });
         }
     }
 
-    /// Another coordinator takes over with what is on the disk. Nobody is answered any more by the old one.
+    /// Simulates a coordinator failover. The group is restored from storage, and pending responses are lost.
     fn restart(&mut self) {
         self.restarts += 1;
-        self.world.storing = None;
-        self.world.answers.clear();
-        let kept = self.dice.below(self.register.queued.len() as u64 + 1) as usize;
-        self.register.keep(kept);
-        let settings = self.world.group.settings();
-        self.world.group = match self.world.disk.clone() {
-            Some(stored) => ClassicGroup::restore(settings, &stored, self.world.now_ms),
+        self.fixture.storing = None;
+        self.fixture.responses.clear();
+        let kept = self.rng.below(self.offsets.queued.len() as u64 + 1) as usize;
+        self.offsets.persist(kept);
+        let settings = self.fixture.group.settings();
+        self.fixture.group = match self.fixture.disk.clone() {
+            Some(stored) => ClassicGroup::restore(settings, &stored, self.fixture.now_ms),
             None => ClassicGroup::new(settings),
         };
-        assert!(self.world.group.generation() >= self.given, "a generation in use is not forgotten");
-        // Generations that were never stored are given out again.
-        let kept = self.world.group.generation();
+        assert!(
+            self.fixture.group.generation() >= self.last_assigned_generation,
+            "a generation whose assignment was delivered should survive a restart"
+        );
+        // Generation IDs that were never stored are reused.
+        let kept = self.fixture.group.generation();
         self.plans.retain(|(generation, _), _| *generation <= kept);
         self.rosters.retain(|generation, _| *generation <= kept);
         for client in &mut self.clients {
-            if client.doing != Doing::Consuming {
-                client.doing = Doing::Nothing;
+            if client.phase != ClientPhase::Consuming {
+                client.phase = ClientPhase::Idle;
             }
         }
     }
 
-    /// Takes the answer that a client waits for, if it is there.
-    fn hear(&mut self, who: usize) {
-        match self.clients[who].doing {
-            Doing::Joining(waiter) => {
-                let Some(joined) = self.world.joined(waiter) else { return };
-                let client = &mut self.clients[who];
+    /// Processes the client's pending response, if it has arrived.
+    fn poll_response(&mut self, index: usize) {
+        match self.clients[index].phase {
+            ClientPhase::Joining(waiter) => {
+                let Some(joined) = self.fixture.take_join_response(waiter) else { return };
+                let client = &mut self.clients[index];
                 if joined.error != ErrorCode::None {
                     if joined.error == ErrorCode::MemberIdRequired {
                         client.member_id = joined.member_id;
                     }
-                    return client.refused(joined.error);
+                    return client.on_error(joined.error);
                 }
                 client.member_id = joined.member_id.clone();
                 if joined.generation != client.generation {
                     client.position = None;
                 }
                 client.generation = joined.generation;
-                assert!(joined.generation <= self.world.group.generation());
+                assert!(joined.generation <= self.fixture.group.generation());
                 let leads = joined.leader == joined.member_id;
-                assert!(leads || joined.members.is_empty(), "only the leader is told of the members");
+                assert!(leads || joined.members.is_empty(), "only the leader should receive the member list");
                 client.assigned.clear();
                 if leads && !joined.skip_assignment {
                     let members: Vec<_> = joined.members.iter().map(|member| member.member_id.clone()).collect();
@@ -314,53 +339,62 @@ impl History {
                     self.rosters.entry(joined.generation).or_insert_with(|| members.clone());
                     client.assigned = members;
                 }
-                self.sync(who);
+                self.sync(index);
             }
-            Doing::Syncing(waiter) => {
-                let Some(synced) = self.world.synced(waiter) else { return };
-                let client = &mut self.clients[who];
+            ClientPhase::Syncing(waiter) => {
+                let Some(synced) = self.fixture.take_sync_response(waiter) else { return };
+                let client = &mut self.clients[index];
                 match synced {
                     Ok(synced) => {
-                        let share = String::from_utf8(synced.assignment.to_vec()).expect("ours");
-                        self.given = self.given.max(client.generation);
-                        client.doing = Doing::Consuming;
-                        client.last_beat_ms = self.world.now_ms;
-                        // Where it had the partition already, it goes on from where it is.
-                        let committed = self.register.durable;
+                        let share = String::from_utf8(synced.assignment.to_vec()).expect("assignment should be UTF-8");
+                        self.last_assigned_generation = self.last_assigned_generation.max(client.generation);
+                        client.phase = ClientPhase::Consuming;
+                        client.last_beat_ms = self.fixture.now_ms;
+                        // A client that already owned the partition continues from its own position.
+                        let committed = self.offsets.durable;
                         let position = client.position.unwrap_or(committed).max(committed);
                         client.position = share.ends_with(PARTITION).then_some(position);
-                        // A static member that came back has what its former self was assigned.
+                        // Static members are skipped because their assignment may have been made under a previous
+                        // member ID.
                         if client.instance.is_none() {
                             let plan = self.plans.get(&(client.generation, client.member_id.clone()));
-                            assert_eq!(Some(&share), plan, "what its leader assigned it in its generation");
+                            assert_eq!(
+                                Some(&share),
+                                plan,
+                                "the member should receive the leader's assignment for its generation"
+                            );
                         }
                     }
-                    Err(error) => client.refused(error),
+                    Err(error) => client.on_error(error),
                 }
             }
-            Doing::Nothing | Doing::Consuming => {}
+            ClientPhase::Idle | ClientPhase::Consuming => {}
         }
     }
 
-    /// From now on nothing goes wrong. All that have room get into one generation, and stay there.
-    fn settle_down(&mut self) {
-        let places = self.world.group.settings().max_size.min(self.clients.len());
+    /// Stops injecting faults and checks that as many clients as the size limit allows reach the same generation.
+    fn run_until_stable(&mut self) {
+        let expected_members = self.fixture.group.settings().max_size.min(self.clients.len());
         for _ in 0..4000 {
-            self.settle();
-            for who in 0..self.clients.len() {
-                self.hear(who);
-                self.go_on(who);
+            self.complete_writes();
+            for index in 0..self.clients.len() {
+                self.poll_response(index);
+                self.advance_client(index);
             }
-            self.world.pass(200);
-            let generation = self.world.group.generation();
-            let settled = |client: &&Client| client.doing == Doing::Consuming && client.generation == generation;
+            self.fixture.advance(200);
+            let generation = self.fixture.group.generation();
+            let settled = |client: &&Client| client.phase == ClientPhase::Consuming && client.generation == generation;
             let consuming = self.clients.iter().filter(settled).count();
-            if consuming == places && self.world.group.members().len() == consuming {
+            if consuming == expected_members && self.fixture.group.members().len() == consuming {
                 return;
             }
         }
-        let doing: Vec<_> = self.clients.iter().map(|client| (client.doing, client.generation)).collect();
-        panic!("{doing:?} of generation {} in {:?}", self.world.group.generation(), self.world.group.state());
+        let phases: Vec<_> = self.clients.iter().map(|client| (client.phase, client.generation)).collect();
+        panic!(
+            "group did not converge: clients {phases:?}, generation {}, state {:?}",
+            self.fixture.group.generation(),
+            self.fixture.group.state()
+        );
     }
 }
 
@@ -369,8 +403,8 @@ fn protocols_of(names: &[&str]) -> Vec<chronik_coordinator::Protocol> {
 }
 
 impl Client {
-    fn refused(&mut self, error: ErrorCode) {
-        self.doing = Doing::Nothing;
+    fn on_error(&mut self, error: ErrorCode) {
+        self.phase = ClientPhase::Idle;
         match error {
             ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress | ErrorCode::KafkaStorageError => {}
             ErrorCode::UnknownMemberId
@@ -380,40 +414,40 @@ impl Client {
                 self.member_id.clear();
                 self.position = None;
             }
-            other => panic!("{other:?} is nothing a member expects"),
+            other => panic!("unexpected error for a member: {other:?}"),
         }
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+fn env_number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("environment variable should be a number"))
 }
 
 #[test]
-fn members_can_rely_on_what_they_are_told() {
-    let seeds = match number("SEED") {
+fn invariants_hold_for_all_seeds() {
+    let seeds = match env_number("SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("HISTORIES").unwrap_or(5_000),
+        None => 0..env_number("HISTORIES").unwrap_or(5_000),
     };
     let (mut generations, mut restarts, mut commits) = (0, 0, 0);
     for seed in seeds {
         let run = std::panic::catch_unwind(|| {
             let mut history = History::new(seed);
-            for _ in 0..20 + history.dice.below(200) {
+            for _ in 0..20 + history.rng.below(200) {
                 history.step();
             }
-            history.settle_down();
-            (history.world.group.generation(), history.restarts, history.register.accepted)
+            history.run_until_stable();
+            (history.fixture.group.generation(), history.restarts, history.offsets.accepted)
         });
         match run {
-            Ok((of_run, restarts_of_run, commits_of_run)) => {
-                generations += i64::from(of_run);
+            Ok((run_generations, restarts_of_run, commits_of_run)) => {
+                generations += i64::from(run_generations);
                 restarts += restarts_of_run;
                 commits += commits_of_run;
             }
-            Err(why) => {
+            Err(payload) => {
                 eprintln!("seed {seed}");
-                std::panic::resume_unwind(why);
+                std::panic::resume_unwind(payload);
             }
         }
     }

@@ -1,7 +1,7 @@
-//! Large page-aligned blocks for reads from sockets and files.
+//! A pool of large, page-aligned buffers for socket and file reads.
 //!
-//! Copies into memory that starts 1 to 63 bytes past a page boundary, which is what a plain large allocation gives, run 5 to 16
-//! times slower on common hardware; blocks start on a page and are recycled.
+//! A plain large allocation starts 1 to 63 bytes past a page boundary, and copying into such memory is 5 to 16 times
+//! slower on common hardware. Blocks therefore start on a page boundary, and are reused.
 
 use std::sync::Arc;
 
@@ -9,33 +9,34 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 const PAGE: usize = 4096;
-/// The smallest block handed out, in bytes.
+/// The minimum capacity of a block, in bytes.
 pub const MIN_BLOCK: usize = 16 * 1024;
-/// Blocks above this size (bytes) go back to the allocator, not to the pool.
+/// The capacity of the largest pooled block, in bytes. Larger blocks are freed when they are dropped.
 const MAX_POOLED: usize = 2 * 1024 * 1024;
-/// How many bytes of free blocks a pool keeps.
+/// The maximum total capacity of the free blocks that a pool retains, in bytes.
 const MAX_FREE_BYTES: usize = 6 * 1024 * 1024;
 
-/// The index of the class of a pooled capacity, which is a power of two.
-const fn class_of(capacity: usize) -> usize {
+/// Returns the index of the size class for `capacity`, which must be a power of two of at least `MIN_BLOCK`.
+const fn size_class(capacity: usize) -> usize {
     (capacity / MIN_BLOCK).trailing_zeros() as usize
 }
 
-/// A pool of free blocks by power of two. Cheap to clone; shared by threads.
+/// A thread-safe pool of free blocks, grouped into power-of-two size classes. Clones share the same pool.
 #[derive(Clone, Default)]
-pub struct BlockPool(Arc<Mutex<Free>>);
+pub struct BlockPool(Arc<Mutex<FreeLists>>);
 
 #[derive(Default)]
-struct Free {
-    /// Index n holds blocks of `MIN_BLOCK << n` bytes.
-    classes: [Vec<Vec<u8>>; class_of(MAX_POOLED) + 1],
+struct FreeLists {
+    /// One free list per size class. Index `n` contains blocks of `MIN_BLOCK << n` bytes.
+    classes: [Vec<Vec<u8>>; size_class(MAX_POOLED) + 1],
     bytes: usize,
 }
 
-/// A writable page-aligned block of fixed capacity. Goes back to its pool when it and every [`Bytes`] made from it are dropped.
+/// A writable, page-aligned buffer of fixed capacity. It returns to its pool when the block, or the last [`Bytes`]
+/// created from it, is dropped.
 pub struct Block {
-    /// Over-allocated by one page; the aligned part starts at `start`. As long as what was ever asked for, so that the rest takes no
-    /// memory. Without capacity once dropped.
+    /// The allocation, one page larger than `capacity`; the aligned part begins at `start`. The vector's length grows
+    /// only as far as callers have requested, so untouched pages use no physical memory.
     memory: Vec<u8>,
     start: usize,
     capacity: usize,
@@ -43,9 +44,9 @@ pub struct Block {
 }
 
 impl BlockPool {
-    /// A block of at least `capacity` bytes.
+    /// Returns a block of at least `capacity` bytes, reusing a free block if possible.
     pub fn take(&self, capacity: usize) -> Block {
-        // Sizes that are pooled are powers of two; larger ones are no larger than needed.
+        // Pooled sizes are rounded up to a power of two. Larger sizes are only rounded up to a whole page.
         let capacity = match capacity.max(MIN_BLOCK) {
             small if small <= MAX_POOLED => small.next_power_of_two(),
             large => large.next_multiple_of(PAGE),
@@ -54,11 +55,11 @@ impl BlockPool {
             None
         } else {
             let mut free = self.0.lock();
-            let found = free.classes[class_of(capacity)].pop();
-            if found.is_some() {
+            let reused = free.classes[size_class(capacity)].pop();
+            if reused.is_some() {
                 free.bytes -= capacity;
             }
-            found
+            reused
         };
         let memory = pooled.unwrap_or_else(|| Vec::with_capacity(capacity + PAGE));
         let start = memory.as_ptr().align_offset(PAGE);
@@ -66,23 +67,26 @@ impl BlockPool {
         Block { memory, start, capacity, pool: self.clone() }
     }
 
-    /// Bytes of free blocks held.
+    /// Returns the total capacity of the free blocks in the pool, in bytes.
     pub fn free_bytes(&self) -> usize {
         self.0.lock().bytes
     }
 }
 
 impl Block {
+    /// Returns the capacity in bytes.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// The first `len` bytes, to be written to. What is in them is unspecified: old data of this process, or zeros.
+    /// Returns the first `len` bytes for writing. Their contents are unspecified: zeros, or data from an earlier use of
+    /// the block.
     ///
     /// # Panics
-    /// When `len` is above the capacity.
+    ///
+    /// Panics if `len` exceeds the capacity.
     pub fn first_mut(&mut self, len: usize) -> &mut [u8] {
-        assert!(len <= self.capacity, "{len} bytes of a block of {}", self.capacity);
+        assert!(len <= self.capacity, "requested {len} bytes from a block with a capacity of {} bytes", self.capacity);
         let end = self.start + len;
         if self.memory.len() < end {
             self.memory.resize(end, 0);
@@ -90,15 +94,15 @@ impl Block {
         &mut self.memory[self.start..end]
     }
 
-    /// Freezes the block: the first `len` bytes, which were written to, shared without a copy.
+    /// Converts the first `len` bytes, which the caller must have written, into a shared [`Bytes`] without copying.
     pub fn freeze(self, len: usize) -> Bytes {
         let mut bytes = Bytes::from_owner(self);
         bytes.truncate(len);
         bytes
     }
 
-    /// As [`Block::freeze`], for bytes that may be kept for long: copied where the block takes more than twice as much memory, which
-    /// then goes back at once.
+    /// Converts the first `len` bytes like [`Block::freeze`], for data that may be retained for a long time. If the
+    /// data fills less than half of the block, it is copied to a smaller buffer and the block is released immediately.
     pub fn freeze_compact(self, len: usize) -> Bytes {
         if len >= self.capacity / 2 {
             return self.freeze(len);
@@ -113,7 +117,7 @@ impl Block {
     }
 }
 
-/// All that was ever asked for to be written to.
+/// Exposes the longest prefix that has been requested with [`Block::first_mut`].
 impl AsRef<[u8]> for Block {
     fn as_ref(&self) -> &[u8] {
         self.memory.get(self.start..).unwrap_or_default()
@@ -129,7 +133,7 @@ impl Drop for Block {
         let mut free = self.pool.0.lock();
         if free.bytes + self.capacity <= MAX_FREE_BYTES {
             free.bytes += self.capacity;
-            free.classes[class_of(self.capacity)].push(memory);
+            free.classes[size_class(self.capacity)].push(memory);
         }
     }
 }
@@ -154,7 +158,7 @@ mod tests {
         assert_eq!(
             pool.free_bytes(),
             MIN_BLOCK + 2 * MIN_BLOCK + (1 << 20),
-            "reused across sizes, the largest not kept"
+            "blocks should be reused within a size class, and oversized blocks should not be pooled"
         );
         let before = pool.free_bytes();
         drop(pool.take(MIN_BLOCK));
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_takes_memory_for_what_is_written_to() {
+    fn block_initializes_only_the_requested_prefix() {
         let mut block = BlockPool::default().take(1 << 20);
         block.first_mut(10).fill(7);
         assert_eq!(block.as_ref(), [7; 10]);
@@ -172,15 +176,15 @@ mod tests {
     }
 
     #[test]
-    fn compact_bytes_keep_no_block_of_more_than_twice_their_size() {
+    fn freeze_compact_retains_at_most_twice_the_data_size() {
         for (len, block) in [(1, 0), (MIN_BLOCK / 2, MIN_BLOCK), (100_000, 1 << 17), (1 << 19, 1 << 20)] {
             let pool = BlockPool::default();
             let mut large = pool.take(1 << 20);
             large.first_mut(len).fill(7);
-            let kept = large.freeze_compact(len);
-            assert!(kept.len() == len && kept.iter().all(|byte| *byte == 7));
+            let frozen = large.freeze_compact(len);
+            assert!(frozen.len() == len && frozen.iter().all(|byte| *byte == 7));
             let free = pool.free_bytes();
-            drop(kept);
+            drop(frozen);
             assert_eq!(pool.free_bytes() - free, block);
             assert!(free == 0 || free == 1 << 20, "{free}");
         }

@@ -1,9 +1,10 @@
-//! Wall clock and monotonic clock.
+//! The interface to the wall clock and the monotonic clock.
 
-/// Where the time comes from. Timers of the async shell use [`tokio::time`], which a simulator drives.
+/// A source of the current time. Async timers use [`tokio::time`] instead, which the simulator also controls.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since the Unix epoch. May jump either way; no safety rests on it.
+    /// Returns the milliseconds since the Unix epoch. This clock can jump in either direction, so safety must not
+    /// depend on it.
     fn wall_ms(&self) -> i64;
-    /// Milliseconds since some fixed point of this process. Never goes back.
+    /// Returns the milliseconds since an arbitrary fixed point in this process. The value never decreases.
     fn monotonic_ms(&self) -> u64;
 }

@@ -1,134 +1,254 @@
-//! Files and directories behind one small trait: the real disk, or one that forgets what was not synced.
+//! The file system interface, implemented by the real disk and the simulated disk, and helpers to read and atomically
+//! replace files.
 
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How [`Disk::open`] treats a file that is there, or is not.
+/// The access and creation mode for [`Disk::open`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// Must exist; read only.
+    /// Opens an existing file read-only.
     Read,
-    /// Must exist; read and write.
+    /// Opens an existing file for reading and writing.
     ReadWrite,
-    /// Created empty when missing; read and write.
+    /// Opens a file for reading and writing, and creates it if it is missing. An existing file is not truncated.
     Create,
-    /// Must not exist; read and write.
+    /// Creates a file for reading and writing, and fails if it already exists.
     CreateNew,
 }
 
-/// One entry of a directory.
+/// An entry in a directory listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
-    /// The last component of the path.
+    /// The name of the entry, without its parent path.
     pub name: String,
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Length in bytes; 0 for a directory.
+    /// The file size in bytes, or 0 for a directory.
     pub len: u64,
 }
 
-/// Whether a call failed for want of something that may be there later, room on the disk or open files, and changed nothing
-/// but perhaps bytes past what counts. Not of a sync: there every failure is final.
-pub fn is_shortage(error: &io::Error) -> bool {
+/// Returns whether an operation failed because the disk is full or too many files are open.
+///
+/// Such an operation can be retried later: it changed nothing, except that it may have written bytes past the end of
+/// the valid data. Do not apply this test to an fsync error, because a failed fsync must never be retried.
+pub fn is_resource_exhausted(error: &io::Error) -> bool {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;
-    is_full(error) || matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+    is_disk_full(error) || matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
 }
 
-/// Whether a call failed because the disk does not read what is there, or does not answer at all.
+/// Returns whether an operation failed with `EIO`, which indicates a bad sector or an unresponsive device.
 pub fn is_unreadable(error: &io::Error) -> bool {
     const EIO: i32 = 5;
     error.raw_os_error() == Some(EIO)
 }
 
-/// Whether a call failed for want of room: the disk has none left, or none for this user.
-pub fn is_full(error: &io::Error) -> bool {
+/// Returns whether an operation failed because the disk is full (`ENOSPC`) or the user's disk quota is exceeded
+/// (`EDQUOT`).
+pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Free and total bytes of the file system that holds a path.
+/// The free space and total size of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
+    /// The number of bytes available to an unprivileged process.
     pub free_bytes: u64,
+    /// The size of the file system in bytes.
     pub total_bytes: u64,
 }
 
-/// An exclusive lock on a directory, released when dropped (and by the death of the process).
+/// An exclusive lock on a directory. The lock is released when this value is dropped or the process exits.
 pub trait DirLock: Send + Sync {
-    /// Whether the path that was locked still leads to what is locked. It does not once the directory was removed, unmounted or
-    /// replaced, and then whatever is written by its path goes elsewhere.
+    /// Returns whether the locked path still refers to the directory that was locked. It returns `false` if the
+    /// directory was removed, unmounted or replaced, in which case writes to that path would go to a different
+    /// location.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the metadata of the path cannot be read. A missing path is not an error.
     fn is_in_place(&self) -> io::Result<bool>;
 }
 
-/// A file system. Paths are absolute or relative to the process; they never come from a client unchecked.
+/// A file system. Paths are absolute or relative to the working directory. Callers must validate any path component
+/// that comes from a client.
 pub trait Disk: Send + Sync + 'static {
+    /// Opens or creates a file, depending on `mode`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` or `AlreadyExists` if the requirement of `mode` is not met, or another I/O error.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
-    /// Creates a directory in one that is there. Its entry is durable after [`Disk::sync_dir`] of that one.
+    /// Creates a directory. The new entry is durable only after [`Disk::sync_dir`] on the parent.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the parent is missing, `AlreadyExists` if the path exists, or another I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// Creates a directory and its missing parents. Entries are durable after [`Disk::sync_dir`] of each parent.
+    /// Creates a directory and any missing parents. Each new entry is durable only after [`Disk::sync_dir`] on its
+    /// parent.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a directory cannot be created. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// Removes a file. Handles that are already open remain usable.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the file does not exist, or another I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
+    /// Removes a directory and all of its contents.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the directory does not exist, or another I/O error. Some of the contents may already have
+    /// been removed.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Atomically replaces `to`. Durable after [`Disk::sync_dir`] of the parent(s).
+    /// Renames `from` to `to`, atomically replacing `to` if it exists. The rename is durable only after
+    /// [`Disk::sync_dir`] on the parent directories.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if `from` does not exist, or another I/O error, for example if `to` is a non-empty directory.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// The entries of a directory, sorted by name. Lengths may be left 0 where the caller asks only for names.
+    /// Returns the entries of a directory with their types and sizes, sorted by name.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `dir` is missing, is not a directory or cannot be read.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
-    /// The names in a directory, sorted, without looking at each entry.
+    /// Returns the sorted names in a directory. This is cheaper than [`Disk::list`] because it does not stat each
+    /// entry.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `dir` is missing, is not a directory or cannot be read.
     fn names(&self, dir: &Path) -> io::Result<Vec<String>>;
+    /// Returns whether a file or directory exists at `path`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the check itself fails, for example because permission is denied.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Opens a directory to sync it: before its entries are changed, where a lack of open files must find them unchanged.
+    /// Opens a directory so that it can be synced later. Open it before changing its entries if running out of file
+    /// descriptors must leave the directory unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the directory is missing or cannot be opened.
     fn open_dir(&self, dir: &Path) -> io::Result<Box<dyn Dir>>;
-    /// Opens and syncs a directory. A lack of open files has changed nothing, and the next call may do it.
+    /// Opens and fsyncs a directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of [`Disk::open_dir`] or [`Dir::sync`]. The call can be retried if it failed because too many
+    /// files are open.
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.open_dir(dir)?.sync()
     }
+    /// Returns the free space and total size of the file system that contains `path`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `path` does not exist or the file system cannot be queried.
     fn space(&self, path: &Path) -> io::Result<Space>;
-    /// Takes an exclusive lock on a directory and on the file `name` in it, which is created for those who look for it; `None` when
-    /// another process holds either.
+    /// Takes an exclusive lock on `dir` and on the lock file `name` inside it, without blocking. The file is created if
+    /// it is missing, for tools that check for it. Returns `None` if another process holds either lock.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the directory cannot be opened, or the lock file cannot be created or locked.
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>>;
 }
 
-/// An open directory.
+/// A handle to an open directory.
 pub trait Dir: Send + Sync {
-    /// Makes its entries (creations, renames, removals) durable. A failure leaves in doubt which of them are, and is never
-    /// [a shortage](is_shortage), whatever the disk calls it.
+    /// Makes the creations, renames and removals in the directory durable (fsync).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the fsync fails, after which it is unknown which changes are durable.
+    /// [`is_resource_exhausted`] never classifies this error as retriable, even if the cause was a full disk.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Some bytes of an open file, which stay what they are.
+/// A byte range of an open file. The bytes in the range must not change while the slice is in use.
 #[derive(Clone)]
 pub struct FileSlice {
+    /// The file that contains the range.
     pub file: Arc<dyn File>,
+    /// The byte position in the file at which the range starts.
     pub offset: u64,
+    /// The length of the range in bytes.
     pub len: usize,
 }
 
-/// An open file. Positional and shared: no cursor, no interior buffer.
+/// An open file. All I/O is positional and unbuffered, so threads can share one handle.
 pub trait File: Send + Sync {
-    /// Reads at most `buf.len()` bytes; 0 at or past the end.
+    /// Reads up to `buf.len()` bytes at `offset`. Returns the number of bytes read, which is 0 at or past the end of
+    /// the file.
+    ///
+    /// # Errors
+    ///
+    /// Returns the I/O error if the read fails.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Writes all of `parts`, one after the other, from `offset` on. After an error an unknown prefix was written.
+    /// Writes the concatenation of `parts` at `offset`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the I/O error if the write fails. An unknown prefix of the data may have been written.
     fn write_all_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()>;
-    /// Length in bytes.
+    /// Returns the file size in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file's metadata cannot be read.
     fn len(&self) -> io::Result<u64>;
+    /// Returns whether the file size is 0.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file's metadata cannot be read.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+    /// Truncates the file to `len` bytes, or extends it with zeros.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file is read-only or cannot be resized.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes the contents and the length durable. A failure is final: what was written since the last success is in doubt for ever.
+    /// Makes the file's contents and size durable (fdatasync).
+    ///
+    /// # Errors
+    ///
+    /// Returns the I/O error if the sync fails. Do not retry: data written since the last successful sync may be lost
+    /// even if a later sync succeeds.
     fn sync_data(&self) -> io::Result<()>;
-    /// Whether the file has a name. What is written to one without is gone when it is closed.
-    fn has_name(&self) -> io::Result<bool>;
-    /// Says that these bytes are about to be read, so that the disk may fetch them in one go.
-    fn expect_reads(&self, _offset: u64, _len: usize) {}
-    /// What the kernel knows the file by; `None` where it does not.
+    /// Returns whether the file still has a directory entry. Data written to an unlinked file is lost when the file is
+    /// closed.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file's metadata cannot be read.
+    fn is_linked(&self) -> io::Result<bool>;
+    /// Hints that this byte range will be read soon, so that the operating system can read it ahead in one operation.
+    fn prefetch(&self, _offset: u64, _len: usize) {}
+    /// Returns the file descriptor, or `None` if the file has none, as on the simulated disk.
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 }
 
-/// Reads exactly `buf.len()` bytes or fails with `UnexpectedEof`.
+/// Reads exactly `buf.len()` bytes at `offset`.
+///
+/// # Errors
+///
+/// Returns `UnexpectedEof` if the file ends first, or the I/O error of a failed read.
 pub fn read_exact_at(file: &dyn File, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
     while !buf.is_empty() {
         match file.read_at(buf, offset)? {
@@ -142,7 +262,11 @@ pub fn read_exact_at(file: &dyn File, mut buf: &mut [u8], mut offset: u64) -> io
     Ok(())
 }
 
-/// The whole of a file of at most `limit` bytes; `None` when it does not exist.
+/// Reads a whole file. Returns `None` if the file does not exist.
+///
+/// # Errors
+///
+/// Returns `FileTooLarge` if the file is larger than `limit` bytes, or the I/O error if it cannot be opened or read.
 pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
     let file = match disk.open(path, OpenMode::Read) {
         Ok(file) => file,
@@ -153,7 +277,7 @@ pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Option<
     if len > limit {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            format!("{} has {len} bytes, more than {limit}", path.display()),
+            format!("{} is too large: {len} bytes (limit {limit})", path.display()),
         ));
     }
     let mut buf = vec![0; len as usize];
@@ -161,15 +285,25 @@ pub fn read_file(disk: &dyn Disk, path: &Path, limit: u64) -> io::Result<Option<
     Ok(Some(buf))
 }
 
-/// Replaces a file so that a crash leaves the old contents or the new, never a mixture: temporary file, sync, rename, sync directory.
+/// Replaces a file atomically and durably, so that a crash leaves either the old or the new contents. It writes and
+/// fsyncs `<path>.tmp`, renames it to `path`, and fsyncs the directory.
+///
+/// # Errors
+///
+/// Returns the I/O error of the first step that fails.
 pub fn replace_file(disk: &dyn Disk, path: &Path, contents: &[u8]) -> io::Result<()> {
     let dir = disk.open_dir(path.parent().unwrap_or(Path::new(".")))?;
-    replace_file_in(disk, path, contents)?;
+    replace_file_without_dir_sync(disk, path, contents)?;
     dir.sync()
 }
 
-/// As [`replace_file`], but for the directory: until the caller has synced it a crash may leave the old contents.
-pub fn replace_file_in(disk: &dyn Disk, path: &Path, contents: &[u8]) -> io::Result<()> {
+/// Replaces a file like [`replace_file`], but does not fsync the directory. Until the caller does so, a crash can
+/// restore the old contents.
+///
+/// # Errors
+///
+/// Returns the I/O error if the temporary file cannot be written, synced or renamed.
+pub fn replace_file_without_dir_sync(disk: &dyn Disk, path: &Path, contents: &[u8]) -> io::Result<()> {
     let mut tmp = path.as_os_str().to_os_string();
     tmp.push(".tmp");
     let tmp = PathBuf::from(tmp);
@@ -185,14 +319,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passes_is_told_from_what_does_not() {
-        let of = |number| {
-            let error = io::Error::from_raw_os_error(number);
-            (is_shortage(&error), is_full(&error))
+    fn resource_exhaustion_is_distinguished_from_other_errors() {
+        let classify = |errno| {
+            let error = io::Error::from_raw_os_error(errno);
+            (is_resource_exhausted(&error), is_disk_full(&error))
         };
         let (not_found, eio, enfile, emfile, enospc, edquot) = (2, 5, 23, 24, 28, 122);
-        assert_eq!([not_found, eio].map(of), [(false, false); 2]);
-        assert_eq!([enfile, emfile].map(of), [(true, false); 2]);
-        assert_eq!([enospc, edquot].map(of), [(true, true); 2]);
+        assert_eq!([not_found, eio].map(classify), [(false, false); 2]);
+        assert_eq!([enfile, emfile].map(classify), [(true, false); 2]);
+        assert_eq!([enospc, edquot].map(classify), [(true, true); 2]);
     }
 }

@@ -1,7 +1,33 @@
-//! The only door to the world: clock, chance, tasks, sockets, files and large blocks of memory, real or simulated.
+//! Abstractions over the operating system: clock, randomness, tasks, sockets, files and large memory blocks.
 //!
-//! Everything above this crate takes time, randomness, disk and network as values it was given, so a whole broker
-//! replays from a seed. This crate knows nothing about Kafka.
+//! The crates above this one receive time, randomness, disk and network access through an [`Env`], so a simulation can
+//! replay a whole broker from a seed. This crate contains no Kafka-specific code.
+//!
+//! - [`clock::Clock`], [`fs::Disk`], [`net::Net`] and [`task::Tasks`] are the interfaces, and [`random::Random`] is the
+//!   shared RNG.
+//! - [`real`] implements the interfaces on top of the operating system.
+//! - [`sim_disk::SimDisk`] is an in-memory disk that simulates crashes and I/O errors.
+//! - [`block::BlockPool`] recycles page-aligned I/O buffers.
+//!
+//! # Examples
+//!
+//! A write that was not synced can be lost in a power failure:
+//!
+//! ```
+//! use std::path::Path;
+//!
+//! use chronik_env::fs::{Disk, OpenMode, read_file, replace_file};
+//! use chronik_env::sim_disk::{CrashMode, SimDisk};
+//!
+//! let disk = SimDisk::new(1);
+//! let path = Path::new("/checkpoint");
+//! replace_file(&disk, path, b"old")?;
+//! disk.open(path, OpenMode::ReadWrite)?.write_all_at(&[b"new"], 0)?;
+//!
+//! disk.crash(CrashMode::KeepNone);
+//! assert_eq!(read_file(&disk, path, 1024)?, Some(b"old".to_vec()));
+//! # Ok::<(), std::io::Error>(())
+//! ```
 
 pub mod block;
 pub mod clock;
@@ -14,12 +40,18 @@ pub mod task;
 
 use std::sync::Arc;
 
-/// All a broker needs of the world. One per broker instance: several may share a process.
+/// The operating system services that a broker uses, real or simulated. Each broker has its own `Env`, so several
+/// brokers can run in one process.
 #[derive(Clone)]
 pub struct Env {
+    /// The wall clock and the monotonic clock.
     pub clock: Arc<dyn clock::Clock>,
+    /// The random number generator.
     pub random: random::Random,
+    /// The file system.
     pub disk: Arc<dyn fs::Disk>,
+    /// The network.
     pub net: Arc<dyn net::Net>,
+    /// The executor for async tasks and blocking jobs.
     pub tasks: Arc<dyn task::Tasks>,
 }

@@ -1,4 +1,4 @@
-//! Sockets as byte streams, real or simulated.
+//! The network interface: listeners and byte streams, implemented by TCP and by the simulator.
 
 use std::future::Future;
 use std::io;
@@ -10,64 +10,92 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 
 use crate::fs::FileSlice;
 
+/// A boxed future that can be sent between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A connected stream. Vectored writes reach the kernel as one call where the platform has them.
+/// A connected byte stream. A vectored write is a single system call if the platform supports it.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
-    /// Has the kernel send bytes of a file, without a copy of them in this process: as many as the peer takes now, which is the
-    /// answer. `None` where that cannot be done: then they have to be read and written.
+    /// Sends a file range with zero copy (`sendfile`), and returns the number of bytes that the socket accepted.
+    /// Returns `None` if zero copy is not supported, in which case the caller must read and write the bytes itself.
     fn poll_send_file(&mut self, _cx: &mut Context<'_>, _bytes: &FileSlice) -> Option<Poll<io::Result<usize>>> {
         None
     }
 
-    /// From now on the runtime that calls this watches the connection, in place of the one that did.
-    fn adopt(&mut self) -> io::Result<()> {
+    /// Moves the connection's I/O registration to the calling thread's runtime.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the socket cannot be duplicated or registered. The connection then stays on its previous
+    /// runtime.
+    fn move_to_current_runtime(&mut self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Has the end of the connection take back what is still on its way, as far as the peer has not got it. Otherwise the kernel goes on
-    /// sending it for many seconds, also where this process has given it up.
-    fn forget_unsent_at_end(&self) -> io::Result<()> {
+    /// Configures the connection to discard unsent data when it is closed (`SO_LINGER` of 0). By default the kernel
+    /// keeps sending for many seconds after the close, so a request that the caller treats as failed could still be
+    /// delivered.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the socket option cannot be set.
+    fn discard_unsent_on_close(&self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// A connection within the process.
+/// An in-memory connection within one process.
 impl Stream for DuplexStream {}
 
-/// An accepted connection that is not yet bound to a runtime: it becomes a stream on the runtime that will serve it.
+/// An accepted connection that is not yet registered with a runtime. The worker that will serve it converts it into a
+/// [`Stream`].
 pub trait Incoming: Send {
+    /// Returns the address of the remote peer.
     fn peer(&self) -> SocketAddr;
-    /// The local address the peer reached.
+    /// Returns the local address that the peer connected to.
     fn local(&self) -> SocketAddr;
-    /// Registers the connection with the runtime that calls this.
+    /// Registers the connection with the calling thread's runtime and returns it as a stream.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the socket cannot be registered.
     fn into_stream(self: Box<Self>) -> io::Result<Box<dyn Stream>>;
 }
 
+/// A listening socket.
 pub trait Listener: Send {
+    /// Returns the address that the listener is bound to.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the socket cannot be queried.
     fn local_addr(&self) -> io::Result<SocketAddr>;
+    /// Waits for the next connection. The listener remains usable after an error.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>>;
 }
 
-/// What the kernel is told about a listener and the connections it accepts. The default leaves all to it.
+/// Socket options for a listener and the connections that it accepts. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenOptions {
-    /// Connections that may wait to be accepted.
+    /// The maximum number of connections waiting to be accepted.
     pub backlog: Option<u32>,
-    /// Bytes of the send buffer of each connection.
+    /// The send buffer size of each connection (`SO_SNDBUF`), in bytes.
     pub send_buffer_bytes: Option<u32>,
-    /// Bytes of the receive buffer of each connection.
+    /// The receive buffer size of each connection (`SO_RCVBUF`), in bytes.
     pub receive_buffer_bytes: Option<u32>,
 }
 
+/// A network on which a node can listen, connect and resolve host names.
 pub trait Net: Send + Sync + 'static {
+    /// Starts listening on `addr`.
     fn bind(&self, addr: SocketAddr, options: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;
+    /// Opens a connection to `addr`.
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>>;
-    /// The name of this machine.
+    /// Returns the host name of this machine.
     fn host_name(&self) -> String {
         "localhost".to_owned()
     }
-    /// The addresses of a host, best first, each with `port`. A network without a name service knows literal addresses only.
+    /// Resolves `host` to socket addresses with the given `port`, in order of preference. The default implementation
+    /// accepts only IP address literals.
     fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Box::pin(async move {
             let ip: IpAddr = host.parse().map_err(|_| io::Error::from(io::ErrorKind::Unsupported))?;

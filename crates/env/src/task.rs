@@ -1,51 +1,60 @@
-//! Tasks and the few threads that may block.
+//! The interface for spawning async tasks and running blocking jobs.
 
 use tokio::sync::oneshot;
 
 use crate::net::BoxFuture;
 
-/// Work that may block on the disk.
+/// A closure that may block on disk I/O.
 pub type Job = Box<dyn FnOnce() + Send + 'static>;
 
-/// Spawning. In the binary there is one single-threaded runtime a core and a few blocking threads; in simulation there is one
-/// runtime and blocking work runs inline, at a later turn of the event loop.
+/// An executor for async tasks and blocking jobs.
+///
+/// In production there is one single-threaded runtime per worker, plus small pools of blocking threads. A simulation
+/// has a single runtime, and runs blocking jobs inline on a later iteration of the event loop.
 pub trait Tasks: Send + Sync + 'static {
-    /// How many workers there are; at least 1.
+    /// Returns the number of workers, which is at least 1.
     fn workers(&self) -> usize;
-    /// Runs a future on a worker (`worker` is taken modulo [`Tasks::workers`]).
+    /// Spawns a future on the worker with index `worker` modulo [`Tasks::workers`].
     fn spawn_on(&self, worker: usize, future: BoxFuture<'static, ()>);
-    /// Runs a future on the control plane's runtime.
+    /// Spawns a future on the control plane runtime.
     fn spawn_control(&self, future: BoxFuture<'static, ()>);
-    /// Runs a future in the lobby: on one thread that gives way to all others, for what anybody can cause as much of as they like.
-    fn spawn_in_lobby(&self, future: BoxFuture<'static, ()>) {
+    /// Spawns a future on the low-priority handshake thread. Use this for work that unauthenticated clients can trigger
+    /// without limit, such as TLS and SASL handshakes, so that it cannot starve the workers.
+    fn spawn_handshake(&self, future: BoxFuture<'static, ()>) {
         self.spawn_on(0, future);
     }
-    /// Runs a job on a blocking thread, in the order given as far as threads are free. Never runs inside this call.
+    /// Queues a job for the blocking thread pool. Jobs start in submission order as threads become free, and never run
+    /// inside this call.
     fn run_blocking(&self, job: Job);
-    /// As [`Tasks::run_blocking`], on threads kept for syncs, so that no long job delays an acknowledgement.
+    /// Queues a job like [`Tasks::run_blocking`], but for the threads reserved for fsync, so that long jobs cannot
+    /// delay an acknowledgment.
     fn run_sync(&self, job: Job) {
         self.run_blocking(job);
     }
-    /// What this process has used of the machine; `None` where that is not known.
+    /// Returns the resource usage of this process, or `None` if it is not available.
     fn usage(&self) -> Option<Usage> {
         None
     }
-    /// How many files and sockets this process may have open.
+    /// Returns the maximum number of file descriptors that this process may have open, or `u64::MAX` if there is no
+    /// limit.
     fn open_file_limit(&self) -> u64 {
         u64::MAX
     }
 }
 
-/// What a process has used.
+/// The resource usage of a process.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Usage {
+    /// The resident set size in bytes.
     pub resident_bytes: u64,
-    /// Processor time of all threads.
+    /// The user and system CPU time of all threads, in seconds.
     pub cpu_seconds: f64,
+    /// The number of open file descriptors.
     pub open_files: u64,
 }
 
-/// Starts work on a blocking thread. The future is its result, `None` when it panicked or the threads are gone.
+/// Queues `work` for the blocking thread pool immediately, and returns a future for its result. The future yields
+/// `None` if the work panicked or the pool has shut down.
 pub fn blocking<T, W>(tasks: &dyn Tasks, work: W) -> impl Future<Output = Option<T>> + Send + use<T, W>
 where
     T: Send + 'static,
@@ -53,7 +62,7 @@ where
 {
     let (done, result) = oneshot::channel();
     tasks.run_blocking(Box::new(move || {
-        // Nobody waits when the caller was dropped.
+        // The send fails only if the caller dropped the future and no longer needs the result.
         let _ = done.send(work());
     }));
     async move { result.await.ok() }

@@ -1,4 +1,4 @@
-//! Threads and sockets of the binary.
+//! Tests for the production threads, sockets and clocks.
 
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
@@ -10,8 +10,8 @@ use chronik_env::net::{ListenOptions, Stream};
 use chronik_env::real::{self, Options, RealTasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// No answer within this time is a failure.
-const DEADLINE: Duration = Duration::from_secs(20);
+/// The maximum time that a test waits for a result.
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn start() -> (Env, Arc<RealTasks>) {
     real::env(&Options { workers: 2, blocking_threads: 2, sync_threads: 1 }).unwrap()
@@ -22,7 +22,7 @@ fn thread_name() -> String {
 }
 
 #[test]
-fn work_runs_where_it_was_sent() {
+fn tasks_run_on_the_requested_thread() {
     let (env, tasks) = start();
     assert_eq!(env.tasks.workers(), 2);
     let (sender, receiver) = mpsc::channel();
@@ -35,11 +35,11 @@ fn work_runs_where_it_was_sent() {
     env.tasks.spawn_on(5, run("worker-1"));
     env.tasks.spawn_control(run("control"));
     for _ in 0..4 {
-        let (expected, found) = receiver.recv_timeout(DEADLINE).unwrap();
-        assert_eq!(expected, found);
+        let (expected, actual) = receiver.recv_timeout(TEST_TIMEOUT).unwrap();
+        assert_eq!(expected, actual);
     }
     env.tasks.run_blocking(Box::new(move || sender.send(("blocking", thread_name())).unwrap()));
-    assert!(receiver.recv_timeout(DEADLINE).unwrap().1.starts_with("blocking-"));
+    assert!(receiver.recv_timeout(TEST_TIMEOUT).unwrap().1.starts_with("blocking-"));
     assert_eq!(tasks.run(async { thread_name() }), Some("control".to_owned()));
     tasks.shutdown();
 }
@@ -49,79 +49,79 @@ fn long_jobs_do_not_delay_syncs() {
     let (env, tasks) = start();
     let gate = Arc::new(Mutex::new(()));
     let (sender, receiver) = mpsc::channel();
-    let shut = gate.lock().unwrap();
+    let guard = gate.lock().unwrap();
     for _ in 0..10 {
         let gate = Arc::clone(&gate);
         env.tasks.run_blocking(Box::new(move || drop(gate.lock())));
     }
     env.tasks.run_sync(Box::new(move || sender.send(thread_name()).unwrap()));
-    assert_eq!(receiver.recv_timeout(DEADLINE).as_deref(), Ok("sync-0"));
-    drop(shut);
+    assert_eq!(receiver.recv_timeout(TEST_TIMEOUT).as_deref(), Ok("sync-0"));
+    drop(guard);
     tasks.shutdown();
 }
 
 #[test]
-fn a_panic_ends_its_task_alone() {
+fn panic_affects_only_its_own_task() {
     let (env, tasks) = start();
     for _ in 0..4 {
-        env.tasks.run_blocking(Box::new(|| panic!("wanted by the test")));
-        env.tasks.spawn_control(Box::pin(async { panic!("wanted by the test") }));
+        env.tasks.run_blocking(Box::new(|| panic!("intentional test panic")));
+        env.tasks.spawn_control(Box::pin(async { panic!("intentional test panic") }));
     }
-    assert_eq!(tasks.run(async { panic!("wanted by the test") }), None::<()>);
+    assert_eq!(tasks.run(async { panic!("intentional test panic") }), None::<()>);
     let (sender, receiver) = mpsc::channel();
     env.tasks.run_blocking(Box::new(move || sender.send(7).unwrap()));
-    assert_eq!(receiver.recv_timeout(DEADLINE), Ok(7));
+    assert_eq!(receiver.recv_timeout(TEST_TIMEOUT), Ok(7));
     assert_eq!(tasks.run(async { 8 }), Some(8));
     tasks.shutdown();
 }
 
 #[test]
-fn shutdown_finishes_jobs_drops_futures_and_refuses_more() {
+fn shutdown_finishes_jobs_drops_futures_and_rejects_new_work() {
     let (env, tasks) = start();
     let done = Arc::new(Mutex::new(Vec::new()));
     let (started, is_started) = mpsc::channel();
-    let held = Arc::clone(&done);
+    let captured = Arc::clone(&done);
     env.tasks.spawn_on(
         0,
         Box::pin(async move {
             started.send(()).unwrap();
             std::future::pending::<()>().await;
-            held.lock().unwrap().push(1000);
+            captured.lock().unwrap().push(1000);
         }),
     );
-    is_started.recv_timeout(DEADLINE).unwrap();
+    is_started.recv_timeout(TEST_TIMEOUT).unwrap();
     for n in 0..100 {
         let done = Arc::clone(&done);
         env.tasks.run_blocking(Box::new(move || done.lock().unwrap().push(n)));
     }
     tasks.shutdown();
-    let mut found = done.lock().unwrap().clone();
-    found.sort_unstable();
-    assert_eq!(found, (0..100).collect::<Vec<_>>());
-    assert_eq!(Arc::strong_count(&done), 1, "the waiting future was dropped");
+    let mut actual = done.lock().unwrap().clone();
+    actual.sort_unstable();
+    assert_eq!(actual, (0..100).collect::<Vec<_>>());
+    assert_eq!(Arc::strong_count(&done), 1, "shutdown must drop the pending future");
 
     let late = Arc::clone(&done);
     env.tasks.run_blocking(Box::new(move || late.lock().unwrap().push(2000)));
     let late = Arc::clone(&done);
     env.tasks.spawn_on(0, Box::pin(async move { late.lock().unwrap().push(3000) }));
     assert_eq!(tasks.run(async {}), None);
-    assert_eq!(Arc::strong_count(&done), 1, "dropped, not kept");
+    assert_eq!(Arc::strong_count(&done), 1, "work submitted after shutdown must be dropped");
     tasks.shutdown();
 }
 
 #[test]
-fn a_connection_moves_to_another_runtime() {
+fn accepted_connection_can_move_to_another_runtime() {
     let (env, tasks) = start();
-    let world = env.clone();
+    let task_env = env.clone();
     let echoed = tasks.run(async move {
-        let mut listener = world.net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).await.unwrap();
+        let mut listener = task_env.net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let (mut client, incoming) = tokio::join!(world.net.connect(addr), listener.accept());
+        let (mut client, incoming) = tokio::join!(task_env.net.connect(addr), listener.accept());
         let client: &mut Box<dyn Stream> = client.as_mut().unwrap();
         let incoming = incoming.unwrap();
         assert_eq!(incoming.local(), addr);
         assert_ne!(incoming.peer(), addr);
-        world.tasks.spawn_on(
+        task_env.tasks.spawn_on(
             1,
             Box::pin(async move {
                 let mut stream = incoming.into_stream().unwrap();
@@ -131,12 +131,12 @@ fn a_connection_moves_to_another_runtime() {
             }),
         );
         client.write_all(b"hello").await.unwrap();
-        let mut answer = String::new();
-        tokio::time::timeout(DEADLINE, client.read_to_string(&mut answer)).await.unwrap().unwrap();
-        // The port of a listener that had connections is free at once.
+        let mut response = String::new();
+        tokio::time::timeout(TEST_TIMEOUT, client.read_to_string(&mut response)).await.unwrap().unwrap();
+        // The port can be bound again immediately, even though the listener had connections.
         drop(listener);
-        world.net.bind(addr, ListenOptions::default()).await.unwrap();
-        answer
+        task_env.net.bind(addr, ListenOptions::default()).await.unwrap();
+        response
     });
     assert_eq!(echoed.as_deref(), Some("worker-1"));
     tasks.shutdown();
@@ -144,7 +144,7 @@ fn a_connection_moves_to_another_runtime() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn the_kernel_sends_bytes_of_a_file() {
+fn sendfile_sends_a_file_range() {
     use std::future::poll_fn;
     use std::io;
 
@@ -153,30 +153,39 @@ fn the_kernel_sends_bytes_of_a_file() {
     let (env, tasks) = start();
     let dir = std::env::temp_dir().join(format!("chronik-env-send-{}", std::process::id()));
     env.disk.create_dir_all(&dir).unwrap();
-    // More than sockets hold.
+    // The file is larger than the socket buffers, so sending it takes several calls.
     let contents: Vec<u8> = (0..20_000_000_u32).map(|n| (n / 7) as u8).collect();
     let file = env.disk.open(&dir.join("file"), OpenMode::Create).unwrap();
     file.write_all_at(&[&contents], 0).unwrap();
     env.disk.remove_dir_all(&dir).unwrap();
-    let world = env.clone();
+    let task_env = env.clone();
     let received = tasks.run(async move {
-        let mut listener = world.net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).await.unwrap();
+        let mut listener = task_env.net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let (client, incoming) = tokio::join!(world.net.connect(addr), listener.accept());
+        let (client, incoming) = tokio::join!(task_env.net.connect(addr), listener.accept());
         let (mut client, mut stream) = (client.unwrap(), incoming.unwrap().into_stream().unwrap());
         let send = async {
             let mut bytes = FileSlice { file, offset: 1, len: contents.len() - 2 };
             while bytes.len > 0 {
-                let sent = poll_fn(|cx| stream.poll_send_file(cx, &bytes).expect("a socket and a file")).await.unwrap();
+                let sent = poll_fn(|cx| {
+                    stream
+                        .poll_send_file(cx, &bytes)
+                        .expect("sendfile should be supported for a TCP socket and a real file")
+                })
+                .await
+                .unwrap();
                 (bytes.offset, bytes.len) = (bytes.offset + sent as u64, bytes.len - sent);
             }
             let past = FileSlice { len: 10, offset: contents.len() as u64, ..bytes };
-            let error = poll_fn(|cx| stream.poll_send_file(cx, &past).expect("a socket and a file")).await;
+            let error = poll_fn(|cx| {
+                stream.poll_send_file(cx, &past).expect("sendfile should be supported for a TCP socket and a real file")
+            })
+            .await;
             assert_eq!(error.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
             drop(stream);
         };
         let mut received = Vec::new();
-        let (_, read) = tokio::join!(send, tokio::time::timeout(DEADLINE, client.read_to_end(&mut received)));
+        let (_, read) = tokio::join!(send, tokio::time::timeout(TEST_TIMEOUT, client.read_to_end(&mut received)));
         read.unwrap().unwrap();
         received == contents[1..contents.len() - 1]
     });
@@ -184,70 +193,73 @@ fn the_kernel_sends_bytes_of_a_file() {
     tasks.shutdown();
 }
 
-/// What a stream takes while the other side reads nothing.
-async fn taken(stream: &mut Box<dyn Stream>) -> usize {
-    let mut taken = 0;
+/// Returns the number of bytes that can be written to `stream` while its peer reads nothing.
+async fn write_until_blocked(stream: &mut Box<dyn Stream>) -> usize {
+    let mut total = 0;
     while let Ok(written) = tokio::time::timeout(Duration::from_millis(200), stream.write(&[0; 1 << 16])).await {
-        taken += written.unwrap();
+        total += written.unwrap();
     }
-    taken
+    total
 }
 
 #[test]
-fn a_listener_sets_the_buffers_of_its_connections() {
+fn listener_sets_buffer_sizes_of_accepted_connections() {
     let (env, tasks) = start();
     let sent_and_received = |options| {
-        let world = env.clone();
+        let task_env = env.clone();
         let both = tasks.run(async move {
-            let mut listener = world.net.bind("127.0.0.1:0".parse().unwrap(), options).await.unwrap();
+            let mut listener = task_env.net.bind("127.0.0.1:0".parse().unwrap(), options).await.unwrap();
             let addr = listener.local_addr().unwrap();
-            let (client, incoming) = tokio::join!(world.net.connect(addr), listener.accept());
+            let (client, incoming) = tokio::join!(task_env.net.connect(addr), listener.accept());
             let (mut client, mut stream) = (client.unwrap(), incoming.unwrap().into_stream().unwrap());
-            (taken(&mut stream).await, taken(&mut client).await)
+            (write_until_blocked(&mut stream).await, write_until_blocked(&mut client).await)
         });
         both.unwrap()
     };
-    let of = |send, receive| ListenOptions { send_buffer_bytes: send, receive_buffer_bytes: receive, backlog: None };
+    let with_buffers =
+        |send, receive| ListenOptions { send_buffer_bytes: send, receive_buffer_bytes: receive, backlog: None };
     let (small, large) = (Some(1 << 13), Some(1 << 20));
-    let ((sent_small, _), (sent_large, _)) = (sent_and_received(of(small, None)), sent_and_received(of(large, None)));
+    let ((sent_small, _), (sent_large, _)) =
+        (sent_and_received(with_buffers(small, None)), sent_and_received(with_buffers(large, None)));
     assert!(sent_small + (1 << 17) < sent_large, "{sent_small} and {sent_large} bytes");
-    let ((_, small), (_, large)) = (sent_and_received(of(None, small)), sent_and_received(of(None, large)));
+    let ((_, small), (_, large)) =
+        (sent_and_received(with_buffers(None, small)), sent_and_received(with_buffers(None, large)));
     assert!(small + (1 << 17) < large, "{small} and {large} bytes");
     tasks.shutdown();
 }
 
 #[test]
-fn a_listener_holds_as_many_connections_as_its_backlog() {
-    const TRIED: usize = 10;
+fn backlog_limits_unaccepted_connections() {
+    const ATTEMPTS: usize = 10;
     let (env, tasks) = start();
-    let held = |backlog| {
-        let world = env.clone();
-        let held = tasks.run(async move {
+    let count_connections = |backlog| {
+        let task_env = env.clone();
+        let count = tasks.run(async move {
             let options = ListenOptions { backlog, ..ListenOptions::default() };
-            let listener = world.net.bind("127.0.0.1:0".parse().unwrap(), options).await.unwrap();
-            let mut held = Vec::new();
-            for _ in 0..TRIED {
-                let connection = world.net.connect(listener.local_addr().unwrap());
+            let listener = task_env.net.bind("127.0.0.1:0".parse().unwrap(), options).await.unwrap();
+            let mut connections = Vec::new();
+            for _ in 0..ATTEMPTS {
+                let connection = task_env.net.connect(listener.local_addr().unwrap());
                 if let Ok(connection) = tokio::time::timeout(Duration::from_millis(200), connection).await {
-                    held.push(connection.unwrap());
+                    connections.push(connection.unwrap());
                 }
             }
-            held.len()
+            connections.len()
         });
-        held.unwrap()
+        count.unwrap()
     };
-    assert!(held(Some(1)) < TRIED / 2);
-    assert_eq!(held(None), TRIED);
+    assert!(count_connections(Some(1)) < ATTEMPTS / 2);
+    assert_eq!(count_connections(None), ATTEMPTS);
     tasks.shutdown();
 }
 
 #[test]
-fn a_taken_port_is_told() {
+fn binding_a_used_port_fails_with_addr_in_use() {
     let (env, tasks) = start();
-    let world = env.clone();
+    let task_env = env.clone();
     let error = tasks.run(async move {
-        let listener = world.net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).await.unwrap();
-        world.net.bind(listener.local_addr().unwrap(), ListenOptions::default()).await.err().map(|e| e.kind())
+        let listener = task_env.net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).await.unwrap();
+        task_env.net.bind(listener.local_addr().unwrap(), ListenOptions::default()).await.err().map(|e| e.kind())
     });
     assert_eq!(error, Some(Some(std::io::ErrorKind::AddrInUse)));
     tasks.shutdown();
@@ -257,7 +269,7 @@ fn a_taken_port_is_told() {
 fn clocks_run_forward() {
     let (env, tasks) = start();
     let (wall, monotonic) = (env.clock.wall_ms(), env.clock.monotonic_ms());
-    assert!(wall > 1_700_000_000_000, "after 2023: {wall}");
+    assert!(wall > 1_700_000_000_000, "the wall clock should be later than November 2023: {wall}");
     let slept = tasks.run(async { tokio::time::sleep(Duration::from_millis(5)).await });
     assert_eq!(slept, Some(()));
     assert!(env.clock.monotonic_ms() >= monotonic + 4);

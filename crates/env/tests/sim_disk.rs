@@ -1,4 +1,4 @@
-//! What the simulated disk forgets, keeps and fails at.
+//! Tests for the durability model and fault injection of the simulated disk.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_env::fs::{Disk, File, OpenMode, read_file, replace_file};
-use chronik_env::sim_disk::{Call, Chances, Cut, Failure, History, Rule, SimDisk};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRates, FaultRule, History, SimDisk};
 
 fn path(text: &str) -> &Path {
     Path::new(text)
@@ -23,7 +23,7 @@ fn contents(disk: &SimDisk, name: &str) -> Option<Vec<u8>> {
     read_file(disk, path(name), u64::MAX).unwrap()
 }
 
-/// A disk with `/a` durable, holding `old`.
+/// Returns a disk with a durable file `/a` that contains `old`.
 fn disk_with_a() -> SimDisk {
     let disk = SimDisk::new(7);
     create(&disk, "/a", b"old").sync_data().unwrap();
@@ -32,7 +32,7 @@ fn disk_with_a() -> SimDisk {
 }
 
 #[test]
-fn unsynced_contents_and_names_are_separate() {
+fn file_contents_and_directory_entries_are_synced_separately() {
     let disk = disk_with_a();
     create(&disk, "/a", b"new and longer");
     create(&disk, "/b", b"b").sync_data().unwrap();
@@ -40,48 +40,52 @@ fn unsynced_contents_and_names_are_separate() {
     create(&named, "/b", b"b");
     named.sync_dir(path("/")).unwrap();
 
-    assert_eq!(contents(&disk, "/a").unwrap(), b"new and longer", "seen while running");
-    disk.crash(Cut::Nothing);
+    assert_eq!(contents(&disk, "/a").unwrap(), b"new and longer", "unsynced writes must be visible before the crash");
+    disk.crash(CrashMode::KeepNone);
     assert_eq!(contents(&disk, "/a").unwrap(), b"old");
-    assert_eq!(contents(&disk, "/b"), None, "synced without a name is gone");
-    named.crash(Cut::Nothing);
-    assert_eq!(contents(&named, "/b").unwrap(), b"", "named without a sync is empty");
+    assert_eq!(contents(&disk, "/b"), None, "a synced file must be lost if its directory was not synced");
+    named.crash(CrashMode::KeepNone);
+    assert_eq!(contents(&named, "/b").unwrap(), b"", "an unsynced file must be empty if only its directory was synced");
 }
 
 #[test]
-fn directories_need_their_parents() {
+fn directory_is_durable_only_after_its_parent_is_synced() {
     let disk = SimDisk::new(7);
     disk.create_dir_all(path("/x/y")).unwrap();
     create(&disk, "/x/y/f", b"f").sync_data().unwrap();
     disk.sync_dir(path("/x/y")).unwrap();
     disk.sync_dir(path("/x")).unwrap();
-    assert_eq!(disk.image(Cut::Nothing, 1).names(path("/")).unwrap(), Vec::<String>::new());
+    assert_eq!(disk.image(CrashMode::KeepNone, 1).names(path("/")).unwrap(), Vec::<String>::new());
     disk.sync_dir(path("/")).unwrap();
-    assert_eq!(contents(&disk.image(Cut::Nothing, 1), "/x/y/f").unwrap(), b"f");
+    assert_eq!(contents(&disk.image(CrashMode::KeepNone, 1), "/x/y/f").unwrap(), b"f");
 
     disk.remove_dir_all(path("/x")).unwrap();
-    assert_eq!(contents(&disk.image(Cut::Nothing, 1), "/x/y/f").unwrap(), b"f");
+    assert_eq!(contents(&disk.image(CrashMode::KeepNone, 1), "/x/y/f").unwrap(), b"f");
     disk.sync_dir(path("/")).unwrap();
-    assert!(!disk.image(Cut::Nothing, 1).exists(path("/x")).unwrap());
-    assert_eq!(disk.image(Cut::Process, 1).names(path("/")).unwrap(), Vec::<String>::new());
+    assert!(!disk.image(CrashMode::KeepNone, 1).exists(path("/x")).unwrap());
+    assert_eq!(disk.image(CrashMode::Process, 1).names(path("/")).unwrap(), Vec::<String>::new());
 }
 
 #[test]
-fn a_dead_process_leaves_unsynced_changes_to_the_next() {
+fn process_crash_preserves_unsynced_changes() {
     let disk = disk_with_a();
     create(&disk, "/b", b"b");
-    disk.crash(Cut::Process);
+    disk.crash(CrashMode::Process);
     assert_eq!(contents(&disk, "/b").unwrap(), b"b");
     let file = disk.open(path("/b"), OpenMode::ReadWrite).unwrap();
     file.sync_data().unwrap();
     disk.sync_dir(path("/")).unwrap();
-    disk.crash(Cut::Nothing);
-    assert_eq!(contents(&disk, "/b").unwrap(), b"b", "synced by the second process");
-    assert_eq!(file.len().unwrap_err().kind(), ErrorKind::StaleNetworkFileHandle, "open files do not survive");
+    disk.crash(CrashMode::KeepNone);
+    assert_eq!(contents(&disk, "/b").unwrap(), b"b", "a sync after the restart must make the earlier write durable");
+    assert_eq!(
+        file.len().unwrap_err().kind(),
+        ErrorKind::StaleNetworkFileHandle,
+        "a crash must invalidate open handles"
+    );
 }
 
 #[test]
-fn renames_between_directories_are_one_change() {
+fn rename_between_directories_is_atomic() {
     let disk = SimDisk::new(7);
     for dir in ["/p", "/q"] {
         disk.create_dir_all(path(dir)).unwrap();
@@ -91,23 +95,28 @@ fn renames_between_directories_are_one_change() {
     disk.sync_dir(path("/p")).unwrap();
     disk.rename(path("/p/f"), path("/q/g")).unwrap();
     for seed in 0..50 {
-        let image = disk.image(Cut::Subset, seed);
+        let image = disk.image(CrashMode::KeepSubset, seed);
         assert!(contents(&image, "/p/f").is_some() != contents(&image, "/q/g").is_some());
     }
     disk.sync_dir(path("/p")).unwrap();
-    let image = disk.image(Cut::Nothing, 1);
+    let image = disk.image(CrashMode::KeepNone, 1);
     assert_eq!(contents(&image, "/q/g").unwrap(), b"f");
     assert_eq!(contents(&image, "/p/f"), None);
 }
 
-/// Every boundary of a replace-by-rename, many images each: `allowed` must hold for what the name stands for.
+/// Asserts that `allowed` accepts the contents of `/a` in many crash images at every point of `history`. Returns the
+/// number of images checked.
 fn check_replacement(history: &History, mut allowed: impl FnMut(Option<Vec<u8>>) -> bool) -> usize {
     let mut replay = history.replay();
     let mut images = 0;
     loop {
-        for (cut, image) in replay.images(3, 64) {
-            let found = contents(&image, "/a");
-            assert!(allowed(found.clone()), "boundary {} after {cut:?}: {found:?}", replay.boundary());
+        for (mode, image) in replay.images(3, 64) {
+            let actual = contents(&image, "/a");
+            assert!(
+                allowed(actual.clone()),
+                "unexpected contents after a {mode:?} crash at boundary {}: {actual:?}",
+                replay.boundary()
+            );
             images += 1;
         }
         if replay.step().is_none() {
@@ -117,35 +126,43 @@ fn check_replacement(history: &History, mut allowed: impl FnMut(Option<Vec<u8>>)
 }
 
 #[test]
-fn replacing_a_file_leaves_the_old_one_or_the_new_one() {
+fn replace_file_is_atomic_across_crashes() {
     let disk = disk_with_a();
     disk.record();
     let new = vec![b'n'; 3000];
     replace_file(&disk, path("/a"), &new).unwrap();
     let images =
-        check_replacement(&disk.history(), |found| found.as_deref() == Some(b"old") || found.as_ref() == Some(&new));
+        check_replacement(&disk.history(), |actual| actual.as_deref() == Some(b"old") || actual.as_ref() == Some(&new));
     assert!(images >= 12, "{images}");
-    assert_eq!(contents(&disk.image(Cut::Nothing, 1), "/a").unwrap(), new, "durable at the end");
+    assert_eq!(
+        contents(&disk.image(CrashMode::KeepNone, 1), "/a").unwrap(),
+        new,
+        "the new contents must be durable when `replace_file` returns"
+    );
     assert!(disk.unsynced_renames().is_empty());
 }
 
 #[test]
-fn replacing_a_file_without_syncing_it_is_found_out() {
+fn rename_of_an_unsynced_file_is_detected() {
     let disk = disk_with_a();
     disk.record();
     create(&disk, "/a.tmp", b"new");
     disk.rename(path("/a.tmp"), path("/a")).unwrap();
     disk.sync_dir(path("/")).unwrap();
     assert_eq!(disk.unsynced_renames(), [path("/a")]);
-    let mut found = BTreeSet::new();
+    let mut actual = BTreeSet::new();
     check_replacement(&disk.history(), |contents| {
-        found.insert(contents);
+        actual.insert(contents);
         true
     });
-    assert!(found.contains(&Some(Vec::new())), "an image with the name and no contents: {found:?}");
+    assert!(
+        actual.contains(&Some(Vec::new())),
+        "expected a crash image in which the renamed file is empty: {actual:?}"
+    );
 }
 
-/// All outcomes of two unsynced appends of 700 and 600 bytes to a durable file of 100 bytes.
+/// Returns the file contents that a power failure can leave after two unsynced appends, of 700 and 600 bytes, to a
+/// durable file of 100 bytes.
 fn outcomes() -> BTreeSet<Vec<u8>> {
     let disk = SimDisk::new(7);
     let file = create(&disk, "/a", &[b'0'; 100]);
@@ -162,46 +179,49 @@ fn outcomes() -> BTreeSet<Vec<u8>> {
 }
 
 #[test]
-fn power_cuts_tear_lose_and_reorder_unsynced_writes() {
+fn power_loss_tears_loses_and_reorders_unsynced_writes() {
     let outcomes = outcomes();
-    let has = |wanted: &[(u8, usize)]| {
-        let wanted: Vec<u8> = wanted.iter().flat_map(|(byte, count)| vec![*byte; *count]).collect();
-        outcomes.contains(&wanted)
+    let has = |runs: &[(u8, usize)]| {
+        let expected: Vec<u8> = runs.iter().flat_map(|(byte, count)| vec![*byte; *count]).collect();
+        outcomes.contains(&expected)
     };
-    assert!(outcomes.iter().all(|found| found.starts_with(&[b'0'; 100])), "synced bytes are always there");
-    assert!(has(&[(b'0', 100)]), "nothing");
-    assert!(has(&[(b'0', 100), (b'1', 700), (b'2', 600)]), "everything");
-    assert!(has(&[(b'0', 100), (b'1', 700)]), "a prefix");
-    assert!(has(&[(b'0', 100), (b'1', 412)]), "torn at a sector of the file");
-    assert!(has(&[(b'0', 100), (0, 700), (b'2', 600)]), "the second without the first");
-    assert!(has(&[(b'0', 100), (b'1', 700), (0, 600)]), "a length without contents");
-    assert_eq!(outcomes, self::outcomes(), "equal seeds, equal images");
+    assert!(outcomes.iter().all(|actual| actual.starts_with(&[b'0'; 100])), "synced bytes must always survive");
+    assert!(has(&[(b'0', 100)]), "missing outcome: both writes are lost");
+    assert!(has(&[(b'0', 100), (b'1', 700), (b'2', 600)]), "missing outcome: both writes survive");
+    assert!(has(&[(b'0', 100), (b'1', 700)]), "missing outcome: only the first write survives");
+    assert!(has(&[(b'0', 100), (b'1', 412)]), "missing outcome: the first write is torn at a sector boundary");
+    assert!(has(&[(b'0', 100), (0, 700), (b'2', 600)]), "missing outcome: only the second write survives");
+    assert!(
+        has(&[(b'0', 100), (b'1', 700), (0, 600)]),
+        "missing outcome: the second write extends the file with zeros"
+    );
+    assert_eq!(outcomes, self::outcomes(), "the same seed must produce the same crash images");
 }
 
 #[test]
-fn images_of_a_boundary_differ_and_run_out() {
+fn crash_images_are_distinct_and_finite() {
     let disk = disk_with_a();
     disk.record();
     create(&disk, "/b", b"b");
     let history = disk.history();
     let mut replay = history.replay();
-    assert_eq!(replay.images(1, 100).count(), 1, "all is synced");
+    assert_eq!(replay.images(1, 100).count(), 1, "a fully synced disk has exactly one crash image");
     replay.step();
-    assert_eq!(replay.images(1, 100).count(), 2, "the name or not");
+    assert_eq!(replay.images(1, 100).count(), 2, "the new directory entry either survives or is lost");
     replay.step();
-    // No name; or a name with the contents whole, absent or zero.
+    // The file is either missing, complete, empty or zero-filled.
     assert_eq!(replay.images(1, 100).count(), 4);
     assert!(replay.step().is_none());
 }
 
 #[test]
-fn a_failed_sync_of_a_file_loses_what_was_dirty() {
+fn failed_fsync_can_lose_dirty_data() {
     let lost = (0..64).filter(|seed| {
         let disk = SimDisk::new(*seed);
         create(&disk, "/a", b"old").sync_data().unwrap();
         disk.sync_dir(path("/")).unwrap();
-        disk.fail(Rule {
-            call: Call::SyncData,
+        disk.inject_fault(FaultRule {
+            call: DiskCall::SyncData,
             path_contains: "a".to_owned(),
             after: 1,
             times: 1,
@@ -211,42 +231,42 @@ fn a_failed_sync_of_a_file_loses_what_was_dirty() {
         file.sync_data().unwrap();
         file.write_all_at(&[b"lost"], 3).unwrap();
         assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(5));
-        file.sync_data().expect("the next one claims success");
-        assert_eq!(contents(&disk, "/a").unwrap(), b"newlost", "still read back");
-        disk.crash(Cut::Everything);
-        let found = contents(&disk, "/a").unwrap();
-        assert!(found == b"new" || found == b"newlost");
-        found == b"new"
+        file.sync_data().expect("the sync after a failed sync should report success");
+        assert_eq!(contents(&disk, "/a").unwrap(), b"newlost", "the data must stay readable until the crash");
+        disk.crash(CrashMode::KeepAll);
+        let actual = contents(&disk, "/a").unwrap();
+        assert!(actual == b"new" || actual == b"newlost");
+        actual == b"new"
     });
     let lost = lost.count();
-    assert!((1..64).contains(&lost), "some of it may have reached the disk: {lost}");
+    assert!((1..64).contains(&lost), "the write should be lost for some seeds but not all: lost for {lost} of 64");
 }
 
 #[test]
-fn a_lying_sync_is_none() {
+fn lying_sync_makes_nothing_durable() {
     let disk = disk_with_a();
-    disk.set_chances(Chances { lying_sync_ppm: 1_000_000, ..Chances::default() });
+    disk.set_fault_rates(FaultRates { lying_sync_ppm: 1_000_000, ..FaultRates::default() });
     replace_file(&disk, path("/a"), b"new").unwrap();
-    assert_eq!(contents(&disk.image(Cut::Nothing, 1), "/a").unwrap(), b"old");
-    disk.heal();
+    assert_eq!(contents(&disk.image(CrashMode::KeepNone, 1), "/a").unwrap(), b"old");
+    disk.clear_faults();
     disk.open(path("/a"), OpenMode::Read).unwrap().sync_data().unwrap();
     disk.sync_dir(path("/")).unwrap();
-    assert_eq!(contents(&disk.image(Cut::Nothing, 1), "/a").unwrap(), b"new");
+    assert_eq!(contents(&disk.image(CrashMode::KeepNone, 1), "/a").unwrap(), b"new");
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_recovers() {
+fn full_disk_writes_what_fits_and_recovers_when_space_is_freed() {
     let disk = disk_with_a();
     disk.set_capacity(10);
     let file = disk.open(path("/b"), OpenMode::Create).unwrap();
     assert_eq!(file.write_all_at(&[b"12345", b"6789"], 0).unwrap_err().kind(), ErrorKind::StorageFull);
     assert_eq!(contents(&disk, "/b").unwrap(), b"1234567");
     assert_eq!(disk.space(path("/")).unwrap().free_bytes, 0);
-    file.write_all_at(&[b"abc"], 0).expect("no more space is needed");
+    file.write_all_at(&[b"abc"], 0).expect("overwriting existing bytes should not need free space");
     assert_eq!(file.set_len(8).unwrap_err().kind(), ErrorKind::StorageFull);
     let open = disk.open(path("/a"), OpenMode::Read).unwrap();
     disk.remove_file(path("/a")).unwrap();
-    assert_eq!(disk.space(path("/")).unwrap().free_bytes, 0, "an open file keeps its space");
+    assert_eq!(disk.space(path("/")).unwrap().free_bytes, 0, "an unlinked file must use space while it is open");
     drop(open);
     assert_eq!(disk.space(path("/")).unwrap().free_bytes, 3);
     file.write_all_at(&[b"89"], 7).unwrap();
@@ -255,11 +275,17 @@ fn a_full_disk_takes_what_fits_and_recovers() {
 }
 
 #[test]
-fn rules_count_and_match() {
+fn fault_rules_match_by_call_path_and_count() {
     let disk = disk_with_a();
-    disk.fail(Rule { call: Call::Read, path_contains: "a".to_owned(), after: 1, times: 2, failure: Failure::Eio });
-    disk.fail(Rule {
-        call: Call::Write,
+    disk.inject_fault(FaultRule {
+        call: DiskCall::Read,
+        path_contains: "a".to_owned(),
+        after: 1,
+        times: 2,
+        failure: Failure::Eio,
+    });
+    disk.inject_fault(FaultRule {
+        call: DiskCall::Write,
         path_contains: String::new(),
         after: 0,
         times: u64::MAX,
@@ -273,81 +299,84 @@ fn rules_count_and_match() {
     for _ in 0..10 {
         assert_eq!(b.write_all_at(&[b"b"], 0).unwrap_err().kind(), ErrorKind::StorageFull);
     }
-    disk.heal();
+    disk.clear_faults();
     b.write_all_at(&[b"b"], 0).unwrap();
 }
 
 #[test]
-fn a_rename_may_outlive_the_creation_it_followed() {
+fn rename_can_survive_a_crash_that_loses_the_creation() {
     let disk = disk_with_a();
     let file = create(&disk, "/b", b"b");
     disk.rename(path("/b"), path("/c")).unwrap();
     disk.record();
-    let found: BTreeSet<_> =
+    let actual: BTreeSet<_> =
         disk.history().replay().images(5, 100).map(|(_, image)| image.list(path("/")).unwrap().len()).collect();
-    assert_eq!(found, BTreeSet::from([1, 2]), "one name or none, and always a file");
+    assert_eq!(actual, BTreeSet::from([1, 2]), "the renamed file must have at most one directory entry");
     file.sync_data().unwrap();
     for seed in 0..100 {
-        let found = contents(&disk.image(Cut::Mixed, seed), "/c");
-        assert!(found.is_none_or(|found| found == b"b"));
+        let actual = contents(&disk.image(CrashMode::Mixed, seed), "/c");
+        assert!(actual.is_none_or(|actual| actual == b"b"));
     }
 }
 
 #[test]
-fn damage_is_found_after_a_crash_too() {
+fn injected_corruption_survives_a_crash() {
     let disk = disk_with_a();
-    disk.damage(path("/a"), |contents| contents[1] ^= 4).unwrap();
+    disk.corrupt(path("/a"), |contents| contents[1] ^= 4).unwrap();
     assert_eq!(contents(&disk, "/a").unwrap(), b"ohd");
-    disk.crash(Cut::Nothing);
+    disk.crash(CrashMode::KeepNone);
     assert_eq!(contents(&disk, "/a").unwrap(), b"ohd");
-    disk.damage(path("/a"), |contents| contents.truncate(1)).unwrap();
-    assert_eq!(disk.image(Cut::Nothing, 1).list(path("/")).unwrap()[0].len, 1);
-    assert!(disk.damage(path("/"), |_| {}).is_err());
+    disk.corrupt(path("/a"), |contents| contents.truncate(1)).unwrap();
+    assert_eq!(disk.image(CrashMode::KeepNone, 1).list(path("/")).unwrap()[0].len, 1);
+    assert!(disk.corrupt(path("/"), |_| {}).is_err());
 }
 
 #[test]
-fn a_history_begins_with_what_was_unsynced_before() {
+fn history_includes_changes_pending_when_recording_starts() {
     let disk = disk_with_a();
     let file = create(&disk, "/a", b"new");
     disk.record();
     file.sync_data().unwrap();
     let history = disk.history();
     let mut replay = history.replay();
-    let found: BTreeSet<_> = replay.images(1, 50).map(|(_, image)| contents(&image, "/a").unwrap()).collect();
-    assert!(found.contains(&b"old"[..]) && found.contains(&b"new"[..]), "{found:?}");
+    let actual: BTreeSet<_> = replay.images(1, 50).map(|(_, image)| contents(&image, "/a").unwrap()).collect();
+    assert!(actual.contains(&b"old"[..]) && actual.contains(&b"new"[..]), "{actual:?}");
     replay.step();
-    assert_eq!(contents(&replay.image(Cut::Nothing, 1), "/a").unwrap(), b"new");
+    assert_eq!(contents(&replay.image(CrashMode::KeepNone, 1), "/a").unwrap(), b"new");
     assert_eq!(disk.boundary(), 1);
 }
 
 #[test]
-fn a_crash_frees_locks_and_never_takes_synced_files_with_it() {
+fn crash_releases_locks_and_keeps_synced_files() {
     let disk = disk_with_a();
-    let held = disk.lock(path("/"), ".lock").unwrap();
+    let stale_lock = disk.lock(path("/"), ".lock").unwrap();
     assert!(disk.lock(path("/"), ".lock").unwrap().is_none());
-    disk.crash(Cut::Nothing);
-    let again = disk.lock(path("/"), ".lock").unwrap();
-    assert!(again.is_some());
-    drop(held);
-    assert!(disk.lock(path("/"), ".lock").unwrap().is_none(), "a dead holder frees nothing");
+    disk.crash(CrashMode::KeepNone);
+    let new_lock = disk.lock(path("/"), ".lock").unwrap();
+    assert!(new_lock.is_some());
+    drop(stale_lock);
+    assert!(
+        disk.lock(path("/"), ".lock").unwrap().is_none(),
+        "dropping a lock from before the crash must not release the new lock"
+    );
     assert_eq!(contents(&disk, "/a").unwrap(), b"old");
 }
 
 #[test]
-fn a_gate_holds_up_what_it_names_until_it_is_opened() {
+fn gate_blocks_matching_calls_until_dropped() {
     let disk = disk_with_a();
-    let gate = disk.hold_up(Call::Write, "/a");
+    let gate = disk.block_calls(DiskCall::Write, "/a");
     std::thread::scope(|scope| {
-        let held_up = scope.spawn(|| create(&disk, "/a", b"new"));
+        let writer = scope.spawn(|| create(&disk, "/a", b"new"));
         let deadline = Instant::now() + Duration::from_secs(60);
-        while gate.held_up() == 0 {
-            assert!(Instant::now() < deadline, "the write is held up");
+        while gate.blocked_calls() == 0 {
+            assert!(Instant::now() < deadline, "timed out waiting for the write to block at the gate");
             std::thread::yield_now();
         }
         create(&disk, "/b", b"other");
         assert_eq!(contents(&disk, "/a").as_deref(), Some(&b"old"[..]));
         drop(gate);
-        held_up.join().unwrap();
+        writer.join().unwrap();
     });
     assert_eq!(contents(&disk, "/a").as_deref(), Some(&b"new"[..]));
 }

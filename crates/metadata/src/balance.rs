@@ -1,109 +1,123 @@
-//! Evens out what brokers hold and lead, with as little copied as that takes.
+//! Computes a replica assignment that balances replicas and preferred leaders across brokers while copying little data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use chronik_protocol::types::BrokerId;
 
-use crate::placement::Candidate;
+use crate::placement::BrokerCandidate;
 
-/// A partition, and what a copy of it costs.
+/// The replicas of one partition and the cost of moving one of them.
 #[derive(Clone, Debug)]
-pub struct Share {
-    /// Preferred leader first.
+pub struct PartitionReplicas {
+    /// Broker IDs of the replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
+    /// Size of the partition in bytes. Smaller partitions are moved first.
     pub bytes: u64,
 }
 
-struct Balance<'a> {
-    nodes: BTreeMap<BrokerId, &'a Candidate>,
-    /// The nodes that take replicas.
-    takers: Vec<BrokerId>,
-    partitions: Vec<Share>,
-    /// The partitions that each node holds, those first that cost least to move.
-    held: BTreeMap<BrokerId, BTreeSet<(u64, usize)>>,
-    /// How many partitions each of the takers leads.
-    led: BTreeMap<BrokerId, u64>,
-    /// The partitions that one node leads and another one could.
-    can_be_passed: BTreeMap<(BrokerId, BrokerId), BTreeSet<usize>>,
+/// The working state of one [`balance`] run. Partitions are identified by their index in `partitions`.
+struct Balancer<'a> {
+    nodes: BTreeMap<BrokerId, &'a BrokerCandidate>,
+    /// The brokers that may receive replicas.
+    available: Vec<BrokerId>,
+    partitions: Vec<PartitionReplicas>,
+    /// The partitions on each broker as (size in bytes, index), smallest first.
+    hosted: BTreeMap<BrokerId, BTreeSet<(u64, usize)>>,
+    /// The number of partitions for which each available broker is the preferred leader.
+    leader_counts: BTreeMap<BrokerId, u64>,
+    /// For each pair of brokers, the partitions whose preferred leader is the first broker and that have a follower on
+    /// the second.
+    transferable: BTreeMap<(BrokerId, BrokerId), BTreeSet<usize>>,
 }
 
-/// Changes who holds partitions until nodes differ by one replica at most, and by one partition of which they are the preferred leader, as
-/// far as racks allow. Nowhere do two replicas share a rack that had racks of their own, and where they do and need not, they part.
-/// What nodes hold that are not available stays where it is. Their `load` is what they hold beside `partitions`.
-pub fn balance(nodes: &[Candidate], partitions: &mut Vec<Share>) {
+/// Reassigns `partitions` in place until the replica counts and the preferred leader counts of the available brokers
+/// each differ by at most one, as far as rack constraints allow.
+///
+/// A partition never ends up on fewer racks than before, and replicas that share a rack are separated if another rack
+/// is available. Replicas on unavailable brokers are not moved. The `load` of each node must count only replicas that
+/// are not in `partitions`.
+pub fn balance(nodes: &[BrokerCandidate], partitions: &mut Vec<PartitionReplicas>) {
     let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (node.id, node)).collect();
-    let takers: Vec<_> = nodes.values().filter(|node| node.is_available).map(|node| node.id).collect();
-    let mut held: BTreeMap<_, BTreeSet<_>> = nodes.keys().map(|id| (*id, BTreeSet::new())).collect();
-    for (at, partition) in partitions.iter().enumerate() {
+    let available: Vec<_> = nodes.values().filter(|node| node.is_available).map(|node| node.id).collect();
+    let mut hosted: BTreeMap<_, BTreeSet<_>> = nodes.keys().map(|id| (*id, BTreeSet::new())).collect();
+    for (index, partition) in partitions.iter().enumerate() {
         for id in &partition.replicas {
-            held.entry(*id).or_default().insert((partition.bytes, at));
+            hosted.entry(*id).or_default().insert((partition.bytes, index));
         }
     }
-    let led = takers.iter().map(|id| (*id, nodes[id].load.leaders)).collect();
+    let leader_counts = available.iter().map(|id| (*id, nodes[id].load.leaders)).collect();
     let partitions_to_move = std::mem::take(partitions);
-    let mut balance =
-        Balance { nodes, takers, partitions: partitions_to_move, held, led, can_be_passed: BTreeMap::new() };
-    (0..balance.partitions.len()).for_each(|at| balance.part(at));
-    while balance.even_out() {}
-    (0..balance.partitions.len()).for_each(|at| balance.count_leader(at, true));
-    while balance.even_out_leaders() {}
+    let mut balance = Balancer {
+        nodes,
+        available,
+        partitions: partitions_to_move,
+        hosted,
+        leader_counts,
+        transferable: BTreeMap::new(),
+    };
+    (0..balance.partitions.len()).for_each(|index| balance.spread_across_racks(index));
+    while balance.move_one_replica() {}
+    (0..balance.partitions.len()).for_each(|index| balance.track_leader(index, true));
+    while balance.move_one_leader() {}
     *partitions = balance.partitions;
 }
 
-impl Balance<'_> {
+impl Balancer<'_> {
     fn load(&self, id: BrokerId) -> u64 {
-        let others = self.nodes.get(&id).map_or(0, |node| node.load.replicas);
-        others + self.held.get(&id).map_or(0, BTreeSet::len) as u64
+        let base_load = self.nodes.get(&id).map_or(0, |node| node.load.replicas);
+        base_load + self.hosted.get(&id).map_or(0, BTreeSet::len) as u64
     }
 
     fn rack(&self, id: BrokerId) -> Option<&str> {
         self.nodes.get(&id)?.rack.as_deref()
     }
 
-    /// Whether a node shares its rack with a replica, other than the one on `besides`.
-    fn shares_rack(&self, at: usize, id: BrokerId, besides: BrokerId) -> bool {
-        let mut others = self.partitions[at].replicas.iter().filter(|other| ![id, besides].contains(other));
+    /// Returns whether broker `id` is in the same rack as another replica of the partition, ignoring the replica on
+    /// `excluded`.
+    fn shares_rack(&self, index: usize, id: BrokerId, excluded: BrokerId) -> bool {
+        let mut other_replicas = self.partitions[index].replicas.iter().filter(|other| ![id, excluded].contains(other));
         let rack = self.rack(id);
-        rack.is_some() && others.any(|other| self.rack(*other) == rack)
+        rack.is_some() && other_replicas.any(|other| self.rack(*other) == rack)
     }
 
-    fn replace(&mut self, at: usize, from: BrokerId, to: BrokerId) {
-        let Share { replicas, bytes } = &mut self.partitions[at];
+    fn replace(&mut self, index: usize, from: BrokerId, to: BrokerId) {
+        let PartitionReplicas { replicas, bytes } = &mut self.partitions[index];
         replicas.iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
-        let entry = (*bytes, at);
-        self.held.entry(from).or_default().remove(&entry);
-        self.held.entry(to).or_default().insert(entry);
+        let entry = (*bytes, index);
+        self.hosted.entry(from).or_default().remove(&entry);
+        self.hosted.entry(to).or_default().insert(entry);
     }
 
-    /// Has replicas part that share a rack, where there is another one.
-    fn part(&mut self, at: usize) {
-        for from in self.partitions[at].replicas.clone().into_iter().rev() {
-            if !self.takers.contains(&from) || !self.shares_rack(at, from, from) {
+    /// Moves replicas of a partition that share a rack to the least loaded broker in another rack, if there is one.
+    fn spread_across_racks(&mut self, index: usize) {
+        for from in self.partitions[index].replicas.clone().into_iter().rev() {
+            if !self.available.contains(&from) || !self.shares_rack(index, from, from) {
                 continue;
             }
-            let is_free =
-                |id: &BrokerId| !self.partitions[at].replicas.contains(id) && !self.shares_rack(at, *id, from);
-            let to = self.takers.iter().copied().filter(is_free).min_by_key(|id| self.load(*id));
+            let is_eligible =
+                |id: &BrokerId| !self.partitions[index].replicas.contains(id) && !self.shares_rack(index, *id, from);
+            let to = self.available.iter().copied().filter(is_eligible).min_by_key(|id| self.load(*id));
             if let Some(to) = to {
-                self.replace(at, from, to);
+                self.replace(index, from, to);
             }
         }
     }
 
-    /// Moves one replica from a node to another that has at least two less. Whether there was any.
-    fn even_out(&mut self) -> bool {
-        let mut by_load: Vec<_> = self.takers.iter().map(|id| (self.load(*id), *id)).collect();
+    /// Moves one replica to a broker that has at least two fewer replicas than its current broker. Returns `false` if
+    /// no such move exists.
+    fn move_one_replica(&mut self) -> bool {
+        let mut by_load: Vec<_> = self.available.iter().map(|id| (self.load(*id), *id)).collect();
         by_load.sort_unstable();
-        for (most, from) in by_load.iter().rev() {
-            for (least, to) in by_load.iter().take_while(|(least, _)| least + 1 < *most) {
-                debug_assert!(least < most);
-                let may_move = |at: usize| {
-                    let shares = |id| self.shares_rack(at, id, *from);
-                    !self.partitions[at].replicas.contains(to) && (!shares(*to) || shares(*from))
+        for (from_load, from) in by_load.iter().rev() {
+            for (to_load, to) in by_load.iter().take_while(|(to_load, _)| to_load + 1 < *from_load) {
+                debug_assert!(to_load < from_load);
+                let may_move = |index: usize| {
+                    let shares = |id| self.shares_rack(index, id, *from);
+                    !self.partitions[index].replicas.contains(to) && (!shares(*to) || shares(*from))
                 };
-                let found = self.held[from].iter().map(|(_, at)| *at).find(|at| may_move(*at));
-                if let Some(at) = found {
-                    self.replace(at, *from, *to);
+                let candidate = self.hosted[from].iter().map(|(_, index)| *index).find(|index| may_move(*index));
+                if let Some(index) = candidate {
+                    self.replace(index, *from, *to);
                     return true;
                 }
             }
@@ -111,53 +125,55 @@ impl Balance<'_> {
         false
     }
 
-    /// A partition is led by its first replica, or no longer.
-    fn count_leader(&mut self, at: usize, is_led: bool) {
-        let Some((leader, others)) = self.partitions[at].replicas.split_first() else { return };
-        let Some(led) = self.led.get_mut(leader) else { return };
-        *led = if is_led { *led + 1 } else { *led - 1 };
-        for other in others {
-            let can_be_passed = self.can_be_passed.entry((*leader, *other)).or_default();
-            if is_led {
-                can_be_passed.insert(at)
+    /// Adds a partition to the leader bookkeeping of its preferred leader, or removes it if `is_added` is false.
+    fn track_leader(&mut self, index: usize, is_added: bool) {
+        let Some((leader, followers)) = self.partitions[index].replicas.split_first() else { return };
+        let Some(count) = self.leader_counts.get_mut(leader) else { return };
+        *count = if is_added { *count + 1 } else { *count - 1 };
+        for other in followers {
+            let transferable = self.transferable.entry((*leader, *other)).or_default();
+            if is_added {
+                transferable.insert(index)
             } else {
-                can_be_passed.remove(&at)
+                transferable.remove(&index)
             };
         }
     }
 
-    /// Another replica leads a partition.
-    fn pass(&mut self, at: usize, to: BrokerId) {
-        self.count_leader(at, false);
-        let replicas = &mut self.partitions[at].replicas;
-        let place = replicas.iter().position(|id| *id == to).unwrap_or(0);
-        replicas.swap(0, place);
-        self.count_leader(at, true);
+    /// Makes the replica on broker `to` the preferred leader of a partition.
+    fn set_preferred_leader(&mut self, index: usize, to: BrokerId) {
+        self.track_leader(index, false);
+        let replicas = &mut self.partitions[index].replicas;
+        let position = replicas.iter().position(|id| *id == to).unwrap_or(0);
+        replicas.swap(0, position);
+        self.track_leader(index, true);
     }
 
-    /// Has one partition less led by a node, and one more by another that leads at least two less: directly, or by way of others that lead
-    /// as many as before. Nothing is copied for it. Whether there was any.
-    fn even_out_leaders(&mut self) -> bool {
-        let mut by_count: Vec<_> = self.led.iter().map(|(id, led)| (*led, *id)).collect();
+    /// Shifts one preferred leadership to a broker that leads at least two fewer partitions, directly or through a
+    /// chain of brokers whose counts stay the same. Only reorders replicas, so no data is copied. Returns `false` if no
+    /// such shift exists.
+    fn move_one_leader(&mut self) -> bool {
+        let mut by_count: Vec<_> = self.leader_counts.iter().map(|(id, count)| (*count, *id)).collect();
         by_count.sort_unstable();
-        for (most, from) in by_count.into_iter().rev() {
-            // Whom the lead of which partition can be taken from, to pass it on.
+        for (from_count, from) in by_count.into_iter().rev() {
+            // This breadth-first search maps each broker it reaches to the broker and the partition whose leadership it
+            // would take over.
             let mut reached = BTreeMap::<_, Option<(BrokerId, usize)>>::from([(from, None)]);
-            let mut next = VecDeque::from([from]);
-            while let Some(id) = next.pop_front() {
-                if self.led[&id] + 1 < most {
+            let mut queue = VecDeque::from([from]);
+            while let Some(id) = queue.pop_front() {
+                if self.leader_counts[&id] + 1 < from_count {
                     let mut to = id;
-                    while let Some((giver, at)) = reached[&to] {
-                        self.pass(at, to);
-                        to = giver;
+                    while let Some((previous, index)) = reached[&to] {
+                        self.set_preferred_leader(index, to);
+                        to = previous;
                     }
                     return true;
                 }
-                for other in self.takers.iter().filter(|other| **other != id) {
-                    let first = self.can_be_passed.get(&(id, *other)).and_then(BTreeSet::first);
-                    if let Some(at) = first.filter(|_| !reached.contains_key(other)) {
-                        reached.insert(*other, Some((id, *at)));
-                        next.push_back(*other);
+                for other in self.available.iter().filter(|other| **other != id) {
+                    let first = self.transferable.get(&(id, *other)).and_then(BTreeSet::first);
+                    if let Some(index) = first.filter(|_| !reached.contains_key(other)) {
+                        reached.insert(*other, Some((id, *index)));
+                        queue.push_back(*other);
                     }
                 }
             }

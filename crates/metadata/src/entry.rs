@@ -1,4 +1,5 @@
-//! Entries: one decision as bytes, the value of one record of the metadata log.
+//! Encodes and decodes metadata log entries. An entry holds the metadata records of one controller operation and is
+//! stored as the value of one Kafka record in the metadata log.
 //!
 //! ```text
 //! 0        1              5                  8                 5 + length
@@ -9,52 +10,81 @@
 //!            numbers are big-endian; a length counts type, version and payload
 //! ```
 //!
-//! The metadata records of an entry were decided together and are applied together, or none of them. An entry may have
-//! none, and is the format alone: it has its place in the log and changes nothing else.
+//! The records of an entry are applied atomically. An empty entry consists of only the format byte: it occupies an
+//! offset and changes nothing else.
 //!
-//! In data directories of format 1 a record of the log is one metadata record with nothing before it. Its value begins
-//! with 0, the high byte of its type, and is read as an entry of its own.
+//! Data directories of format 1 store a single bare metadata record per value, without the format byte and length. Such
+//! a value starts with 0, the high byte of the record type, and is decoded as an entry with one record.
 
 use crate::record::{Record, RecordError};
 
-/// The version of this layout, the first byte of a value; another one is refused by name.
+/// The entry format version, stored as the first byte. Decoding fails for an unknown version.
 pub const FORMAT: u8 = 1;
-/// The first byte of a metadata record that has a value to itself.
-const LONE: u8 = 0;
-/// Bytes that a metadata record costs in an entry beside its own encoding.
+/// The first byte of a value that is a single bare metadata record.
+const BARE_RECORD_PREFIX: u8 = 0;
+/// The size in bytes of the length prefix before each record in an entry.
 pub const RECORD_OVERHEAD: usize = 4;
 
-/// Why bytes are not an entry that can be applied. Positions are bytes from the start.
+/// An error decoding a metadata log entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    #[error("a metadata entry has no bytes")]
+    /// The value has no bytes.
+    #[error("the metadata log entry is empty")]
     Empty,
-    #[error("metadata entry format {found} is not known here (known: {FORMAT}): it was written by a newer program")]
-    Format { found: u8 },
-    #[error("record {index} at byte {position} does not fit into the entry")]
-    Truncated { index: usize, position: usize },
-    #[error("record {index} at byte {position}: {source}")]
-    Record { index: usize, position: usize, source: RecordError },
+    /// The format byte is not supported.
+    #[error(
+        "unsupported metadata log entry format {found} (supported: {FORMAT}): the entry was written by a newer \
+         version of Chronik"
+    )]
+    Format {
+        /// The format version in the entry.
+        found: u8,
+    },
+    /// A record extends past the end of the entry.
+    #[error("metadata record {index} at byte {position} extends past the end of the log entry")]
+    Truncated {
+        /// The zero-based index of the record.
+        index: usize,
+        /// The byte position of the record in the entry.
+        position: usize,
+    },
+    /// A record cannot be decoded.
+    #[error("cannot decode metadata record {index} at byte {position} of the log entry: {source}")]
+    Record {
+        /// The zero-based index of the record.
+        index: usize,
+        /// The byte position of the record in the entry.
+        position: usize,
+        /// The decoding error.
+        source: RecordError,
+    },
 }
 
-/// Length in bytes of an entry with these metadata records.
+/// Returns the encoded size in bytes of an entry with these records.
 pub fn encoded_len(records: &[Record]) -> usize {
     1 + records.iter().map(|record| RECORD_OVERHEAD + record.encoded_len()).sum::<usize>()
 }
 
-/// Appends the entry of these metadata records.
+/// Encodes `records` as one entry and appends it to `out`.
 pub fn encode_into(records: &[Record], out: &mut Vec<u8>) {
     out.push(FORMAT);
-    records.iter().for_each(|record| put(record, out));
+    records.iter().for_each(|record| write_framed(record, out));
 }
 
-/// The metadata records of the entry that is exactly these bytes. Never panics; allocates in proportion to `value`.
+/// Decodes the records of an entry that spans all of `value`. Never panics, and allocates memory in proportion to the
+/// size of `value`.
+///
+/// # Errors
+///
+/// Returns [`EntryError`] if `value` is empty, has an unsupported format, is truncated, or contains a record that
+/// cannot be decoded.
 pub fn decode(value: &[u8]) -> Result<Vec<Record>, EntryError> {
     let mut rest = match value {
         [] => return Err(EntryError::Empty),
-        [LONE, ..] => {
-            let lone = Record::decode(value).map_err(|source| EntryError::Record { index: 0, position: 0, source })?;
-            return Ok(vec![lone]);
+        [BARE_RECORD_PREFIX, ..] => {
+            let record =
+                Record::decode(value).map_err(|source| EntryError::Record { index: 0, position: 0, source })?;
+            return Ok(vec![record]);
         }
         [FORMAT, rest @ ..] => rest,
         [found, ..] => return Err(EntryError::Format { found: *found }),
@@ -62,27 +92,27 @@ pub fn decode(value: &[u8]) -> Result<Vec<Record>, EntryError> {
     let mut records = Vec::new();
     while !rest.is_empty() {
         let (index, position) = (records.len(), value.len() - rest.len());
-        let (record, after) = take(rest).ok_or(EntryError::Truncated { index, position })?;
+        let (record, after) = split_framed(rest).ok_or(EntryError::Truncated { index, position })?;
         records.push(Record::decode(record).map_err(|source| EntryError::Record { index, position, source })?);
         rest = after;
     }
     Ok(records)
 }
 
-/// Whether a value is one metadata record by itself, as in data directories of format 1.
-pub fn is_lone_record(value: &[u8]) -> bool {
-    value.first() == Some(&LONE)
+/// Returns whether `value` is a single bare metadata record, as stored in data directories of format 1.
+pub fn is_bare_record(value: &[u8]) -> bool {
+    value.first() == Some(&BARE_RECORD_PREFIX)
 }
 
-/// Appends a metadata record behind its length.
-pub(crate) fn put(record: &Record, out: &mut Vec<u8>) {
-    let length = u32::try_from(record.encoded_len()).expect("a record is bounded by the limit of a decision");
+/// Appends a metadata record with its length prefix to `out`.
+pub(crate) fn write_framed(record: &Record, out: &mut Vec<u8>) {
+    let length = u32::try_from(record.encoded_len()).expect("the entry size limit keeps a metadata record below 4 GiB");
     out.extend_from_slice(&length.to_be_bytes());
     record.encode_into(out);
 }
 
-/// The bytes of the metadata record at the front, and what follows them; `None` when the length says more than is there.
-pub(crate) fn take(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+/// Splits `bytes` into the first length-prefixed record and the remainder. Returns `None` if the record is truncated.
+pub(crate) fn split_framed(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.split_at_checked(u32::from_be_bytes(*length) as usize)
 }

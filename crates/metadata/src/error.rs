@@ -1,27 +1,43 @@
-//! One error enum per operation, each with a total map to Kafka's error codes. Nothing here is retriable by itself.
+//! The errors of controller operations. There is one enum per operation, and most map to Kafka error codes through a
+//! `code` method.
+
+mod membership;
+mod security;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::InvalidTopicName;
 use serde::{Deserialize, Serialize};
 
+pub use self::membership::{
+    ActivateError, HeartbeatError, JoinQuorumError, RegisterBrokerError, UnregisterBrokerError,
+};
+pub use self::security::{AclError, AlterQuotasError, AlterScramError, DelegationTokenError};
 use crate::placement::PlacementError;
 
-/// A cap of [`crate::request::Limits`] would be passed.
+/// A request would exceed one of the [`Limits`](crate::request::Limits) on the size of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum LimitError {
-    #[error("the cluster may hold at most {0} topics")]
+    /// The cluster would have more than this many topics.
+    #[error("the cluster has reached its limit of {0} topics")]
     Topics(u64),
-    #[error("a topic may have at most {0} partitions")]
+    /// A topic would have more than this many partitions.
+    #[error("the request would exceed the limit of {0} partitions per topic")]
     PartitionsPerTopic(u32),
-    #[error("the cluster may hold at most {0} partitions")]
+    /// The cluster would have more than this many partitions.
+    #[error("the request would exceed the cluster's limit of {0} partitions")]
     Partitions(u64),
-    #[error("the configs of one resource may take at most {0} bytes")]
+    /// The configs of one resource would take more than this many bytes.
+    #[error("the config keys and values would exceed the limit of {0} bytes per resource")]
     ConfigBytes(usize),
-    #[error("the changes of one request may take at most {0} bytes; split the request")]
+    /// The metadata records of one request would take more than this many bytes.
+    #[error(
+        "the metadata changes would exceed the limit of {0} bytes per request; split the request into smaller ones"
+    )]
     EntryBytes(usize),
 }
 
 impl LimitError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             LimitError::ConfigBytes(_) => ErrorCode::InvalidConfig,
@@ -30,99 +46,175 @@ impl LimitError {
     }
 }
 
-/// An assignment of replicas given by hand that cannot be used.
+/// An invalid manual replica assignment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AssignmentError {
-    #[error("the partitions of a manual assignment must be numbered {first} to {last} without gaps")]
-    Gaps { first: i32, last: i32 },
-    #[error("the manual assignment of partition {0} names no replicas")]
+    /// The partition indexes have gaps or duplicates.
+    #[error("the partitions in a manual replica assignment must be numbered consecutively from {first} to {last}")]
+    #[serde(rename = "Gaps")]
+    NotConsecutive {
+        /// The expected first partition index.
+        first: i32,
+        /// The expected last partition index.
+        last: i32,
+    },
+    /// The replica list of this partition is empty.
+    #[error("the manual replica assignment for partition {0} is empty")]
     NoReplicas(i32),
-    #[error("the manual assignment of partition {partition} names broker {broker} twice")]
-    Twice { partition: i32, broker: i32 },
-    #[error("the manual assignment of partition {partition} names broker {broker}, which is not registered")]
-    UnknownBroker { partition: i32, broker: i32 },
-    #[error("the manual assignment of partition {partition} has {found} replicas where {expected} are expected")]
-    Uneven { partition: i32, found: usize, expected: usize },
-    #[error("all brokers of the manual assignment of partition {0} are fenced")]
+    /// A broker appears more than once in a replica list.
+    #[error("the manual replica assignment for partition {partition} includes broker {broker} more than once")]
+    #[serde(rename = "Twice")]
+    DuplicateBroker {
+        /// The partition index.
+        partition: i32,
+        /// The ID of the repeated broker.
+        broker: i32,
+    },
+    /// A replica list includes a broker that is not registered.
+    #[error(
+        "the manual replica assignment for partition {partition} includes broker {broker}, which is not registered"
+    )]
+    UnknownBroker {
+        /// The partition index.
+        partition: i32,
+        /// The unknown broker ID.
+        broker: i32,
+    },
+    /// A partition has a different number of replicas than the topic's first partition.
+    #[error(
+        "the manual replica assignment for partition {partition} has {found} replicas, but the topic's other \
+         partitions have {expected}"
+    )]
+    #[serde(rename = "Uneven")]
+    ReplicaCountMismatch {
+        /// The partition index.
+        partition: i32,
+        /// The number of replicas assigned to the partition.
+        found: usize,
+        /// The replication factor of the topic.
+        expected: usize,
+    },
+    /// All brokers assigned to this partition are fenced.
+    #[error("all brokers in the manual replica assignment for partition {0} are fenced; at least one must be online")]
     AllFenced(i32),
-    #[error("{assignments} assignments were given for {partitions} new partitions")]
-    Count { assignments: usize, partitions: i32 },
+    /// The number of assignments differs from the number of new partitions.
+    #[error("the request adds {partitions} partitions but specifies {assignments} replica assignments")]
+    #[serde(rename = "Count")]
+    PartitionCountMismatch {
+        /// The number of assignments in the request.
+        assignments: usize,
+        /// The number of partitions to add.
+        partitions: i32,
+    },
 }
 
 impl AssignmentError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         ErrorCode::InvalidReplicaAssignment
     }
 }
 
-/// Why one topic was not created.
+/// An error creating one topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum CreateTopicError {
-    #[error("the topic name is invalid: {0}")]
+    /// The name is not a legal topic name.
+    #[error("invalid topic name: {0}")]
     Name(#[from] InvalidTopicName),
-    #[error("the topic '{0}' is internal and is not made by request")]
+    /// The name is reserved for an internal topic.
+    #[error("cannot create topic '{0}': the name is reserved for an internal topic")]
     Internal(String),
-    #[error("a topic named '{0}' already exists")]
+    /// The named topic already has the requested name or ID.
+    #[error("topic '{0}' already exists")]
     Exists(String),
+    /// The name differs from that of an existing topic only in `.` and `_`.
     #[error(
-        "the topic '{name}' collides with the existing topic '{existing}': names may not differ only in '.' and '_'"
+        "topic '{name}' collides with existing topic '{existing}': topic names must not differ only in '.' and '_'"
     )]
-    Collision { name: String, existing: String },
-    #[error("the topic '{0}' was deleted; what is left of it is about to go")]
+    Collision {
+        /// The requested name.
+        name: String,
+        /// The name of the existing topic.
+        existing: String,
+    },
+    /// The requested topic ID belongs to a deleted topic.
+    #[error(
+        "cannot recreate topic '{0}' with its old topic ID: the topic was deleted and its remaining data will be \
+         removed"
+    )]
     Deleted(String),
-    #[error("the topic '{0}' appears more than once in the request")]
+    /// The topic appears more than once in the request.
+    #[error("topic '{0}' appears more than once in the request")]
     Duplicate(String),
-    #[error("the number of partitions must be positive, or -1 for the default; it is {0}")]
+    /// The partition count is neither positive nor -1.
+    #[error("invalid number of partitions {0}: it must be positive, or -1 for the default")]
     Partitions(i32),
-    #[error("the replication factor must be positive, or -1 for the default; it is {0}")]
+    /// The replication factor is neither positive nor -1.
+    #[error("invalid replication factor {0}: it must be positive, or -1 for the default")]
     ReplicationFactor(i16),
-    #[error("with a manual assignment the number of partitions and the replication factor must be -1")]
-    AssignmentAndNumbers,
+    /// The request has both a manual assignment and a partition count or replication factor.
+    #[error(
+        "the number of partitions and the replication factor must be -1 if a manual replica assignment is specified"
+    )]
+    #[serde(rename = "AssignmentAndNumbers")]
+    AssignmentWithCounts,
+    /// The manual replica assignment is invalid.
     #[error("{0}")]
     Assignment(#[from] AssignmentError),
+    /// Too few brokers are available for the replicas.
     #[error("{0}")]
     Placement(#[from] PlacementError),
-    #[error("the config '{0}' is given twice")]
-    ConfigTwice(String),
+    /// This config key appears more than once.
+    #[error("config '{0}' is specified more than once")]
+    #[serde(rename = "ConfigTwice")]
+    DuplicateConfig(String),
+    /// The topic would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl CreateTopicError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             CreateTopicError::Name(_) | CreateTopicError::Collision { .. } => ErrorCode::InvalidTopicException,
             CreateTopicError::Internal(_) => ErrorCode::TopicAuthorizationFailed,
             CreateTopicError::Exists(_) => ErrorCode::TopicAlreadyExists,
-            CreateTopicError::Duplicate(_) | CreateTopicError::Deleted(_) | CreateTopicError::AssignmentAndNumbers => {
+            CreateTopicError::Duplicate(_) | CreateTopicError::Deleted(_) | CreateTopicError::AssignmentWithCounts => {
                 ErrorCode::InvalidRequest
             }
             CreateTopicError::Partitions(_) => ErrorCode::InvalidPartitions,
             CreateTopicError::ReplicationFactor(_) => ErrorCode::InvalidReplicationFactor,
             CreateTopicError::Assignment(e) => e.code(),
             CreateTopicError::Placement(e) => e.code(),
-            CreateTopicError::ConfigTwice(_) => ErrorCode::InvalidConfig,
+            CreateTopicError::DuplicateConfig(_) => ErrorCode::InvalidConfig,
             CreateTopicError::Limit(e) => e.code(),
         }
     }
 }
 
-/// Why one topic was not deleted.
+/// An error deleting one topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum DeleteTopicError {
-    #[error("the topic '{0}' does not exist")]
+    /// No topic has this name.
+    #[error("topic '{0}' does not exist")]
     UnknownName(String),
-    #[error("no topic has the id {0}")]
+    /// No topic has this ID.
+    #[error("topic ID {0} does not exist")]
     UnknownId(uuid::Uuid),
-    #[error("the topic '{0}' is internal and is not deleted by request")]
+    /// The topic is internal.
+    #[error("cannot delete topic '{0}': it is an internal topic")]
     Internal(String),
+    /// The topic appears more than once in the request, by name or by ID.
     #[error("the same topic appears more than once in the request")]
     Duplicate,
+    /// The request would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl DeleteTopicError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             DeleteTopicError::UnknownName(_) => ErrorCode::UnknownTopicOrPartition,
@@ -134,29 +226,43 @@ impl DeleteTopicError {
     }
 }
 
-/// Why a topic got no new partitions.
+/// An error adding partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum CreatePartitionsError {
-    #[error("the topic '{0}' does not exist")]
+    /// No topic has this name.
+    #[error("topic '{0}' does not exist")]
     UnknownTopic(String),
-    #[error("the topic '{0}' appears more than once in the request")]
+    /// The topic appears more than once in the request.
+    #[error("topic '{0}' appears more than once in the request")]
     Duplicate(String),
-    #[error("the topic has {current} partitions; {asked} would not be more")]
-    NotMore { current: i32, asked: i32 },
+    /// The requested partition count is not greater than the current one.
+    #[error("the requested partition count {requested} must be greater than the topic's current count of {current}")]
+    #[serde(rename = "NotMore")]
+    NotIncreased {
+        /// The current number of partitions.
+        current: i32,
+        /// The requested total number of partitions.
+        #[serde(rename = "asked")]
+        requested: i32,
+    },
+    /// The manual replica assignment is invalid.
     #[error("{0}")]
     Assignment(#[from] AssignmentError),
+    /// Too few brokers are available for the replicas.
     #[error("{0}")]
     Placement(#[from] PlacementError),
+    /// The new partitions would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl CreatePartitionsError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             CreatePartitionsError::UnknownTopic(_) => ErrorCode::UnknownTopicOrPartition,
             CreatePartitionsError::Duplicate(_) => ErrorCode::InvalidRequest,
-            CreatePartitionsError::NotMore { .. } => ErrorCode::InvalidPartitions,
+            CreatePartitionsError::NotIncreased { .. } => ErrorCode::InvalidPartitions,
             CreatePartitionsError::Assignment(e) => e.code(),
             CreatePartitionsError::Placement(e) => e.code(),
             CreatePartitionsError::Limit(e) => e.code(),
@@ -164,27 +270,35 @@ impl CreatePartitionsError {
     }
 }
 
-/// Why the configs of one resource stayed as they are.
+/// An error changing the configs of one resource.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum SetConfigsError {
-    #[error("the topic '{0}' does not exist")]
+    /// No topic has this name.
+    #[error("topic '{0}' does not exist")]
     UnknownTopic(String),
-    #[error("'{0}' is not the id of a registered broker")]
+    /// No registered broker has this ID.
+    #[error("broker '{0}' is not registered")]
     UnknownBroker(String),
+    /// The resource appears more than once in the request.
     #[error("the resource appears more than once in the request")]
     DuplicateResource,
-    #[error("the config '{0}' is given twice")]
+    /// This config key appears more than once.
+    #[error("config '{0}' is specified more than once")]
     DuplicateKey(String),
-    #[error("{0} resources of the kind have settings, which is the limit")]
-    Resources(u64),
+    /// The limit on groups or client metrics subscriptions with configs is reached.
+    #[error("the cluster has reached its limit of {0} resources of this type with dynamic configs")]
+    #[serde(rename = "Resources")]
+    TooManyResources(u64),
+    /// The change would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl SetConfigsError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            SetConfigsError::Resources(_) => ErrorCode::PolicyViolation,
+            SetConfigsError::TooManyResources(_) => ErrorCode::PolicyViolation,
             SetConfigsError::UnknownTopic(_) => ErrorCode::UnknownTopicOrPartition,
             SetConfigsError::UnknownBroker(_)
             | SetConfigsError::DuplicateResource
@@ -194,113 +308,61 @@ impl SetConfigsError {
     }
 }
 
-/// Why a node did not become the controller of this log.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum ActivateError {
-    #[error("the metadata belongs to cluster {found}, not to cluster {asked}")]
-    OtherCluster { found: String, asked: String },
-    #[error("the metadata has feature level {found}; this program knows levels up to {known}")]
-    NewerFeatureLevel { found: u32, known: u32 },
-}
-
-impl ActivateError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            ActivateError::OtherCluster { .. } => ErrorCode::InconsistentClusterId,
-            ActivateError::NewerFeatureLevel { .. } => ErrorCode::InvalidRequest,
-        }
-    }
-}
-
-/// Why a broker was not registered.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum RegisterBrokerError {
-    #[error("{0} is not a broker id")]
-    Id(i32),
-    #[error("{0} is not a port")]
-    Port(u32),
-    /// May be tried again: a dead process is forgotten once its session has ended.
-    #[error("another process is registered as broker {0}")]
-    Duplicate(i32),
-    #[error("node {0} was removed from the cluster")]
-    Removed(i32),
-    #[error("{0}")]
-    Limit(#[from] LimitError),
-}
-
-impl RegisterBrokerError {
-    /// Whether it may go by itself.
-    pub fn may_be_tried_again(&self) -> bool {
-        matches!(self, RegisterBrokerError::Duplicate(_))
-    }
-
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            RegisterBrokerError::Id(_) | RegisterBrokerError::Port(_) => ErrorCode::InvalidRequest,
-            RegisterBrokerError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
-            RegisterBrokerError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
-            RegisterBrokerError::Limit(e) => e.code(),
-        }
-    }
-}
-
-/// Why a node does not keep the metadata log with others. All may be tried again.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum JoinQuorumError {
-    #[error("the node kept its metadata alone so far, and begins to share it")]
-    Beginning,
-    #[error("node {0} is there already, with another data directory: give this one another node.id")]
-    Duplicate(i32),
-    #[error("the data directory belongs to node {found}, not to node {asked}")]
-    OtherNode { found: i32, asked: i32 },
-    #[error("what node {0} had before on another disk is given up first")]
-    Replacing(i32),
-    #[error("node {0} was removed from the cluster")]
-    Removed(i32),
-}
-
-impl JoinQuorumError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            JoinQuorumError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
-            JoinQuorumError::OtherNode { .. } => ErrorCode::InvalidRequest,
-            JoinQuorumError::Beginning | JoinQuorumError::Replacing(_) => ErrorCode::RequestTimedOut,
-            JoinQuorumError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
-        }
-    }
-}
-
-/// Why a partition has the leader that it had, or none.
+/// The reason why a requested leader election did not change the leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ElectLeaderError {
-    #[error("no election is needed")]
+    /// The preferred replica is already the leader or, for an unclean election, the partition has a leader.
+    #[error("leader election is not needed for this partition")]
     NotNeeded,
-    #[error("no broker that may lead is there")]
+    /// No replica can be elected.
+    #[error("no eligible replica is available to become the leader")]
     NotAvailable,
-    #[error("too many partitions need an election at once")]
+    /// The election does not fit into the log entry for this request.
+    #[error("too many partitions need a leader election for one request; retry to elect the rest")]
     TooMany,
 }
 
-/// Why the replicas of a partition stay as they are.
+/// An error starting or canceling the reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ReassignmentError {
-    #[error("there is no topic {0:?}")]
+    /// No topic has this name.
+    #[error("topic {0:?} does not exist")]
     UnknownTopic(String),
-    #[error("there is no partition {0}")]
+    /// The topic has no partition with this index.
+    #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
+    /// The target replica list is invalid.
     #[error(transparent)]
     Assignment(#[from] AssignmentError),
-    #[error("the replication factor would change from {current} to {asked}")]
-    ReplicationFactor { current: usize, asked: usize },
+    /// The reassignment changes the replication factor, and the request does not allow that.
+    #[error(
+        "the reassignment would change the replication factor from {current} to {requested}, which the request does \
+         not allow"
+    )]
+    ReplicationFactor {
+        /// The current replication factor, or the target of the reassignment in progress.
+        current: usize,
+        /// The number of replicas in the request.
+        #[serde(rename = "asked")]
+        requested: usize,
+    },
+    /// There is no reassignment to cancel.
     #[error("no partition reassignment is in progress")]
     NotInProgress,
-    #[error("only {0:?} have all records, which the reassignment under way brings: they must stay")]
-    OnlyAdded(Vec<i32>),
+    /// The change would drop these replicas, which are the only ones with all committed records.
+    #[error(
+        "the change would lose data: only brokers {0:?}, which the reassignment in progress is adding, have all \
+         committed records; keep at least one of them"
+    )]
+    #[serde(rename = "OnlyAdded")]
+    WouldLoseData(Vec<i32>),
+    /// The request would exceed a metadata limit.
     #[error(transparent)]
     Limit(#[from] LimitError),
 }
 
 impl ReassignmentError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             ReassignmentError::UnknownTopic(_) | ReassignmentError::UnknownPartition(_) => {
@@ -309,52 +371,68 @@ impl ReassignmentError {
             ReassignmentError::Assignment(e) => e.code(),
             ReassignmentError::ReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor,
             ReassignmentError::NotInProgress => ErrorCode::NoReassignmentInProgress,
-            ReassignmentError::OnlyAdded(_) => ErrorCode::InvalidReplicaAssignment,
+            ReassignmentError::WouldLoseData(_) => ErrorCode::InvalidReplicaAssignment,
             ReassignmentError::Limit(e) => e.code(),
         }
     }
 }
 
-/// Why a heartbeat counts for nothing.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum HeartbeatError {
-    #[error("broker {0} is not registered")]
-    UnknownBroker(i32),
-    #[error("broker {broker} has epoch {current}, not {asked}")]
-    StaleBrokerEpoch { broker: i32, current: i64, asked: i64 },
-}
-
-impl HeartbeatError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            HeartbeatError::UnknownBroker(_) => ErrorCode::BrokerIdNotRegistered,
-            HeartbeatError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
-        }
-    }
-}
-
-/// Why the ISR of a partition stayed as it is.
+/// The reason why the controller rejected an ISR change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AlterPartitionError {
-    #[error("broker {broker} is not registered under epoch {asked}")]
-    StaleBrokerEpoch { broker: i32, asked: i64 },
-    #[error("no topic has the id {0}")]
+    /// The sender is not registered with the given broker epoch.
+    #[error("broker {broker} is not registered with broker epoch {requested}")]
+    StaleBrokerEpoch {
+        /// The sender's broker ID.
+        broker: i32,
+        /// The broker epoch in the request.
+        #[serde(rename = "asked")]
+        requested: i64,
+    },
+    /// No topic has this ID.
+    #[error("topic ID {0} does not exist")]
     UnknownTopic(uuid::Uuid),
+    /// The topic has no partition with this index.
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
-    #[error("the leader epoch is {current}, not {asked}")]
-    LeaderEpoch { current: i32, asked: i32 },
-    #[error("the partition epoch is {current}, not {asked}")]
-    PartitionEpoch { current: i32, asked: i32 },
-    #[error("an ISR has the leader, which asks for it, and other replicas, each once")]
-    Members,
-    #[error("broker {0} is fenced or leaving, or was registered anew since it fetched")]
+    /// The leader epoch does not match.
+    #[error("the ISR change has leader epoch {requested}, but the current leader epoch is {current}")]
+    LeaderEpoch {
+        /// The current leader epoch.
+        current: i32,
+        /// The leader epoch in the request.
+        #[serde(rename = "asked")]
+        requested: i32,
+    },
+    /// The partition epoch does not match.
+    #[error("the ISR change has partition epoch {requested}, but the current partition epoch is {current}")]
+    PartitionEpoch {
+        /// The current partition epoch.
+        current: i32,
+        /// The partition epoch in the request.
+        #[serde(rename = "asked")]
+        requested: i32,
+    },
+    /// The sender is not the leader, or the new ISR omits the leader, has duplicates or includes a non-replica.
+    #[error(
+        "invalid ISR change: the sender must be the partition leader, and the new ISR must include it and contain \
+         only distinct replicas of the partition"
+    )]
+    #[serde(rename = "Members")]
+    InvalidIsr,
+    /// This broker is fenced, is about to be fenced, or has a different broker epoch.
+    #[error(
+        "broker {0} is not eligible for the ISR: it is fenced, is about to be fenced, or has re-registered since its \
+         last fetch"
+    )]
     Ineligible(i32),
+    /// The change would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl AlterPartitionError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             AlterPartitionError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
@@ -362,86 +440,86 @@ impl AlterPartitionError {
             AlterPartitionError::UnknownPartition(_) => ErrorCode::UnknownTopicOrPartition,
             AlterPartitionError::LeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             AlterPartitionError::PartitionEpoch { .. } => ErrorCode::InvalidUpdateVersion,
-            AlterPartitionError::Members => ErrorCode::InvalidRequest,
+            AlterPartitionError::InvalidIsr => ErrorCode::InvalidRequest,
             AlterPartitionError::Ineligible(_) => ErrorCode::IneligibleReplica,
             AlterPartitionError::Limit(e) => e.code(),
         }
     }
 }
 
-/// Why a broker was not unregistered.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum UnregisterBrokerError {
-    #[error("broker {0} is not registered")]
-    Unknown(i32),
-    #[error("broker {broker} still holds {replicas} replicas: have others hold them first, or give their topics fewer")]
-    HoldsReplicas { broker: i32, replicas: u64 },
-    #[error("broker {0} is the controller: stop it, and another one takes over")]
-    Controller(i32),
-    /// May be tried again: a stopped one is known to be gone once its session has ended.
-    #[error("broker {0} is up: stop it first")]
-    Lives(i32),
-    #[error("of the {voters} voters that would be left only {up} are up: start the others first")]
-    NoMajority { up: usize, voters: usize },
-    #[error("{0}")]
-    Limit(#[from] LimitError),
-}
-
-impl UnregisterBrokerError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            UnregisterBrokerError::Unknown(_) => ErrorCode::BrokerIdNotRegistered,
-            UnregisterBrokerError::HoldsReplicas { .. }
-            | UnregisterBrokerError::Controller(_)
-            | UnregisterBrokerError::Lives(_)
-            | UnregisterBrokerError::NoMajority { .. } => ErrorCode::InvalidRequest,
-            UnregisterBrokerError::Limit(e) => e.code(),
-        }
-    }
-}
-
-/// Why a broker got no producer ids.
+/// An error allocating a block of producer IDs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AllocateProducerIdsError {
+    /// No registered broker has this ID.
     #[error("broker {0} is not registered")]
     UnknownBroker(i32),
-    #[error("broker {broker} has epoch {current}, not {asked}")]
-    StaleBrokerEpoch { broker: i32, current: i64, asked: i64 },
-    #[error("{0} producer ids cannot be given out at once")]
-    Count(i32),
-    #[error("all producer ids are given out")]
+    /// The broker epoch does not match the current registration.
+    #[error(
+        "the producer ID request has broker epoch {requested}, but broker {broker} is registered with epoch {current}"
+    )]
+    StaleBrokerEpoch {
+        /// The broker ID.
+        broker: i32,
+        /// The epoch of the current registration.
+        current: i64,
+        /// The epoch in the request.
+        #[serde(rename = "asked")]
+        requested: i64,
+    },
+    /// The requested block size is not positive.
+    #[error("invalid producer ID block size {0}: it must be positive")]
+    #[serde(rename = "Count")]
+    InvalidCount(i32),
+    /// The block would exceed the range of producer IDs.
+    #[error("all producer IDs have been allocated")]
     Exhausted,
+    /// The allocation would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl AllocateProducerIdsError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             AllocateProducerIdsError::UnknownBroker(_) => ErrorCode::BrokerIdNotRegistered,
             AllocateProducerIdsError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
-            AllocateProducerIdsError::Count(_) | AllocateProducerIdsError::Exhausted => ErrorCode::InvalidRequest,
+            AllocateProducerIdsError::InvalidCount(_) | AllocateProducerIdsError::Exhausted => {
+                ErrorCode::InvalidRequest
+            }
             AllocateProducerIdsError::Limit(e) => e.code(),
         }
     }
 }
 
-/// Why a partition's log start offset stayed where it is.
+/// An error advancing the log start offset of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ChangeLogStartError {
-    #[error("no topic has the id {0}")]
+    /// No topic has this ID.
+    #[error("topic ID {0} does not exist")]
     UnknownTopic(uuid::Uuid),
+    /// The topic has no partition with this index.
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
-    #[error("{0} is not an offset")]
+    /// The requested offset is negative.
+    #[error("invalid log start offset {0}: it must not be negative")]
     Offset(i64),
-    #[error("leader epoch {asked} is not the current one, {current}")]
-    LeaderEpoch { current: i32, asked: i32 },
+    /// The leader epoch does not match.
+    #[error("the log start offset change has leader epoch {requested}, but the current leader epoch is {current}")]
+    LeaderEpoch {
+        /// The current leader epoch.
+        current: i32,
+        /// The leader epoch in the request.
+        #[serde(rename = "asked")]
+        requested: i32,
+    },
+    /// The change would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl ChangeLogStartError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             ChangeLogStartError::UnknownTopic(_) => ErrorCode::UnknownTopicId,
@@ -453,204 +531,99 @@ impl ChangeLogStartError {
     }
 }
 
-/// Why a group or its offsets were not stored.
+/// An error storing or removing a group or its committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum GroupError {
-    #[error("there are {0} groups, which is the limit")]
-    Groups(u64),
-    #[error("there are {0} committed offsets, which is the limit")]
-    CommittedOffsets(u64),
-    #[error("another broker coordinates the group, or did meanwhile")]
+    /// The cluster would have more than this many groups.
+    #[error("the cluster has reached its limit of {0} groups")]
+    #[serde(rename = "Groups")]
+    TooManyGroups(u64),
+    /// The cluster would have more than this many committed offsets.
+    #[error("the commit would exceed the cluster's limit of {0} committed offsets")]
+    #[serde(rename = "CommittedOffsets")]
+    TooManyOffsets(u64),
+    /// The sender is not the coordinator, or another broker may have been since the sender loaded the group.
+    #[error("this broker is not the group's coordinator, or the coordinator changed while the request was in flight")]
     NotCoordinator,
+    /// The change would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl GroupError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            GroupError::Groups(_) | GroupError::CommittedOffsets(_) => ErrorCode::PolicyViolation,
+            GroupError::TooManyGroups(_) | GroupError::TooManyOffsets(_) => ErrorCode::PolicyViolation,
             GroupError::NotCoordinator => ErrorCode::NotCoordinator,
             GroupError::Limit(e) => e.code(),
         }
     }
 }
 
-/// Why a client quota was not altered. The texts are those of Kafka's controller.
+/// The reason why a feature cannot be set to a level. The messages follow those of Kafka's controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum AlterQuotasError {
-    #[error("Invalid empty client quota entity")]
-    EmptyEntity,
-    #[error("Unhandled client quota entity type: {0}")]
-    UnknownEntityType(String),
-    #[error("Empty {0} not supported")]
-    EmptyName(String),
-    #[error("Invalid quota entity combination, IP entity should not be combined with User or ClientId")]
-    Combination,
-    #[error("{0} is not a valid IP or resolvable host.")]
-    NotAnAddress(String),
-    #[error("Invalid configuration key {0}")]
-    UnknownKey(String),
-    #[error("Quota {0} must be greater than 0")]
-    NotPositive(String),
-    #[error("Proposed value for {0} is too large")]
-    TooLarge(String),
-    #[error("{0} cannot be a fractional value.")]
-    Fractional(String),
-    #[error("there are quotas for {0} entities, which is the limit")]
-    Entities(u64),
-    #[error("{0}")]
-    Limit(#[from] LimitError),
-}
-
-impl AlterQuotasError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            AlterQuotasError::Entities(_) => ErrorCode::PolicyViolation,
-            AlterQuotasError::Limit(e) => e.code(),
-            _ => ErrorCode::InvalidRequest,
-        }
-    }
-}
-
-/// Why a user's passwords stay as they are. The texts are those of Kafka's controller.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum AlterScramError {
-    #[error("Username must not be empty")]
-    NoName,
-    #[error("Unknown SCRAM mechanism")]
-    UnknownMechanism,
-    #[error("A user credential cannot be altered twice in the same request")]
-    Twice,
-    #[error("Attempt to delete a user credential that does not exist")]
-    NotFound,
-    #[error("Too few iterations")]
-    TooFewIterations,
-    #[error("Too many iterations")]
-    TooManyIterations,
-    #[error("the credential is not one of this mechanism")]
-    Malformed,
-    #[error("there are passwords of {0} users, which is the limit")]
-    Users(u64),
-    #[error("{0}")]
-    Limit(#[from] LimitError),
-}
-
-impl AlterScramError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            AlterScramError::UnknownMechanism => ErrorCode::UnsupportedSaslMechanism,
-            AlterScramError::Twice => ErrorCode::DuplicateResource,
-            AlterScramError::NotFound => ErrorCode::ResourceNotFound,
-            AlterScramError::Users(_) => ErrorCode::PolicyViolation,
-            AlterScramError::Limit(e) => e.code(),
-            _ => ErrorCode::UnacceptableCredential,
-        }
-    }
-}
-
-/// Why a delegation token is not made, or stays as it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum DelegationTokenError {
-    #[error("there is no such delegation token")]
-    NotFound,
-    #[error("the delegation token is for others to renew and expire")]
-    OwnerMismatch,
-    #[error("the delegation token has expired")]
-    Expired,
-    #[error("the delegation token names too many principals, or has no credential")]
-    Malformed,
-    #[error("there are as many delegation tokens as there may be")]
-    TooMany,
-}
-
-impl DelegationTokenError {
-    pub fn code(self) -> ErrorCode {
-        match self {
-            DelegationTokenError::NotFound => ErrorCode::DelegationTokenNotFound,
-            DelegationTokenError::OwnerMismatch => ErrorCode::DelegationTokenOwnerMismatch,
-            DelegationTokenError::Expired => ErrorCode::DelegationTokenExpired,
-            DelegationTokenError::Malformed => ErrorCode::InvalidRequest,
-            DelegationTokenError::TooMany => ErrorCode::PolicyViolation,
-        }
-    }
-}
-
-/// Why an ACL was not made, or none were deleted by a filter. The texts are those of Kafka's, where it has any.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum AclError {
-    #[error("Invalid {field} {value}")]
-    Invalid { field: String, value: String },
-    #[error("Invalid empty resource name")]
-    EmptyName,
-    #[error("The only valid name for the CLUSTER resource is kafka-cluster")]
-    ClusterName,
-    #[error(
-        "Could not parse principal from `{0}` (no colon is present separating the principal type from the principal name)"
-    )]
-    Principal(String),
-    #[error("Could not parse principal from `{0}` (its type or its name is empty)")]
-    EmptyPrincipal(String),
-    #[error("The resource name, the principal and the host may have no control characters")]
-    ControlCharacter,
-    #[error("Unknown patternFilter.")]
-    UnknownPattern,
-    #[error("Unknown entryFilter.")]
-    UnknownEntry,
-    #[error("there are {0} ACLs, which is the limit")]
-    Acls(usize),
-    #[error("Cannot remove more than {0} acls in a single delete operation.")]
-    Deleted(usize),
-    #[error("Unable to perform excessively large batch operation.")]
-    TooManyFilters,
-    #[error("{0}")]
-    Limit(#[from] LimitError),
-}
-
-impl AclError {
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            AclError::Acls(_) | AclError::TooManyFilters => ErrorCode::PolicyViolation,
-            AclError::Limit(e) => e.code(),
-            _ => ErrorCode::InvalidRequest,
-        }
-    }
-}
-
-/// Why a feature cannot go to a level. The texts are those of Kafka's controller.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum FeatureRefusal {
+pub enum FeatureUpdateError {
+    /// The upgrade type is unknown.
     #[error("The controller does not support the given upgrade type.")]
     UnknownUpgradeType,
+    /// The level is negative.
     #[error("A feature version cannot be less than 0.")]
     Negative,
+    /// The request sets this unknown feature to level 0.
     #[error("Feature {0} not found.")]
     NotFound(String),
+    /// The request enables an unknown feature.
     #[error("Local controller {controller} does not support this feature.")]
-    NotSupported { controller: i32 },
+    NotSupported {
+        /// The node ID of the active controller.
+        controller: i32,
+    },
+    /// The level is outside the supported range.
     #[error("Local controller {controller} only supports versions {min}-{max}")]
-    OutOfRange { controller: i32, min: i16, max: i16 },
+    OutOfRange {
+        /// The node ID of the active controller.
+        controller: i32,
+        /// The lowest supported level.
+        min: i16,
+        /// The highest supported level.
+        max: i16,
+    },
+    /// The level is lower than the current one, but the upgrade type is not a downgrade.
     #[error(
         "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade."
     )]
     DowngradeNotAllowed,
+    /// The level is higher than the current one, but the upgrade type is a downgrade.
     #[error("Can't downgrade to a newer version.")]
     DowngradeToNewer,
 }
 
-/// Why the levels of features stayed as they are, all of them.
+/// An error updating feature levels. None of the updates in the request is applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum UpdateFeaturesError {
-    #[error("Invalid update version {level} for feature {feature}. {refusal}")]
-    Refused { feature: String, level: i16, refusal: FeatureRefusal },
+    /// One of the updates is invalid.
+    #[error("Invalid update version {level} for feature {feature}. {reason}")]
+    #[serde(rename = "Refused")]
+    Rejected {
+        /// The feature name.
+        feature: String,
+        /// The requested level.
+        level: i16,
+        /// The reason why the update is invalid.
+        #[serde(rename = "refusal")]
+        reason: FeatureUpdateError,
+    },
+    /// The updates would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
 
 impl UpdateFeaturesError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            UpdateFeaturesError::Refused { .. } => ErrorCode::InvalidUpdateVersion,
+            UpdateFeaturesError::Rejected { .. } => ErrorCode::InvalidUpdateVersion,
             UpdateFeaturesError::Limit(e) => e.code(),
         }
     }

@@ -1,31 +1,33 @@
-//! The features whose levels a cluster agrees on (KIP-584, KIP-1022): what there is, and in which range.
+//! The feature flags that Chronik supports and their version ranges (KIP-584, KIP-1022).
 
 use std::ops::RangeInclusive;
 
-/// Level 1: groups of the consumer protocol (KIP-848).
+/// The feature whose level 1 enables the consumer group protocol of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
 
-/// By it tools tell which release of Kafka a broker is like: level 30 is that of 4.3. In Kafka it numbers the records of a metadata
-/// log that is not ours, so here it has one level.
+/// The feature from which tools infer the Kafka release of a cluster; level 30 corresponds to Kafka 4.3. Chronik has
+/// its own metadata log format, so it supports only this one level.
 pub const METADATA_VERSION: &str = "metadata.version";
 
-/// A feature this program knows.
+/// A feature flag that this version of Chronik supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Feature {
+    /// The feature name, such as `group.version`.
     pub name: &'static str,
-    /// The levels this program can work at; at 0 the feature is off.
+    /// The supported levels. Level 0 means that the feature is disabled.
     pub supported: RangeInclusive<i16>,
-    /// The level in force as long as the log says nothing of the feature. It stays what it is, whatever becomes possible later.
-    pub unset: i16,
+    /// The level in effect if the metadata log has no record for the feature. It must not change when later versions
+    /// support higher levels.
+    pub default_level: i16,
 }
 
-/// All of them, by name. Kafka's others stand for things that are not here.
+/// All supported features, sorted by name. Kafka's other features control functionality that Chronik does not have.
 pub const FEATURES: &[Feature] = &[
-    Feature { name: GROUP_VERSION, supported: 0..=1, unset: 1 },
-    Feature { name: METADATA_VERSION, supported: 30..=30, unset: 30 },
+    Feature { name: GROUP_VERSION, supported: 0..=1, default_level: 1 },
+    Feature { name: METADATA_VERSION, supported: 30..=30, default_level: 30 },
 ];
 
-/// `None` for one this program does not know.
+/// Returns the feature with this name, or `None` if it is not supported.
 pub fn feature(name: &str) -> Option<&'static Feature> {
     FEATURES.iter().find(|feature| feature.name == name)
 }

@@ -1,10 +1,34 @@
-//! The one source of truth: metadata records and their bytes, the image they add up to, and the decisions that make new
-//! ones.
+//! The cluster metadata of Chronik: record types, the metadata image, and the controller state machine.
 //!
-//! A write is *decide → records → log → apply → image*: [`Controller::handle`] reads the image of everything appended
-//! so far and returns records and a response; [`Image::apply`] is the only code that changes state, on every node, in
-//! the same order. Pure: no files, no tasks, no clock, no chance beyond a given seed. Everything iterates in a fixed
-//! order, so equal state has equal bytes and an equal hash.
+//! The metadata log is the single source of truth for brokers, topics, configs, groups, credentials and ACLs. A change
+//! takes three steps:
+//!
+//! 1. [`Controller::handle`] validates a [`Request`] and returns a [`Decision`] with [`Record`]s and a [`Response`].
+//! 2. The caller appends the records to the metadata log as one [`entry`] and waits until it is committed.
+//! 3. Every node applies the entry to its [`Image`] with [`Image::apply`], in log order.
+//!
+//! This crate performs no I/O, starts no tasks and reads no clock. The caller supplies the time and the RNG seed. All
+//! collections iterate in a fixed order, so equal images have identical [`snapshot`]s and hashes.
+//!
+//! # Examples
+//!
+//! ```
+//! use chronik_metadata::controller::ControllerConfig;
+//! use chronik_metadata::request::Activate;
+//! use chronik_metadata::{Controller, Image, Request, Response};
+//!
+//! let (seed, epoch, now_ms) = (42, 1, 0);
+//! let mut controller = Controller::new(seed, epoch, Image::default(), ControllerConfig::default());
+//! let activate = Activate { node_id: 1, cluster_id: "example".to_owned(), ..Activate::default() };
+//! let decision = controller.handle(now_ms, Request::Activate(activate));
+//! assert_eq!(decision.response, Response::Activate(Ok(())));
+//!
+//! // Any node that applies the same records reaches the same state.
+//! let mut image = Image::default();
+//! image.apply(0, epoch, &decision.records);
+//! assert_eq!(image.cluster_id(), Some("example"));
+//! assert_eq!(image.hash(), controller.pending_image().hash());
+//! ```
 
 pub mod balance;
 pub mod controller;

@@ -1,112 +1,139 @@
-//! Which brokers hold a partition: those that hold least, spread over racks. Follows from what they hold alone.
+//! Places replicas on the least loaded brokers, spread across racks. The placement is deterministic.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::image::{Image, Load};
+use crate::image::{BrokerLoad, Image};
 
-/// Why partitions cannot be placed.
+/// An error placing replicas on brokers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum PlacementError {
-    #[error("a replication factor of {asked} cannot be reached: {available} brokers are available")]
-    TooFewBrokers { asked: usize, available: usize },
+    /// Fewer brokers are available than the replication factor requires.
+    #[error("the replication factor {requested} is larger than the number of available brokers ({available})")]
+    TooFewBrokers {
+        /// The requested replication factor.
+        #[serde(rename = "asked")]
+        requested: usize,
+        /// The number of available brokers, or 0 if all of them are fenced.
+        available: usize,
+    },
 }
 
 impl PlacementError {
+    /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         ErrorCode::InvalidReplicationFactor
     }
 }
 
-/// A broker, as far as it matters for what it is given to hold.
+/// The properties of a broker that affect replica placement.
 #[derive(Clone, Debug)]
-pub struct Candidate {
+pub struct BrokerCandidate {
+    /// The broker ID.
     pub id: BrokerId,
+    /// The rack, if configured.
     pub rack: Option<String>,
-    pub load: Load,
-    /// Whether it gets any replicas.
+    /// The number of replicas and leaders that the broker already has.
+    pub load: BrokerLoad,
+    /// Whether the broker may receive new replicas.
     pub is_available: bool,
-    /// Whether it is away: it gets replicas where the others are not enough, and leads nothing.
+    /// Whether the broker is fenced. A fenced broker receives a replica only if too few unfenced brokers exist, and is
+    /// never chosen as the leader.
     pub is_fenced: bool,
 }
 
-/// Gives out replicas, one partition after the other, and counts what each broker holds then.
-pub struct Placement {
-    /// By id.
-    brokers: Vec<Candidate>,
+/// A replica placer that assigns one partition at a time and tracks the resulting load of each broker.
+pub struct ReplicaPlacer {
+    /// The brokers, sorted by ID.
+    brokers: Vec<BrokerCandidate>,
 }
 
-/// Replicas of a partition where nobody says how many, as far as there are brokers for them: one of them may be lost while another one is
-/// being restarted.
-pub const USUAL_REPLICATION_FACTOR: usize = 3;
+/// The replication factor to use by default if the cluster has enough brokers. Three replicas tolerate the loss of one
+/// while another is restarting.
+pub const RECOMMENDED_REPLICATION_FACTOR: usize = 3;
 
-/// How many replicas a new topic gets where neither its creator nor the settings say it.
+/// Returns the replication factor for a new topic if neither the request nor the configuration sets one: the number of
+/// undrained brokers, at least 1 and at most 3.
 pub fn default_replication_factor(image: &Image) -> usize {
-    image.brokers().filter(|broker| !broker.is_drained).count().clamp(1, USUAL_REPLICATION_FACTOR)
+    image.brokers().filter(|broker| !broker.is_drained).count().clamp(1, RECOMMENDED_REPLICATION_FACTOR)
 }
 
-/// Chooses `replication_factor` (≥ 1) replicas, preferred leader first, for each of `count` new partitions.
+/// Chooses `replication_factor` (at least 1) replicas for each of `count` new partitions, preferred leader first.
+///
+/// # Errors
+///
+/// Returns [`PlacementError::TooFewBrokers`] if fewer than `replication_factor` brokers are undrained, or if all of
+/// those are fenced.
 pub fn place(image: &Image, count: usize, replication_factor: usize) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
-    // One that is away catches up when it is back: topics can be made while a node is restarted.
-    let mut placement = Placement::of(image, true);
-    (0..count).map(|_| placement.place(&[], replication_factor)).collect()
+    // Fenced brokers are included so that topics can be created during a restart. Their replicas catch up afterwards.
+    let mut placer = ReplicaPlacer::from_image(image, true);
+    (0..count).map(|_| placer.place(&[], replication_factor)).collect()
 }
 
-impl Placement {
-    pub fn new(brokers: impl Iterator<Item = Candidate>) -> Self {
+impl ReplicaPlacer {
+    /// Creates a placer for the given brokers.
+    pub fn new(brokers: impl Iterator<Item = BrokerCandidate>) -> Self {
         let mut brokers: Vec<_> = brokers.collect();
         brokers.sort_by_key(|broker| broker.id);
-        Placement { brokers }
+        ReplicaPlacer { brokers }
     }
 
-    /// Among the brokers of a cluster, with what they hold; those that are away as well where `may_be_away`.
-    pub fn of(image: &Image, may_be_away: bool) -> Self {
-        Placement::new(image.brokers().map(|broker| Candidate {
+    /// Creates a placer for the brokers in `image` with their current load. Drained brokers receive no replicas, and
+    /// fenced brokers receive them only if `include_fenced` is true.
+    pub fn from_image(image: &Image, include_fenced: bool) -> Self {
+        ReplicaPlacer::new(image.brokers().map(|broker| BrokerCandidate {
             id: broker.id,
             rack: broker.rack.clone(),
             load: image.load(broker.id),
-            is_available: !broker.is_drained && (may_be_away || !broker.fenced),
+            is_available: !broker.is_drained && (include_fenced || !broker.fenced),
             is_fenced: broker.fenced,
         }))
     }
 
-    /// The replicas of a partition that `kept` hold already, and others as far as those are fewer than `replication_factor`. The first
-    /// is to lead: where nobody is kept, the broker that leads least. Followers hold least, from racks not yet used while there are any,
-    /// and are away only where there are no others.
-    /// Ties go round from the leader upwards by id.
+    /// Returns the replicas for one partition: the brokers in `kept`, followed by as many new brokers as needed to
+    /// reach `replication_factor`.
+    ///
+    /// If `kept` is empty, the broker with the fewest leaders becomes the preferred leader. Followers are chosen by
+    /// preferring unfenced brokers, then unused racks, then the fewest replicas. Ties go to the next broker ID after
+    /// the leader, wrapping around.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PlacementError::TooFewBrokers`] if too few brokers are available, or if `kept` is empty and all
+    /// available brokers are fenced.
     pub fn place(&mut self, kept: &[BrokerId], replication_factor: usize) -> Result<Vec<BrokerId>, PlacementError> {
         let brokers = &self.brokers;
-        let place_of = |id: &BrokerId| brokers.iter().position(|broker| broker.id == *id);
-        let mut chosen: Vec<_> = kept.iter().filter_map(place_of).collect();
+        let index_of = |id: &BrokerId| brokers.iter().position(|broker| broker.id == *id);
+        let mut chosen: Vec<_> = kept.iter().filter_map(index_of).collect();
         let free = |chosen: &[usize]| {
-            let is_free = |at: &usize| brokers[*at].is_available && !chosen.contains(at);
+            let is_free = |index: &usize| brokers[*index].is_available && !chosen.contains(index);
             (0..brokers.len()).filter(is_free).collect::<Vec<_>>()
         };
-        let others = free(&chosen);
-        let is_led = !chosen.is_empty() || others.iter().any(|at| !brokers[*at].is_fenced);
-        let available = if is_led { chosen.len() + others.len() } else { 0 };
+        let unassigned = free(&chosen);
+        let has_leader = !chosen.is_empty() || unassigned.iter().any(|index| !brokers[*index].is_fenced);
+        let available = if has_leader { chosen.len() + unassigned.len() } else { 0 };
         if available < replication_factor {
-            return Err(PlacementError::TooFewBrokers { asked: replication_factor, available });
+            return Err(PlacementError::TooFewBrokers { requested: replication_factor, available });
         }
         while chosen.len() < replication_factor {
             let leader = chosen.first().copied();
-            let cost = |at: &usize| {
-                let Candidate { rack, load, is_fenced, .. } = &brokers[*at];
+            let cost = |index: &usize| {
+                let BrokerCandidate { rack, load, is_fenced, .. } = &brokers[*index];
                 let rack_used = rack.is_some() && chosen.iter().any(|c| brokers[*c].rack == *rack);
-                let from_leader = (at + brokers.len() - leader.unwrap_or(0)) % brokers.len();
+                let from_leader = (index + brokers.len() - leader.unwrap_or(0)) % brokers.len();
                 let leaders = if leader.is_none() { load.leaders } else { 0 };
                 (*is_fenced, rack_used, leaders, load.replicas, from_leader)
             };
             chosen.extend(free(&chosen).into_iter().min_by_key(cost));
         }
-        for at in &chosen {
-            let Candidate { id, load, .. } = &mut self.brokers[*at];
+        for index in &chosen {
+            let BrokerCandidate { id, load, .. } = &mut self.brokers[*index];
             load.replicas += u64::from(!kept.contains(id));
         }
         if let Some(first) = chosen.first().filter(|_| kept.is_empty()) {
             self.brokers[*first].load.leaders += 1;
         }
-        Ok(chosen.into_iter().map(|at| self.brokers[at].id).collect())
+        Ok(chosen.into_iter().map(|index| self.brokers[index].id).collect())
     }
 }

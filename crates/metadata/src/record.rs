@@ -1,14 +1,17 @@
-//! Metadata records and their bytes.
+//! Metadata record types and their binary encoding.
 //!
-//! A record travels in an [`entry`](crate::entry) with those that were decided with it. It is an envelope, type (u16,
-//! big-endian) and version (u8), and then the protobuf encoding of the payload. Fields are evolved by tag:
-//! an unknown field is skipped, an unknown record type or version is an error that names it, since skipping it would
-//! make images differ. Type numbers by tens: 0 cluster, 10 brokers, 20 topics, 30 configs, 40 producer ids, 50 groups
-//! and offsets, 60 transactions, 70 users, ACLs and quotas. A number is never used twice.
+//! Records are written to the log in an [`entry`](crate::entry). Each record consists of an envelope, with the type
+//! (u16, big-endian) and version (u8), followed by a protobuf payload. Unknown protobuf fields are skipped. An unknown
+//! record type or version is an error, because skipping the record would make the images of different nodes diverge.
 //!
-//! Records are serialized (`serde`) for people who look into the log, and parts of them for requests to the controller of another node.
+//! Type numbers are grouped by tens and never reused: 0 cluster, 10 brokers, 20 topics, 30 configs, 40 producer IDs, 50
+//! groups and offsets, 60 transactions, 70 users, ACLs and quotas.
+//!
+//! Records implement `Serialize` so that users can read the `__meta` topic as JSON. Those that also implement
+//! `Deserialize` are part of requests that nodes forward to the controller.
 
 mod credentials;
+mod groups;
 
 use std::fmt;
 
@@ -22,18 +25,26 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use self::credentials::{
     DelegationTokenRecord, RemoveDelegationToken, RemoveScramCredential, SaltSecret, ScramCredentialRecord,
 };
+pub use self::groups::{
+    ClassicMembership, ClassicProtocol, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupMember, GroupRecord,
+    OffsetCommit, OwnedPartitions, PartitionOffset, RemoveConsumerMembers, RemoveGroup, RemoveOffsets, TopicOffsets,
+    TopicPartitions,
+};
 
-/// The feature level this program writes and understands (KIP-584 in spirit): it gates new record types.
+/// The highest metadata feature level that this version of Chronik reads and writes. It gates new record types, like
+/// Kafka's `metadata.version` (KIP-584).
 pub const FEATURE_LEVEL: u32 = 1;
 
-/// Bytes before the payload.
+/// The size in bytes of the record type and version that precede the payload.
 pub const ENVELOPE_LEN: usize = 3;
 
-/// A topic id as two big-endian halves, 18 bytes encoded.
+/// A UUID, such as a topic ID, stored as two 64-bit halves. Encodes to 18 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Id {
+    /// The most significant 64 bits.
     #[prost(fixed64, tag = "1")]
     pub high: u64,
+    /// The least significant 64 bits.
     #[prost(fixed64, tag = "2")]
     pub low: u64,
 }
@@ -46,12 +57,13 @@ impl From<TopicId> for Id {
 }
 
 impl Id {
+    /// Returns the ID as a UUID.
     pub fn uuid(self) -> TopicId {
         TopicId::from_u64_pair(self.high, self.low)
     }
 }
 
-/// As Kafka's tools write ids.
+/// Serializes the ID in base64, as Kafka's tools print it.
 impl Serialize for Id {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&base64::encode_id(self.uuid()))
@@ -61,12 +73,14 @@ impl Serialize for Id {
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        base64::decode_id(&text).map(Id::from).ok_or_else(|| D::Error::custom("it is no id"))
+        base64::decode_id(&text)
+            .map(Id::from)
+            .ok_or_else(|| D::Error::custom("invalid ID: expected a base64-encoded UUID"))
     }
 }
 
-/// Bytes of the clients' own: people see them in base64.
-mod bytes_for_people {
+/// Serde support for opaque client bytes, which are written as base64 in human-readable formats.
+mod opaque_bytes {
     use super::*;
 
     pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
@@ -77,12 +91,12 @@ mod bytes_for_people {
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-        deserializer.deserialize_byte_buf(Buffer)
+        deserializer.deserialize_byte_buf(BytesVisitor)
     }
 
-    struct Buffer;
+    struct BytesVisitor;
 
-    impl Visitor<'_> for Buffer {
+    impl Visitor<'_> for BytesVisitor {
         type Value = Bytes;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -99,547 +113,386 @@ mod bytes_for_people {
     }
 }
 
-fn as_number<S: Serializer>(bits: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_f64_bits<S: Serializer>(bits: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
     bits.map(f64::from_bits).serialize(serializer)
 }
 
-/// A list of brokers whose absence differs from its emptiness.
+/// A list of broker IDs, wrapped in a message so that an absent list can be distinguished from an empty one.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct BrokerList {
+    /// The broker IDs.
     #[prost(int32, repeated, tag = "1")]
     pub ids: Vec<i32>,
 }
 
-/// The cluster exists from here on. The first record of a metadata log.
+/// The first record of a metadata log, which creates the cluster.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct ClusterCreated {
-    /// Kafka's cluster id: any line of text.
+    /// The Kafka cluster ID, an arbitrary single-line string.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// Milliseconds since the Unix epoch.
+    /// The creation time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "2")]
     pub created_ms: i64,
 }
 
-/// The feature level in force; see [`FEATURE_LEVEL`].
+/// A record that sets the feature level of the metadata format; see [`FEATURE_LEVEL`].
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct FeatureLevel {
+    /// The new feature level.
     #[prost(uint32, tag = "1")]
     pub level: u32,
 }
 
-/// A node became the controller. The first record under each controller epoch, so that the epoch is on disk before it
-/// is used.
+/// A record of a node becoming the active controller. It is in the first entry of each controller epoch, so that the
+/// epoch is durable before it is used.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct ControllerElected {
+    /// The node ID of the new controller.
     #[prost(int32, tag = "1")]
     pub controller_id: i32,
-    /// Milliseconds since the Unix epoch.
+    /// The election time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "2")]
     pub elected_ms: i64,
 }
 
-/// A feature of Kafka's is at this level from here on (KIP-584).
+/// A record that sets the finalized level of a Kafka feature (KIP-584).
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct FinalizedFeature {
-    /// `group.version` or another of [`crate::features::FEATURES`].
+    /// The name of a feature in [`crate::features::FEATURES`], such as `group.version`.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// 0 = off.
+    /// The new level. Level 0 disables the feature.
     #[prost(int32, tag = "2")]
     pub level: i32,
 }
 
-/// A member of the quorum that keeps the metadata log comes, begins to vote, moves, or goes. An entry has one of these at most, as its
-/// first record.
+/// A record that adds or removes a member of the metadata quorum, or changes its role or address. Except in a forced
+/// quorum recovery, an entry has at most one of these records, and it comes first.
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
 pub struct QuorumMember {
-    /// One past the offset of the entry that admitted it: a node whose disk was emptied is another member.
+    /// The member ID: the offset of the entry that admitted the member, plus one. A node that rejoins with an empty
+    /// disk gets a new member ID.
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
+    /// The member's `node.id`.
     #[prost(int32, tag = "2")]
     pub node_id: i32,
+    /// The ID of the member's data directory.
     #[prost(message, required, tag = "3")]
     pub directory_id: Id,
-    /// [`QuorumMember::GONE`], [`QuorumMember::LEARNER`] or [`QuorumMember::VOTER`].
+    /// The role: [`QuorumMember::REMOVED_REASON`], [`QuorumMember::OBSERVER`] or [`QuorumMember::VOTER`].
     #[prost(int32, tag = "4")]
     pub role: i32,
-    /// Where the others reach it.
+    /// The host at which other nodes connect to the member.
     #[prost(string, tag = "5")]
     pub host: String,
+    /// The port at which other nodes connect to the member.
     #[prost(uint32, tag = "6")]
     pub port: u32,
 }
 
 impl QuorumMember {
-    pub const GONE: i32 = 0;
-    /// It has the log, and no vote.
-    pub const LEARNER: i32 = 1;
+    /// The role value that removes a member from the quorum.
+    pub const REMOVED: i32 = 0;
+    /// The role of a member that replicates the metadata log but does not vote (a Raft learner).
+    pub const OBSERVER: i32 = 1;
+    /// The role of a member that votes and counts toward the majority.
     pub const VOTER: i32 = 2;
 }
 
-/// Where a broker can be reached on one of its listeners.
+/// The advertised address of one broker listener.
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The listener's name, e.g. `PLAINTEXT`.
+    /// The listener name, such as `PLAINTEXT`.
     #[prost(string, tag = "1")]
     pub listener: String,
+    /// The advertised host name or IP address.
     #[prost(string, tag = "2")]
     pub host: String,
-    /// 0 to 65535.
+    /// The advertised port, from 0 to 65535.
     #[prost(uint32, tag = "3")]
     pub port: u32,
-    /// Kafka's number: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Kafka's security protocol ID: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     #[prost(int32, tag = "4")]
     pub security_protocol: i32,
 }
 
-/// A broker is there, new or again; replaces what was known of the same id.
+/// A record that registers a broker or replaces its registration, for example to fence it.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct RegisterBroker {
+    /// The broker ID.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// Raised at each registration: the offset of this record's entry.
+    /// The broker epoch: the offset of the entry in which this process first registered.
     #[prost(int64, tag = "2")]
     pub broker_epoch: i64,
-    /// Random id of the broker's process.
+    /// The random ID of the broker's process.
     #[prost(message, required, tag = "3")]
     pub incarnation_id: Id,
+    /// The advertised listeners.
     #[prost(message, repeated, tag = "4")]
     pub endpoints: Vec<Endpoint>,
+    /// The rack (`broker.rack`), if configured.
     #[prost(string, optional, tag = "5")]
     pub rack: Option<String>,
-    /// A fenced broker is listed, but gets no replicas and leads nothing.
+    /// Whether the broker is fenced. A fenced broker stays registered but is in no ISR and leads no partitions.
     #[prost(bool, tag = "6")]
     pub fenced: bool,
-    /// Milliseconds since the Unix epoch.
+    /// The registration time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "7")]
     pub registered_ms: i64,
-    /// Offset of the entry by which it was last fenced, unfenced, or begun anew: then groups moved.
+    /// The offset of the last entry that fenced, unfenced, drained or undrained the broker or registered a new process.
+    /// Each of these events can move group coordinators.
     #[prost(int64, tag = "8")]
-    pub moved_at: i64,
+    pub state_change_offset: i64,
 }
 
-/// A broker is gone for good.
+/// A record that permanently removes a broker's registration and its dynamic configs.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct UnregisterBroker {
+    /// The broker ID.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// The epoch that is removed; a record for another epoch changes nothing.
+    /// The epoch of the registration to remove. The record is ignored if the broker has a different epoch.
     #[prost(int64, tag = "2")]
     pub broker_epoch: i64,
 }
 
-/// A topic exists. Its partitions follow in the same entry.
+/// A record that creates a topic. The records of its partitions follow in the same entry.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct TopicRecord {
+    /// The topic ID.
     #[prost(message, required, tag = "1")]
     pub topic_id: Id,
+    /// The topic name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Milliseconds since the Unix epoch.
+    /// The creation time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "3")]
     pub created_ms: i64,
 }
 
-/// A partition exists, or is replaced whole. Partitions of a topic arrive in the order of their numbers.
+/// A record that creates a partition or replaces its entire state. The partitions of a topic must be created in index
+/// order.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct PartitionRecord {
+    /// The topic ID.
     #[prost(message, required, tag = "1")]
     pub topic_id: Id,
+    /// The partition index.
     #[prost(int32, tag = "2")]
     pub partition: i32,
-    /// Preferred leader first.
+    /// The broker IDs of the replicas, preferred leader first.
     #[prost(int32, repeated, tag = "3")]
     pub replicas: Vec<i32>,
+    /// The in-sync replicas.
     #[prost(int32, repeated, tag = "4")]
     pub isr: Vec<i32>,
-    /// -1 = none.
+    /// The broker ID of the leader, or -1 if there is no leader.
     #[prost(int32, tag = "5")]
     pub leader: i32,
+    /// The leader epoch.
     #[prost(int32, tag = "6")]
     pub leader_epoch: i32,
+    /// The partition epoch (KIP-497).
     #[prost(int32, tag = "7")]
     pub partition_epoch: i32,
-    /// The first offset that can be read.
+    /// The log start offset.
     #[prost(int64, tag = "8")]
     pub log_start_offset: i64,
-    /// Eligible leader replicas (KIP-966).
+    /// The eligible leader replicas (KIP-966).
     #[prost(int32, repeated, tag = "9")]
     pub elr: Vec<i32>,
-    /// Of the replicas, those that a reassignment brings (KIP-455).
+    /// The replicas that a reassignment is adding (KIP-455).
     #[prost(int32, repeated, tag = "10")]
     pub adding: Vec<i32>,
-    /// Of the replicas, those that it takes away in the end.
+    /// The replicas that a reassignment removes when it completes.
     #[prost(int32, repeated, tag = "11")]
     pub removing: Vec<i32>,
 }
 
-/// Some fields of a partition change; an absent field stays as it is.
+/// A record that changes some fields of a partition. Absent fields keep their values.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct PartitionChange {
+    /// The topic ID.
     #[prost(message, required, tag = "1")]
     pub topic_id: Id,
+    /// The partition index.
     #[prost(int32, tag = "2")]
     pub partition: i32,
+    /// The new replicas, preferred leader first.
     #[prost(message, optional, tag = "3")]
     pub replicas: Option<BrokerList>,
+    /// The new in-sync replicas.
     #[prost(message, optional, tag = "4")]
     pub isr: Option<BrokerList>,
+    /// The new leader, or -1 for no leader.
     #[prost(int32, optional, tag = "5")]
     pub leader: Option<i32>,
+    /// The new leader epoch.
     #[prost(int32, optional, tag = "6")]
     pub leader_epoch: Option<i32>,
+    /// The new partition epoch.
     #[prost(int32, optional, tag = "7")]
     pub partition_epoch: Option<i32>,
+    /// The new log start offset. A value below the current one is ignored.
     #[prost(int64, optional, tag = "8")]
     pub log_start_offset: Option<i64>,
+    /// The new eligible leader replicas (KIP-966).
     #[prost(message, optional, tag = "9")]
     pub elr: Option<BrokerList>,
+    /// The new list of replicas that a reassignment is adding.
     #[prost(message, optional, tag = "10")]
     pub adding: Option<BrokerList>,
+    /// The new list of replicas that a reassignment is removing.
     #[prost(message, optional, tag = "11")]
     pub removing: Option<BrokerList>,
 }
 
-/// A topic is gone, and with it its partitions and its configs.
+/// A record that deletes a topic with its partitions, configs and committed offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct RemoveTopic {
+    /// The topic ID.
     #[prost(message, required, tag = "1")]
     pub topic_id: Id,
 }
 
-/// One config of one resource.
+/// A record that sets or removes one dynamic config of one resource.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct Config {
-    /// Kafka's number: 2 topic, 4 broker.
+    /// Kafka's config resource type: 2 topic, 4 broker, 16 client metrics, 32 group.
     #[prost(int32, tag = "1")]
     pub resource_type: i32,
-    /// A topic's name; a broker's id in decimal, empty for the default of all brokers.
+    /// The resource name. For a broker, this is its ID in decimal, or empty for the cluster-wide default.
     #[prost(string, tag = "2")]
     pub resource_name: String,
+    /// The config key.
     #[prost(string, tag = "3")]
     pub key: String,
-    /// Absent: the key is unset.
+    /// The new value, or `None` to remove the key.
     #[prost(string, optional, tag = "4")]
     pub value: Option<String>,
 }
 
-/// Producer ids below `next_producer_id` are given out.
+/// A record that allocates all producer IDs below `next_producer_id`.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct ProducerIds {
+    /// The broker that received the block, or -1 in a snapshot.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
+    /// The lowest producer ID that is still unallocated.
     #[prost(int64, tag = "2")]
     pub next_producer_id: i64,
 }
 
-/// A member of a stored group, and what it was assigned.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct GroupMember {
-    #[prost(string, tag = "1")]
-    pub member_id: String,
-    /// `group.instance.id` of a static member (KIP-345).
-    #[prost(string, optional, tag = "2")]
-    pub instance_id: Option<String>,
-    #[prost(string, tag = "3")]
-    pub client_id: String,
-    #[prost(string, tag = "4")]
-    pub client_host: String,
-    #[prost(int32, tag = "5")]
-    pub session_timeout_ms: i32,
-    #[prost(int32, tag = "6")]
-    pub rebalance_timeout_ms: i32,
-    /// What it told the leader under the protocol in force; bytes of the clients' own.
-    #[serde(with = "bytes_for_people")]
-    #[prost(bytes = "bytes", tag = "7")]
-    pub metadata: Bytes,
-    /// What the leader assigned it; bytes of the clients' own.
-    #[serde(with = "bytes_for_people")]
-    #[prost(bytes = "bytes", tag = "8")]
-    pub assignment: Bytes,
-}
-
-/// A generation of a classic group, with all its members; replaces what was known of them. The group's offsets stay.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct GroupRecord {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    /// `consumer` or what else its clients agree on.
-    #[prost(string, optional, tag = "2")]
-    pub protocol_type: Option<String>,
-    #[prost(int32, tag = "3")]
-    pub generation: i32,
-    #[prost(string, optional, tag = "4")]
-    pub protocol: Option<String>,
-    /// The member id of the leader.
-    #[prost(string, optional, tag = "5")]
-    pub leader: Option<String>,
-    /// In the order in which they joined.
-    #[prost(message, repeated, tag = "6")]
-    pub members: Vec<GroupMember>,
-    /// When this generation began to hold, in milliseconds since the Unix epoch.
-    #[prost(int64, tag = "7")]
-    pub changed_ms: i64,
-}
-
-/// A group is gone, and with it its members and its offsets.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct RemoveGroup {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-}
-
-/// How far a group has got in a partition.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct PartitionOffset {
-    #[prost(int32, tag = "1")]
-    pub partition: i32,
-    #[prost(int64, tag = "2")]
-    pub offset: i64,
-    /// Leader epoch of the last record consumed; absent when the client did not say.
-    #[prost(int32, optional, tag = "3")]
-    pub leader_epoch: Option<i32>,
-    /// The client's own words.
-    #[prost(string, tag = "4")]
-    pub metadata: String,
-    /// Milliseconds since the Unix epoch.
-    #[prost(int64, tag = "5")]
-    pub committed_ms: i64,
-    /// When it expires, where the client said so; milliseconds since the Unix epoch.
-    #[prost(int64, optional, tag = "6")]
-    pub expires_ms: Option<i64>,
-}
-
-/// Offsets of one topic.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct TopicOffsets {
-    #[prost(message, required, tag = "1")]
-    pub topic_id: Id,
-    #[prost(message, repeated, tag = "2")]
-    pub partitions: Vec<PartitionOffset>,
-}
-
-/// A group commits offsets; each replaces what was known of its partition. A group nobody has joined exists by them.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct OffsetCommit {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    #[prost(message, repeated, tag = "2")]
-    pub topics: Vec<TopicOffsets>,
-}
-
-/// Some partitions of one topic.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct TopicPartitions {
-    #[prost(message, required, tag = "1")]
-    pub topic_id: Id,
-    #[prost(int32, repeated, tag = "2")]
-    pub partitions: Vec<i32>,
-}
-
-/// Offsets of a group are gone.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct RemoveOffsets {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    #[prost(message, repeated, tag = "2")]
-    pub topics: Vec<TopicPartitions>,
-}
-
-/// The epochs of a consumer group (KIP-848). The group is of that protocol from here on: a generation of the classic one
-/// is gone, the offsets stay.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct ConsumerGroupRecord {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    #[prost(int32, tag = "2")]
-    pub epoch: i32,
-    /// The epoch of which the members' targets are the outcome.
-    #[prost(int32, tag = "3")]
-    pub target_epoch: i32,
-    /// Of the topics subscribed to; another digest is reason to assign anew.
-    #[prost(fixed64, tag = "4")]
-    pub topics_digest: u64,
-}
-
-/// Some partitions of one topic that a member of a consumer group has.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct OwnedPartitions {
-    #[prost(message, required, tag = "1")]
-    pub topic_id: Id,
-    #[prost(int32, repeated, tag = "2")]
-    pub partitions: Vec<i32>,
-    /// Of each partition, the member epoch in which it was given.
-    #[prost(int32, repeated, tag = "3")]
-    pub epochs: Vec<i32>,
-}
-
-/// A way of assigning that a member of the classic protocol supports.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct ClassicProtocol {
-    #[prost(string, tag = "1")]
-    pub name: String,
-    /// Bytes of the clients' own.
-    #[serde(with = "bytes_for_people")]
-    #[prost(bytes = "bytes", tag = "2")]
-    pub metadata: Bytes,
-}
-
-/// What makes a member of a consumer group one of the classic protocol.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct ClassicMembership {
-    #[prost(int32, tag = "1")]
-    pub session_timeout_ms: i32,
-    /// In order of preference.
-    #[prost(message, repeated, tag = "2")]
-    pub protocols: Vec<ClassicProtocol>,
-}
-
-/// A member of a consumer group and how far it has got; replaces what was known of it.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct ConsumerMember {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    #[prost(string, tag = "2")]
-    pub member_id: String,
-    #[prost(string, optional, tag = "3")]
-    pub instance_id: Option<String>,
-    #[prost(string, optional, tag = "4")]
-    pub rack_id: Option<String>,
-    #[prost(string, tag = "5")]
-    pub client_id: String,
-    #[prost(string, tag = "6")]
-    pub client_host: String,
-    #[prost(int32, tag = "7")]
-    pub rebalance_timeout_ms: i32,
-    #[prost(string, repeated, tag = "8")]
-    pub subscribed_names: Vec<String>,
-    #[prost(string, optional, tag = "9")]
-    pub subscribed_regex: Option<String>,
-    #[prost(string, optional, tag = "10")]
-    pub server_assignor: Option<String>,
-    #[prost(int32, tag = "11")]
-    pub epoch: i32,
-    #[prost(int32, tag = "12")]
-    pub previous_epoch: i32,
-    /// Kafka's number: 0 stable, 1 unrevoked partitions, 2 unreleased partitions.
-    #[prost(int32, tag = "13")]
-    pub state: i32,
-    #[prost(message, repeated, tag = "14")]
-    pub assigned: Vec<OwnedPartitions>,
-    /// What it has yet to let go of.
-    #[prost(message, repeated, tag = "15")]
-    pub revoking: Vec<OwnedPartitions>,
-    #[prost(message, optional, tag = "16")]
-    pub classic: Option<ClassicMembership>,
-}
-
-/// Members of a consumer group are gone, and their targets with them.
-#[derive(Clone, PartialEq, Eq, Message, Serialize)]
-pub struct RemoveConsumerMembers {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    #[prost(string, repeated, tag = "2")]
-    pub member_ids: Vec<String>,
-}
-
-/// What a member of a consumer group is to have in the end; replaces what was known of it.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct ConsumerTarget {
-    #[prost(string, tag = "1")]
-    pub group_id: String,
-    #[prost(string, tag = "2")]
-    pub member_id: String,
-    #[prost(message, repeated, tag = "3")]
-    pub topics: Vec<TopicPartitions>,
-}
-
-/// One part of who a quota is for.
+/// One component of a client quota entity.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct QuotaEntityPart {
-    /// `user`, `client-id` or `ip`.
+    /// The entity type: `user`, `client-id` or `ip`.
     #[prost(string, tag = "1")]
     pub kind: String,
-    /// Absent for the default of its kind.
+    /// The entity name, or `None` for the default of the entity type.
     #[prost(string, optional, tag = "2")]
     pub name: Option<String>,
 }
 
-/// A client quota is set, or without a value taken away (KIP-546).
+/// A record that sets or removes one client quota (KIP-546).
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct ClientQuota {
-    /// Ascending by kind.
+    /// The components of the entity, sorted by entity type.
     #[prost(message, repeated, tag = "1")]
     pub entity: Vec<QuotaEntityPart>,
+    /// The quota key, such as `producer_byte_rate`.
     #[prost(string, tag = "2")]
     pub key: String,
-    /// The bits of a 64-bit floating-point number.
-    #[serde(rename = "value", serialize_with = "as_number")]
+    /// The bit pattern of the `f64` quota value, or `None` to remove the quota.
+    #[serde(rename = "value", serialize_with = "serialize_f64_bits")]
     #[prost(fixed64, optional, tag = "3")]
     pub value_bits: Option<u64>,
 }
 
-/// An ACL: what somebody may do or may not. It has no id: it is removed by all that it says.
+/// An ACL binding. It has no ID, so a removal record repeats all of its fields.
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
 pub struct AclRecord {
-    /// Kafka's number: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation token, 7 user.
+    /// Kafka's resource type ID: 2 topic, 3 group, 4 cluster, 5 transactional ID, 6 delegation token, 7 user.
     #[prost(int32, tag = "1")]
     pub resource_type: i32,
-    /// Kafka's number: 3 literal, 4 prefixed.
+    /// Kafka's pattern type ID: 3 literal, 4 prefixed.
     #[prost(int32, tag = "2")]
     pub pattern_type: i32,
+    /// The resource name, a name prefix, or `*`.
     #[prost(string, tag = "3")]
     pub resource_name: String,
-    /// `User:alice`.
+    /// The principal, such as `User:alice`.
     #[prost(string, tag = "4")]
     pub principal: String,
-    /// An IP address, or `*`.
+    /// The client's IP address, or `*` for any host.
     #[prost(string, tag = "5")]
     pub host: String,
-    /// Kafka's number of the operation.
+    /// Kafka's ACL operation ID.
     #[prost(int32, tag = "6")]
     pub operation: i32,
-    /// Kafka's number: 2 deny, 3 allow.
+    /// Kafka's permission type ID: 2 deny, 3 allow.
     #[prost(int32, tag = "7")]
     pub permission: i32,
 }
 
-/// Why bytes are not a record this program can apply.
+/// An error decoding a metadata record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    #[error("a metadata record of {0} bytes is shorter than its envelope")]
+    /// The record has only this many bytes, fewer than [`ENVELOPE_LEN`].
+    #[error("the metadata record is truncated: its {0} bytes are too few for the type and version header")]
     Short(usize),
+    /// The record type or version is not supported.
     #[error(
-        "metadata record type {record_type} version {version} is not known here: it was written by a newer program"
+        "unsupported metadata record type {record_type} version {version}: the record was written by a newer version \
+         of Chronik"
     )]
-    Unknown { record_type: u16, version: u8 },
-    #[error("the payload of a {name} metadata record cannot be decoded: {source}")]
-    Payload { name: &'static str, source: prost::DecodeError },
+    Unknown {
+        /// The type number in the envelope.
+        record_type: u16,
+        /// The version in the envelope.
+        version: u8,
+    },
+    /// The payload is not valid protobuf for the record type.
+    #[error("cannot decode the payload of a {name} metadata record: {source}")]
+    Payload {
+        /// The name of the record type.
+        name: &'static str,
+        /// The protobuf decoding error.
+        source: prost::DecodeError,
+    },
 }
 
-/// The table of record types: variant, payload, type number, version.
+/// Generates [`Record`] and its codec from a table of variant, payload type, type number and version.
 macro_rules! records {
     ($($variant:ident($payload:ty) = $number:literal v $version:literal),* $(,)?) => {
-        /// One change of the metadata.
+        /// A single change to the cluster metadata.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
         #[serde(untagged)]
-        pub enum Record { $($variant($payload)),* }
+        pub enum Record {
+            $(
+                #[doc = concat!("Record type ", stringify!($number), "; see [`", stringify!($payload), "`].")]
+                $variant($payload)
+            ),*
+        }
 
         impl Record {
-            /// Name and type number of every record type, in order of number.
+            /// The name and type number of every record type, in order of type number.
             pub const TYPES: &'static [(&'static str, u16)] = &[$((stringify!($variant), $number)),*];
 
+            /// Returns the name of the record type.
             pub fn name(&self) -> &'static str {
                 match self { $(Record::$variant(_) => stringify!($variant)),* }
             }
 
-            /// Length in bytes of the envelope and its payload.
+            /// Returns the encoded size in bytes, including the envelope.
             pub fn encoded_len(&self) -> usize {
                 ENVELOPE_LEN + match self { $(Record::$variant(payload) => payload.encoded_len()),* }
             }
 
-            /// Appends envelope and payload.
+            /// Appends the envelope and payload to `out`.
             pub fn encode_into(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Record::$variant(payload) => {
@@ -650,7 +503,12 @@ macro_rules! records {
                 }
             }
 
-            /// Reads one record from exactly these bytes.
+            /// Decodes one record that spans all of `bytes`.
+            ///
+            /// # Errors
+            ///
+            /// Returns [`RecordError`] if the envelope is truncated, the type or version is unsupported, or the payload
+            /// is invalid.
             pub fn decode(bytes: &[u8]) -> Result<Record, RecordError> {
                 let [high, low, version, payload @ ..] = bytes else {
                     return Err(RecordError::Short(bytes.len()));
@@ -699,10 +557,10 @@ records! {
 }
 
 impl Record {
-    /// The type number of [`QuorumMember`], by which entries are told that change the quorum.
+    /// The type number of [`QuorumMember`] records, which identifies the entries that change the quorum membership.
     pub const QUORUM_MEMBER: u16 = 5;
 
-    /// Envelope and payload as a vector of its own.
+    /// Returns the encoded envelope and payload.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.encoded_len());
         self.encode_into(&mut out);

@@ -1,45 +1,54 @@
-//! What can be asked of the controller, and what it answers. Kafka's shapes, freed of wire versions.
+//! Controller requests and responses. They mirror Kafka's APIs but are independent of wire protocol versions.
 //!
-//! A request becomes one entry of the metadata log, or none. Where a request names several topics or resources each has a
-//! result of its own, and those that succeed share the entry.
+//! A request produces at most one metadata log entry. If it names several topics or resources, each gets its own
+//! result, and the successful ones share the entry.
+
+mod groups;
+mod security;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
-use chronik_security::scram::Credential;
 use serde::{Deserialize, Serialize};
 
+pub use self::groups::{CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup};
+pub use self::security::{
+    AclFilter, AlterQuotas, AlterScramCredentials, ChangeDelegationToken, CreateAcls, CreateDelegationToken,
+    DeleteAcls, NewCredential, QuotaChanges, ScramChange,
+};
 use crate::error::{
     AclError, ActivateError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError,
     ChangeLogStartError, CreatePartitionsError, CreateTopicError, DelegationTokenError, DeleteTopicError,
     ElectLeaderError, GroupError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, SetConfigsError,
     UnregisterBrokerError, UpdateFeaturesError,
 };
-use crate::image::{Fingerprint, QuotaEntity};
-use crate::record::{
-    AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, DelegationTokenRecord, Endpoint, GroupRecord,
-    QuorumMember, TopicPartitions,
-};
+use crate::image::Fingerprint;
+use crate::record::{AclRecord, DelegationTokenRecord, Endpoint, QuorumMember};
 
-/// Caps on what the metadata may grow to.
+/// Upper bounds on the size of the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
+    /// The maximum number of topics.
     pub max_topics: u64,
+    /// The maximum number of partitions in one topic.
     pub max_partitions_per_topic: u32,
+    /// The maximum number of partitions in the cluster.
     pub max_partitions: u64,
-    /// Keys and values of one resource, in bytes.
+    /// The maximum combined size in bytes of the config keys and values of one resource.
     pub max_config_bytes: usize,
+    /// The maximum number of groups.
     pub max_groups: u64,
-    /// Committed offsets of all groups.
+    /// The maximum number of committed offsets across all groups.
     pub max_committed_offsets: u64,
+    /// The maximum number of entities with client quotas.
     pub max_quota_entities: u64,
-    /// Passwords of users, of each mechanism.
-    pub max_users: u64,
+    /// The maximum number of SCRAM credentials, counting one per user and mechanism.
+    pub max_scram_credentials: u64,
+    /// The maximum number of ACLs.
     pub max_acls: usize,
-    /// Groups with settings of their own, and as many subscriptions to clients' metrics.
+    /// The maximum number of groups with configs and, separately, of client metrics subscriptions.
     pub max_configured_resources: u64,
-    /// Encoded records of one decision, in bytes: one request, one entry.
+    /// The maximum encoded size in bytes of the records that one request produces.
     pub max_entry_bytes: usize,
 }
 
@@ -53,7 +62,7 @@ impl Default for Limits {
             max_groups: 1_000_000,
             max_committed_offsets: 10_000_000,
             max_quota_entities: 100_000,
-            max_users: 100_000,
+            max_scram_credentials: 100_000,
             max_acls: 100_000,
             max_configured_resources: 10_000,
             max_entry_bytes: 4 * 1024 * 1024,
@@ -61,54 +70,88 @@ impl Default for Limits {
     }
 }
 
+/// A request to the active controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
+    /// Activates this node as the controller.
     Activate(Activate),
+    /// Creates topics.
     CreateTopics(CreateTopics),
+    /// Deletes topics.
     DeleteTopics(DeleteTopics),
+    /// Adds partitions to topics.
     CreatePartitions(CreatePartitions),
+    /// Sets or removes dynamic configs.
     SetConfigs(SetConfigs),
+    /// Registers a broker.
     RegisterBroker(RegisterBroker),
+    /// Decommissions a node.
     UnregisterBroker(UnregisterBroker),
+    /// Allocates a block of producer IDs.
     AllocateProducerIds(AllocateProducerIds),
+    /// Advances the log start offset of a partition.
     ChangeLogStart(ChangeLogStart),
+    /// Bumps the leader epochs of partitions that may have lost records.
     RaiseLeaderEpochs(RaiseLeaderEpochs),
+    /// Stores a generation of a classic group.
     StoreGroup(StoreGroup),
-    /// See [`StoreConsumerGroup`].
+    /// Stores changes to a consumer group (KIP-848).
     StoreConsumerGroup(StoreConsumerGroup),
+    /// Commits offsets for a group.
     CommitOffsets(CommitOffsets),
+    /// Deletes groups.
     RemoveGroups(RemoveGroups),
+    /// Deletes committed offsets of a group.
     DeleteOffsets(DeleteOffsets),
+    /// Sets or removes client quotas.
     AlterQuotas(AlterQuotas),
+    /// Sets or deletes SCRAM credentials.
     AlterScramCredentials(AlterScramCredentials),
+    /// Creates ACLs.
     CreateAcls(CreateAcls),
+    /// Deletes the ACLs that match filters.
     DeleteAcls(DeleteAcls),
+    /// Changes finalized feature levels.
     UpdateFeatures(UpdateFeatures),
+    /// Changes the ISR of a partition.
     AlterPartition(AlterPartition),
+    /// Adds a node to the metadata quorum or updates its membership.
     JoinQuorum(JoinQuorum),
+    /// Runs preferred or unclean leader elections.
     ElectLeaders(ElectLeaders),
+    /// Starts or cancels partition reassignments.
     AlterPartitionReassignments(AlterPartitionReassignments),
-    AsCoordinator(AsCoordinator),
+    /// Applies a group request only if the sender is still the group's coordinator.
+    #[serde(rename = "AsCoordinator")]
+    CoordinatorWrite(CoordinatorWrite),
+    /// Creates a delegation token.
     CreateDelegationToken(CreateDelegationToken),
+    /// Renews or expires a delegation token.
     ChangeDelegationToken(ChangeDelegationToken),
+    /// Removes expired delegation tokens.
     RemoveExpiredDelegationTokens,
 }
 
-/// What the coordinator of a group has decided, about that group. It counts while nobody else may have coordinated the group meanwhile:
-/// a broker does not know at once that it has lost it.
+/// A group request wrapped with a check against stale coordinators. The controller rejects it if another broker may
+/// have coordinated the group since `since_offset`, because a broker learns only after a delay that it has lost a
+/// group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct AsCoordinator {
+pub struct CoordinatorWrite {
+    /// The broker ID of the coordinator.
     pub broker_id: BrokerId,
-    /// Offset of the image by which it knows which groups are its own.
-    pub since: Offset,
-    /// Whether it is answered as soon as it is decided: a crash may still lose it.
+    /// The offset of the metadata image from which the broker determined that it is the coordinator.
+    #[serde(rename = "since")]
+    pub since_offset: Offset,
+    /// Whether to respond before the entry is committed. If so, a crash can lose an acknowledged write.
     #[serde(default)]
-    pub is_answered_early: bool,
+    #[serde(rename = "is_answered_early")]
+    pub responds_before_commit: bool,
+    /// The wrapped group or offset request.
     pub request: Box<Request>,
 }
 
-impl AsCoordinator {
-    /// The groups that it is about.
+impl CoordinatorWrite {
+    /// Returns the IDs of the groups that the wrapped request changes.
     pub(crate) fn group_ids(&self) -> Vec<&str> {
         match &*self.request {
             Request::StoreGroup(r) => vec![&r.group.group_id],
@@ -120,26 +163,28 @@ impl AsCoordinator {
         }
     }
 
-    /// The answer to one that does not count.
-    pub(crate) fn refused(&self) -> Response {
-        let refused = Err(GroupError::NotCoordinator);
+    /// Returns the `NOT_COORDINATOR` response for the wrapped request.
+    pub(crate) fn not_coordinator_response(&self) -> Response {
+        let error = Err(GroupError::NotCoordinator);
         match &*self.request {
-            Request::StoreGroup(_) => Response::StoreGroup(refused),
-            Request::StoreConsumerGroup(_) => Response::StoreConsumerGroup(refused),
-            Request::RemoveGroups(_) => Response::RemoveGroups(refused),
-            Request::DeleteOffsets(_) => Response::DeleteOffsets(refused),
-            _ => Response::CommitOffsets(refused),
+            Request::StoreGroup(_) => Response::StoreGroup(error),
+            Request::StoreConsumerGroup(_) => Response::StoreConsumerGroup(error),
+            Request::RemoveGroups(_) => Response::RemoveGroups(error),
+            Request::DeleteOffsets(_) => Response::DeleteOffsets(error),
+            _ => Response::CommitOffsets(error),
         }
     }
 }
 
 impl Request {
-    /// See [`AsCoordinator::is_answered_early`].
-    pub fn is_answered_early(&self) -> bool {
-        matches!(self, Request::AsCoordinator(AsCoordinator { is_answered_early: true, .. }))
+    /// Returns whether the response is sent before the entry is committed; see
+    /// [`CoordinatorWrite::responds_before_commit`].
+    pub fn responds_before_commit(&self) -> bool {
+        matches!(self, Request::CoordinatorWrite(CoordinatorWrite { responds_before_commit: true, .. }))
     }
 
-    /// Whether people ask for it, who would rather wait for a controller than ask again.
+    /// Returns whether this is an admin request, which waits for a controller to be elected instead of failing
+    /// immediately.
     pub fn is_administrative(&self) -> bool {
         matches!(
             self,
@@ -159,8 +204,8 @@ impl Request {
         )
     }
 
-    /// Whether it only asks what would come of it.
-    pub fn only_validates(&self) -> bool {
+    /// Returns whether the request only validates its changes without applying them.
+    pub fn is_validate_only(&self) -> bool {
         match self {
             Request::CreateTopics(r) => r.validate_only,
             Request::CreatePartitions(r) => r.validate_only,
@@ -172,559 +217,530 @@ impl Request {
     }
 }
 
-/// The answer to the [`Request`] variant of the same name.
+/// The controller's response to the [`Request`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
+    /// The result of the activation.
     Activate(Result<(), ActivateError>),
+    /// One result per distinct topic name.
     CreateTopics(Vec<CreateTopicResult>),
+    /// One result per distinct topic name or ID.
     DeleteTopics(Vec<DeleteTopicResult>),
+    /// One result per distinct topic name.
     CreatePartitions(Vec<CreatePartitionsResult>),
+    /// One result per distinct resource.
     SetConfigs(Vec<SetConfigsResult>),
+    /// The broker epoch of the registration.
     RegisterBroker(Result<RegisteredBroker, RegisterBrokerError>),
+    /// The result of the decommissioning.
     UnregisterBroker(Result<(), UnregisterBrokerError>),
+    /// The allocated block of producer IDs.
     AllocateProducerIds(Result<ProducerIdBlock, AllocateProducerIdsError>),
+    /// The resulting log start offset.
     ChangeLogStart(Result<Offset, ChangeLogStartError>),
+    /// The number of partitions that were changed.
     RaiseLeaderEpochs(Result<u32, LimitError>),
+    /// The result of storing the classic group.
     StoreGroup(Result<(), GroupError>),
+    /// The result of storing the consumer group.
     StoreConsumerGroup(Result<(), GroupError>),
+    /// The result of the offset commit.
     CommitOffsets(Result<(), GroupError>),
+    /// The result of deleting the groups.
     RemoveGroups(Result<(), GroupError>),
+    /// The result of deleting the offsets.
     DeleteOffsets(Result<(), GroupError>),
+    /// One result per entity, in request order.
     AlterQuotas(Vec<Result<(), AlterQuotasError>>),
-    /// By user.
+    /// One result per user name.
     AlterScramCredentials(BTreeMap<String, Result<(), AlterScramError>>),
-    /// In the order of the request.
+    /// One result per ACL, in request order.
     CreateAcls(Vec<Result<(), AclError>>),
-    /// For each filter, in their order, the ACLs that went.
+    /// The deleted ACLs for each filter, in request order.
     DeleteAcls(Vec<Result<Vec<AclRecord>, AclError>>),
+    /// The result for all feature updates together.
     UpdateFeatures(Result<(), UpdateFeaturesError>),
+    /// The result of the ISR change.
     AlterPartition(Result<(), AlterPartitionError>),
+    /// The node's IDs and the current quorum members.
     JoinQuorum(Result<JoinedQuorum, JoinQuorumError>),
+    /// One result per requested partition that exists.
     ElectLeaders(Vec<ElectedLeader>),
-    /// In the order of the request.
+    /// One result per partition, in request order.
     AlterPartitionReassignments(Vec<Result<(), ReassignmentError>>),
+    /// The new token.
     CreateDelegationToken(Result<DelegationTokenRecord, DelegationTokenError>),
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// The token's new expiry time in milliseconds since the Unix epoch.
     ChangeDelegationToken(Result<i64, DelegationTokenError>),
+    /// The acknowledgment of the cleanup.
     RemoveExpiredDelegationTokens,
 }
 
-/// Features are to go to other levels, all of them or none (KIP-1022).
+/// A request to change finalized feature levels atomically (KIP-1022).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateFeatures {
+    /// The updates. If a feature appears more than once, its last update is used.
     pub updates: Vec<FeatureUpdate>,
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
+/// The new level for one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
+    /// The feature name.
     pub feature: String,
-    /// 0 = off.
+    /// The new level. Level 0 disables the feature.
     pub level: i16,
-    /// `None` for one that is not known.
+    /// The allowed direction of the change, or `None` if the client sent an unknown upgrade type.
     pub upgrade_type: Option<UpgradeType>,
 }
 
-/// Which way the level of a feature may go.
+/// The direction in which a feature level may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeType {
+    /// The level may only increase.
     Upgrade,
-    /// Nothing may be lost by it.
+    /// The level may decrease if no metadata is lost.
     SafeDowngrade,
+    /// The level may decrease even if metadata is lost.
     UnsafeDowngrade,
 }
 
-/// Quotas of some entities are to change.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct AlterQuotas {
-    pub entries: Vec<QuotaChanges>,
-    pub validate_only: bool,
-}
-
-/// What is to be set for an entity, or with `None` taken away.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct QuotaChanges {
-    pub entity: QuotaEntity,
-    pub changes: Vec<(String, Option<f64>)>,
-}
-
-/// Passwords of users are to be other ones, or none (KIP-554). Where one change of a user is refused, all of that user's are.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlterScramCredentials {
-    pub changes: Vec<ScramChange>,
-    /// Random: [`crate::record::SaltSecret`] where there is none yet.
-    pub salt_secret: Vec<u8>,
-    /// Whether nothing is to change where anybody has a password already: all nodes of a new cluster ask for its first users.
-    pub only_first: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScramChange {
-    pub user: String,
-    /// Kafka's number: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
-    pub mechanism: i32,
-    /// `None`: the password goes.
-    pub credential: Option<NewCredential>,
-}
-
-/// What is to be kept of a password. Whoever asks has computed it: the password itself goes no further.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewCredential {
-    pub salt: Vec<u8>,
-    pub stored_key: Vec<u8>,
-    pub server_key: Vec<u8>,
-    pub iterations: i32,
-}
-
-impl From<Credential> for NewCredential {
-    fn from(Credential { salt, stored_key, server_key, iterations }: Credential) -> Self {
-        NewCredential { salt, stored_key, server_key, iterations: i32::try_from(iterations).unwrap_or(i32::MAX) }
-    }
-}
-
-impl fmt::Debug for NewCredential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NewCredential({} iterations)", self.iterations)
-    }
-}
-
-/// See [`DelegationTokenRecord`]. Its HMAC goes no further than the broker that was asked.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateDelegationToken {
-    /// Random.
-    pub token_id: String,
-    pub owner: String,
-    pub requester: String,
-    pub renewers: Vec<String>,
-    /// Until it has to be renewed.
-    pub period_ms: i64,
-    pub max_lifetime_ms: i64,
-    pub hmac_digest: Vec<u8>,
-    /// By Kafka's number of the mechanism.
-    pub credentials: Vec<(i32, NewCredential)>,
-    /// See [`AlterScramCredentials::salt_secret`].
-    pub salt_secret: Vec<u8>,
-}
-
-/// A delegation token is to expire at another time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChangeDelegationToken {
-    pub hmac_digest: Vec<u8>,
-    /// Who asks.
-    pub principal: String,
-    /// From now on. `None`: it goes.
-    pub period_ms: Option<i64>,
-}
-
-/// Somebody is to be allowed something, or denied it. As clients say it: checked here.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CreateAcls {
-    pub acls: Vec<AclRecord>,
-}
-
-/// The ACLs that fit a filter are to go.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteAcls {
-    pub filters: Vec<AclFilter>,
-}
-
-/// Which ACLs are meant, as clients say it: by Kafka's numbers. What is `None` or 1 fits all.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AclFilter {
-    pub resource_type: i8,
-    pub pattern_type: i8,
-    pub resource_name: Option<String>,
-    pub principal: Option<String>,
-    pub host: Option<String>,
-    pub operation: i8,
-    pub permission: i8,
-}
-
-/// A generation of a group is to outlive a restart; its time is the controller's to say.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreGroup {
-    pub group: GroupRecord,
-}
-
-/// What has changed of a consumer group is to outlive a restart, all of it or nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoreConsumerGroup {
-    pub epochs: ConsumerGroupRecord,
-    /// Ids of members that are gone.
-    pub removed: Vec<String>,
-    pub members: Vec<ConsumerMember>,
-    pub targets: Vec<ConsumerTarget>,
-}
-
-/// How far a group says it has got in a partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewOffset {
-    pub partition: PartitionId,
-    pub offset: Offset,
-    /// -1 = the client did not say.
-    pub leader_epoch: LeaderEpoch,
-    pub metadata: String,
-}
-
-/// A group commits offsets, which its coordinator has allowed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CommitOffsets {
-    pub group_id: String,
-    pub topics: Vec<(TopicId, Vec<NewOffset>)>,
-    /// How long the client wants them kept, in milliseconds; `None` as long as the group's.
-    pub retention_ms: Option<i64>,
-}
-
-/// Groups are deleted, or have nothing left.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RemoveGroups {
-    pub group_ids: Vec<String>,
-    /// Whether groups that have offsets stay.
-    pub only_without_offsets: bool,
-}
-
-/// Offsets of a group are deleted, or have expired.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeleteOffsets {
-    pub group_id: String,
-    pub topics: Vec<TopicPartitions>,
-    /// Offsets committed after this time stay, in milliseconds since the Unix epoch. `i64::MAX` where a client deletes them.
-    pub committed_until_ms: i64,
-}
-
-/// This node is the controller now. The first request under a controller epoch; creates the cluster when the log is
-/// empty.
+/// A request to activate this node as the controller. It is the first request of each controller epoch, and creates the
+/// cluster if the log is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activate {
+    /// The node's `node.id`.
     pub node_id: BrokerId,
-    /// The id that the data directory is stamped with; must be the log's.
+    /// The cluster ID in the node's data directory. It must match the one in the metadata log.
     pub cluster_id: String,
-    /// Random id of the process, with which its broker registers.
+    /// The random ID of the process, with which the local broker registers.
     pub incarnation_id: uuid::Uuid,
-    /// Of its data directory.
+    /// The ID of the node's data directory.
     pub directory_id: uuid::Uuid,
-    /// Where other nodes reach it.
+    /// The host at which other nodes connect to this node.
     pub host: String,
+    /// The port at which other nodes connect to this node.
     pub port: u16,
 }
 
-/// A node wants to keep the metadata log with others. It may ask as often as it likes.
+/// A request to join the metadata quorum, update a member's address, or become a voter. It is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinQuorum {
-    /// -1: the cluster is to give it one.
+    /// The node's `node.id`, or -1 to have the controller assign one.
     pub node_id: BrokerId,
-    /// Of its data directory: what the log needs is on that disk, or gone with it.
+    /// The ID of the node's data directory. It identifies the member, because the member's Raft state is stored there.
     pub directory_id: uuid::Uuid,
-    /// Where the others reach it.
+    /// The host at which other nodes connect to this node.
     pub host: String,
+    /// The port at which other nodes connect to this node.
     pub port: u16,
-    /// Whether it has all that was in the log when it was admitted: then it may vote.
+    /// Whether the node has replicated the metadata log up to its own admission, which is required to become a voter.
     pub has_log: bool,
-    /// Whether its data directory is new: it has nothing of what a node of its id held before.
+    /// Whether the data directory is new, so that it has none of the data that a node with this ID had before.
     #[serde(default)]
     pub is_empty: bool,
 }
 
-/// Who keeps the metadata log, with the one that asked.
+/// The response to a successful [`JoinQuorum`] request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedQuorum {
+    /// The cluster ID.
     pub cluster_id: String,
-    /// The `node.id` that it has from now on.
+    /// The `node.id` of the joining node, as requested or assigned.
     pub node_id: BrokerId,
+    /// The member ID of the joining node.
     pub member_id: u64,
+    /// All quorum members, including the joining node.
     pub members: Vec<QuorumMember>,
 }
 
+/// A request to create topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
+    /// The topics to create.
     pub topics: Vec<NewTopic>,
-    /// Decide and answer, but change nothing.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
+    /// The defaults for topics that do not specify a partition count or replication factor.
     pub defaults: TopicDefaults,
 }
 
-/// What -1 stands for in a [`NewTopic`].
+/// The values that replace -1 in a [`NewTopic`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDefaults {
+    /// The default number of partitions.
     pub num_partitions: i32,
+    /// The default replication factor.
     pub replication_factor: i16,
 }
 
+/// The specification of a topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {
-    /// As the client sent it; checked here.
+    /// The name as the client sent it. The controller validates it.
     pub name: String,
-    /// Of a topic whose data is there already; `None` for a new id.
+    /// A fixed topic ID, for example of a topic whose data already exists on disk. `None` generates a new ID.
     pub topic_id: Option<TopicId>,
-    /// -1 = the default, or given by `assignments`.
+    /// The number of partitions, or -1 to use the default or `assignments`.
     pub num_partitions: i32,
-    /// -1 = the default, or given by `assignments`.
+    /// The replication factor, or -1 to use the default or `assignments`.
     pub replication_factor: i16,
-    /// Empty = placed by the controller. Otherwise partition number and replicas, preferred leader first.
+    /// The manual assignment as pairs of partition index and replicas, preferred leader first. If empty, the controller
+    /// places the replicas.
     pub assignments: Vec<(PartitionId, Vec<BrokerId>)>,
-    /// Keys and values, already found valid by the table of settings.
+    /// The topic configs as keys and values, which the caller has already validated.
     pub configs: Vec<(String, String)>,
 }
 
+/// The result of creating one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopicResult {
+    /// The topic name from the request.
     pub name: String,
+    /// The created topic, or the error.
     pub result: Result<CreatedTopic, CreateTopicError>,
 }
 
+/// The properties of a newly created topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedTopic {
-    /// With `validate_only`: all zero.
+    /// The topic ID. It is the nil UUID for a `validate_only` request.
     pub topic_id: TopicId,
+    /// The number of partitions.
     pub num_partitions: i32,
+    /// The replication factor.
     pub replication_factor: i16,
 }
 
+/// A request to delete topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopics {
+    /// The topics to delete.
     pub topics: Vec<TopicRef>,
 }
 
-/// A topic by name or by id, as the client named it.
+/// A reference to a topic by name or by ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TopicRef {
+    /// A reference by topic name.
     Name(String),
+    /// A reference by topic ID.
     Id(TopicId),
 }
 
+/// The result of deleting one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopicResult {
+    /// The topic reference from the request.
     pub topic: TopicRef,
+    /// The deleted topic, or the error.
     pub result: Result<DeletedTopic, DeleteTopicError>,
 }
 
+/// The properties of a deleted topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedTopic {
+    /// The topic ID.
     pub topic_id: TopicId,
+    /// The topic name.
     pub name: String,
-    /// How many partitions it had.
+    /// The number of partitions that the topic had.
     pub partitions: i32,
 }
 
+/// A request to add partitions to existing topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatePartitions {
+    /// The topics to extend.
     pub topics: Vec<NewPartitions>,
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
+/// The partitions to add to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewPartitions {
+    /// The topic name.
     pub name: String,
-    /// How many partitions the topic shall have in all.
+    /// The new total number of partitions.
     pub count: i32,
-    /// `None` = placed by the controller. Otherwise the replicas of each new partition, preferred leader first.
+    /// The replicas of each new partition, preferred leader first. If `None`, the controller places the replicas.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
+/// The result of adding partitions to one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatePartitionsResult {
+    /// The topic name from the request.
     pub name: String,
+    /// The error, if the partitions were not added.
     pub result: Result<(), CreatePartitionsError>,
 }
 
-/// A thing that has configs.
+/// A resource that can have dynamic configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConfigResource {
+    /// A topic, by name.
     Topic(String),
-    /// `None` = the default of all brokers.
+    /// A broker by ID, or the cluster-wide broker defaults if `None`.
     Broker(Option<BrokerId>),
-    /// A subscription to clients' metrics, by name.
+    /// A client metrics subscription, by name.
     ClientMetrics(String),
-    /// A group, by id, whether or not there is one.
+    /// A group, by ID. The group does not have to exist.
     Group(String),
 }
 
-/// Config changes already found valid by the table of settings.
+/// A request to set or remove dynamic configs. The caller has already validated the keys and values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetConfigs {
+    /// The changes for each resource.
     pub resources: Vec<ResourceChanges>,
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
+/// The config changes for one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceChanges {
+    /// The resource to change.
     pub resource: ConfigResource,
-    /// Key and new value; `None` unsets the key.
+    /// The keys with their new values. `None` removes a key.
     pub changes: Vec<(String, Option<String>)>,
-    /// Unset every key that `changes` does not name (AlterConfigs); otherwise they stay (IncrementalAlterConfigs,
-    /// KIP-339).
+    /// Whether to remove all keys that are not in `changes`, as AlterConfigs does. IncrementalAlterConfigs (KIP-339)
+    /// keeps them.
     pub replace: bool,
 }
 
+/// The result of changing the configs of one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetConfigsResult {
+    /// The resource from the request.
     pub resource: ConfigResource,
+    /// The error, if the configs were not changed.
     pub result: Result<(), SetConfigsError>,
 }
 
+/// A request to register a broker process with the controller (KIP-631).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBroker {
+    /// The broker ID.
     pub broker_id: BrokerId,
-    /// Random id of the broker's process.
+    /// The random ID of the broker's process.
     pub incarnation_id: uuid::Uuid,
-    /// Of its data directory, which one process has at a time.
+    /// The ID of the broker's data directory, which only one process can lock at a time.
     pub directory_id: uuid::Uuid,
+    /// The advertised listeners.
     pub endpoints: Vec<Endpoint>,
+    /// The rack (`broker.rack`), if configured.
     pub rack: Option<String>,
-    /// The epoch of the registration whose place it takes, as far as it knows; -1 where it knows of none. By this a request is recognised
-    /// that was held up on its way while a later process registered. `None` in those of earlier versions.
+    /// The broker epoch of the registration that the sender expects to replace, or -1 if it knows of none. The
+    /// controller uses it to reject a delayed request that arrives after a newer process has registered. `None` in
+    /// requests from older versions.
     #[serde(default)]
-    pub replaces: Option<i64>,
+    #[serde(rename = "replaces")]
+    pub previous_epoch: Option<i64>,
 }
 
+/// The response to a successful broker registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredBroker {
-    /// Raised at each registration of a new incarnation.
+    /// The broker epoch, which increases each time a new process registers with this broker ID.
     pub broker_epoch: i64,
 }
 
-/// A broker lives, and says how far it has got and what it wants (KIP-631).
+/// A broker's periodic heartbeat, which reports its metadata offset and desired state to the controller (KIP-631).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerHeartbeat {
+    /// The broker ID.
     pub broker_id: BrokerId,
+    /// The broker epoch from the registration.
     pub broker_epoch: i64,
-    /// Of the image that it has acted upon.
+    /// The offset of the last metadata image that the broker has applied.
     pub metadata_offset: Offset,
-    /// Whether it is not ready to serve, or no longer.
+    /// Whether the broker wants to be fenced because it is not ready to serve clients.
     pub want_fence: bool,
+    /// Whether the broker requests a controlled shutdown.
     pub want_shut_down: bool,
-    /// Of one of its last images.
+    /// The fingerprint of one of the broker's recent metadata images, used to detect divergence.
     #[serde(default)]
     pub fingerprint: Option<Fingerprint>,
+    /// The state of the broker's disk.
     #[serde(default)]
     pub disk: DiskState,
 }
 
-/// What the disk of a broker takes.
+/// The state of a broker's disk, ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskState {
+    /// The disk accepts all writes.
     #[default]
     Writable,
-    /// Below `log.dirs.min.free.bytes`: what it follows, and nothing that is produced to it. Others lead in its place.
+    /// Free space is below `log.dirs.min.free.bytes`. The broker replicates as a follower but rejects produce requests,
+    /// and its leaderships move to other brokers.
     Low,
-    /// Nothing. It is fenced, since leaders would wait for it.
+    /// The disk is full. The broker is fenced, because leaders would otherwise wait for it to replicate.
     Full,
-    /// Nothing, for good.
+    /// The disk has failed and accepts no further writes.
     Failed,
 }
 
+/// The controller's response to a [`BrokerHeartbeat`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatResponse {
-    /// Whether it has seen its own registration.
+    /// Whether the broker has applied the metadata up to its own registration.
     pub is_caught_up: bool,
+    /// Whether the broker is fenced in the committed metadata.
     pub is_fenced: bool,
-    /// Whether it leads nothing any more, and all who serve know.
+    /// Whether the controlled shutdown is complete: the broker is fenced, and all serving brokers have applied that
+    /// change.
     pub should_shut_down: bool,
-    /// What most of the nodes have in the place of its fingerprint.
+    /// The fingerprint that a majority of nodes reported for the same offset, if it differs from the broker's own. The
+    /// broker's metadata has then diverged.
     #[serde(default)]
-    pub differs_from: Option<Fingerprint>,
-    /// Whether others are to do all in its place, as its disk takes nothing. Its own metadata may never say so: they are on that disk.
+    #[serde(rename = "differs_from")]
+    pub majority_fingerprint: Option<Fingerprint>,
+    /// Whether the controller is fencing the broker because its disk is full or has failed. The response carries this
+    /// because the broker may be unable to write the fencing record to its own metadata log.
     #[serde(default)]
-    pub is_relieved: bool,
+    #[serde(rename = "is_relieved")]
+    pub is_fenced_for_disk: bool,
 }
 
-/// The leader of a partition has others in sync with it than the metadata says (KIP-497).
+/// A request from a partition leader to change the ISR (KIP-497).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartition {
+    /// The leader's broker ID.
     pub broker_id: BrokerId,
+    /// The leader's broker epoch.
     pub broker_epoch: i64,
+    /// The topic ID.
     pub topic_id: TopicId,
+    /// The partition index.
     pub partition: PartitionId,
-    /// The epochs under which it was decided.
+    /// The leader epoch on which the change is based.
     pub leader_epoch: LeaderEpoch,
+    /// The partition epoch on which the change is based.
     pub partition_epoch: i32,
-    /// Its members, each with the broker epoch under which it fetched (KIP-903); -1 for the leader itself.
+    /// The new ISR as pairs of broker ID and the broker epoch from the replica's fetches (KIP-903). An epoch of -1, as
+    /// used for the leader itself, is not checked.
     pub isr: Vec<(BrokerId, i64)>,
 }
 
-/// Partitions are to have other leaders.
+/// A request to run preferred or unclean leader elections (KIP-460).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectLeaders {
-    /// Whether one may lead that may lack acknowledged records, where nobody leads; otherwise the first replica, if it is in sync.
+    /// Whether to run unclean elections for partitions without a leader, which may lose committed records. Otherwise
+    /// the preferred replica is elected if it is in the ISR.
     pub unclean: bool,
-    /// `None` = all.
+    /// The partitions for which to run elections, or `None` for all partitions.
     pub partitions: Option<BTreeSet<(TopicId, PartitionId)>>,
 }
 
+/// The result of the leader election for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectedLeader {
+    /// The topic ID.
     pub topic_id: TopicId,
+    /// The partition index.
     pub partition: PartitionId,
-    pub outcome: Result<BrokerId, ElectLeaderError>,
+    /// The broker ID of the new leader, or the reason why none was elected.
+    #[serde(rename = "outcome")]
+    pub result: Result<BrokerId, ElectLeaderError>,
 }
 
-/// Other brokers are to hold partitions (KIP-455).
+/// A request to start or cancel partition reassignments (KIP-455).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterPartitionReassignments {
+    /// The reassignment for each partition.
     pub partitions: Vec<Reassignment>,
-    /// Whether a partition may get more or fewer replicas than it has.
+    /// Whether a reassignment may change the number of replicas.
     pub allow_replication_factor_change: bool,
 }
 
+/// The target replicas for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reassignment {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: PartitionId,
-    /// Preferred leader first. `None` = what is under way is given up.
+    /// The target replicas, preferred leader first, or `None` to cancel the reassignment in progress.
     pub replicas: Option<Vec<BrokerId>>,
 }
 
+/// A request to decommission a node by removing its broker registration and its quorum membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnregisterBroker {
+    /// The ID of the node to remove.
     pub broker_id: BrokerId,
 }
 
+/// A request for a block of producer IDs (KIP-730).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateProducerIds {
+    /// The ID of the requesting broker.
     pub broker_id: BrokerId,
+    /// The epoch of the requesting broker.
     pub broker_epoch: i64,
-    /// How many; Kafka asks for 1,000 at a time (KIP-730).
+    /// The number of IDs to allocate. Kafka uses blocks of 1,000.
     pub count: i32,
 }
 
-/// Producer ids `first .. first + count`, given to nobody else, ever.
+/// The producer IDs `first..first + count`, which are never allocated again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdBlock {
+    /// The first producer ID in the block.
     pub first: i64,
+    /// The number of IDs in the block.
     pub count: i32,
 }
 
-/// The first readable offset of a partition moves up (DeleteRecords, retention). Answered with the offset in force,
-/// which is the larger of the asked one and the one before: it never goes back.
+/// A request to advance the log start offset of a partition, for DeleteRecords or retention. The offset never
+/// decreases, so the response is the larger of the requested and the current offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeLogStart {
+    /// The topic ID.
     pub topic_id: TopicId,
+    /// The partition index.
     pub partition: PartitionId,
+    /// The new log start offset.
     pub offset: Offset,
-    /// Of the leader that found the offset in its log. The next one may have elected itself without those records. `None` in requests of
-    /// earlier versions.
+    /// The epoch of the leader that validated the offset against its log. It must still be current, because the log of
+    /// an uncleanly elected successor may end before the offset. `None` in requests from older versions.
     #[serde(default)]
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// The log of a partition may have lost records that clients have seen, as after a crash with `flush.mode=async`. Under a new leader
-/// epoch clients find that out (KIP-320) instead of taking other records at the same offsets for those. Where the broker is eligible, it must
-/// not lead before it has caught up, if anybody else can (KIP-966). Answered with how many partitions were changed.
+/// A broker's report that its logs may have lost records that clients have seen, for example after a crash with
+/// `flush.mode=async`.
+///
+/// The controller bumps the leader epochs so that clients detect the truncation (KIP-320) instead of reading different
+/// records at the same offsets. It also removes the broker from the ELR if another replica can lead (KIP-966). The
+/// response is the number of partitions changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLeaderEpochs {
+    /// The ID of the reporting broker.
     pub broker_id: BrokerId,
-    /// `None` in requests of earlier versions.
+    /// The epoch of the reporting broker. The request is ignored if it is stale. `None` in requests from older
+    /// versions.
     #[serde(default)]
     pub broker_epoch: Option<i64>,
+    /// The affected partitions.
     pub partitions: Vec<(TopicId, PartitionId)>,
-    /// A log holds this epoch already, and partitions above it are left alone; -1 raises all.
-    pub above: LeaderEpoch,
-    /// The broker has crashed. Records may be gone that it had acknowledged, as leader or as a follower in sync: it is in sync no longer
-    /// where others are. Earlier versions do not say it, later ones by its first name.
+    /// A leader epoch that a log already contains and that the new epochs must exceed. Partitions with a higher epoch
+    /// are not bumped. -1 bumps all partitions.
+    #[serde(rename = "above")]
+    pub above_epoch: LeaderEpoch,
+    /// Whether the broker crashed and may have lost records that it acknowledged as a leader or follower. If so, it is
+    /// removed from each ISR that has another live member. Older versions omit this field or know it as `is_unsynced`.
     #[serde(default, rename = "is_unsynced")]
     pub has_crashed: bool,
-    /// It had synced what it acknowledged (`flush.mode=sync`), which is gone only where its disk is damaged. It gives way to others in
-    /// sync that live, and stays eligible. While it is not known whether any of them does, nothing changes, and it asks again.
+    /// Whether the broker flushed records before acknowledging them (`flush.mode=sync`), so that only disk corruption
+    /// can have lost them. If so, it can stay in the ELR when it leaves the ISR. Until another ISR member is known to
+    /// be alive, nothing changes and the broker retries.
     #[serde(default)]
-    pub was_synced: bool,
+    #[serde(rename = "was_synced")]
+    pub was_flushed: bool,
 }

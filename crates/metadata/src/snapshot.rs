@@ -1,10 +1,10 @@
-//! A whole image as bytes: header, the records that make it in canonical order, CRC. Equal state at an equal place has
-//! equal bytes.
+//! Encodes and decodes metadata snapshots. A snapshot consists of a header, the records that reproduce an image in
+//! canonical order, and a CRC. Equal images at the same offset and epoch produce identical bytes.
 //!
 //! ```text
-//! magic "CHRONIK\0" | format u16 | feature level u32 | last offset i64 | epoch i32 | records u64     34 bytes, big-endian
+//! magic "CHRONIK\0" | format u16 | feature level u32 | last offset i64 | epoch i32 | records u64   34 bytes, big-endian
 //! records × ( length u32 | envelope and payload )
-//! CRC-32C u32 of all before
+//! CRC-32C u32 of all preceding bytes
 //! ```
 
 use chronik_protocol::types::{LeaderEpoch, Offset};
@@ -13,81 +13,135 @@ use crate::entry;
 use crate::image::Image;
 use crate::record::{FEATURE_LEVEL, Record, RecordError};
 
-/// The version of this layout; a newer one is refused by name.
+/// The snapshot format version. Decoding fails for any other version.
 pub const FORMAT: u16 = 1;
 const MAGIC: [u8; 8] = *b"CHRONIK\0";
 const HEADER_LEN: usize = 34;
 const CRC_LEN: usize = 4;
 
-/// Why bytes are not a snapshot that can be loaded. Positions are bytes from the start.
+/// An error decoding a metadata snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("{0} bytes are too few for a snapshot")]
+    /// The input has only this many bytes, too few for the header and checksum.
+    #[error("the metadata snapshot is truncated: it has only {0} bytes")]
     Short(usize),
-    #[error("the magic number is wrong")]
+    /// The input does not start with the magic number.
+    #[error("the metadata snapshot does not start with the expected magic number")]
     Magic,
-    #[error("snapshot format {found} is not known here (known: {FORMAT}): it was written by a newer program")]
-    Format { found: u16 },
+    /// The format version is not supported.
     #[error(
-        "feature level {found} is not known here (known: up to {FEATURE_LEVEL}): it was written by a newer program"
+        "unsupported metadata snapshot format {found} (supported: {FORMAT}): the snapshot was written by a newer \
+         version of Chronik"
     )]
-    FeatureLevel { found: u32 },
-    #[error("the header says feature level {header}, the records say {records}")]
-    FeatureLevels { header: u32, records: u32 },
-    #[error("the checksum of {len} bytes is {computed:08x}, not {stored:08x}")]
-    Crc { len: usize, computed: u32, stored: u32 },
-    #[error("record {index} at byte {position} does not fit into the snapshot")]
-    Truncated { index: u64, position: usize },
-    #[error("{0} bytes are left over after the last record")]
+    Format {
+        /// The format version in the header.
+        found: u16,
+    },
+    /// The feature level is higher than this version of Chronik supports.
+    #[error(
+        "unsupported metadata feature level {found} (supported: up to {FEATURE_LEVEL}): the snapshot was written by \
+         a newer version of Chronik"
+    )]
+    FeatureLevel {
+        /// The feature level in the header.
+        found: u32,
+    },
+    /// The header and the records have different feature levels.
+    #[error(
+        "the metadata snapshot is inconsistent: its header has feature level {header}, but its records set feature \
+         level {records}"
+    )]
+    FeatureLevelMismatch {
+        /// The feature level in the header.
+        header: u32,
+        /// The feature level that the records set.
+        records: u32,
+    },
+    /// The checksum does not match.
+    #[error(
+        "the metadata snapshot is corrupt: the CRC of its {len} bytes is {computed:08x}, but the stored CRC is \
+         {stored:08x}"
+    )]
+    Crc {
+        /// The number of bytes that the checksum covers.
+        len: usize,
+        /// The CRC-32C of those bytes.
+        computed: u32,
+        /// The CRC-32C at the end of the snapshot.
+        stored: u32,
+    },
+    /// A record extends past the end of the snapshot.
+    #[error("metadata record {index} at byte {position} extends past the end of the snapshot")]
+    Truncated {
+        /// The zero-based index of the record.
+        index: u64,
+        /// The byte position of the record in the snapshot.
+        position: usize,
+    },
+    /// This many bytes follow the last record.
+    #[error("the metadata snapshot has {0} unexpected bytes after its last record")]
     Trailing(usize),
-    #[error("record {index} at byte {position}: {source}")]
-    Record { index: u64, position: usize, source: RecordError },
+    /// A record cannot be decoded.
+    #[error("cannot decode metadata record {index} at byte {position} of the snapshot: {source}")]
+    Record {
+        /// The zero-based index of the record.
+        index: u64,
+        /// The byte position of the record in the snapshot.
+        position: usize,
+        /// The decoding error.
+        source: RecordError,
+    },
 }
 
-/// The fixed start of a snapshot.
+/// The fixed-size header of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
+    /// The feature level of the metadata format.
     pub feature_level: u32,
-    /// Offset of the last entry that the snapshot contains; -1 = none.
+    /// The offset of the last log entry included in the snapshot, or -1 if there is none.
     pub last_offset: Offset,
-    /// Controller epoch of that entry.
+    /// The controller epoch of the last included entry.
     pub epoch: LeaderEpoch,
-    /// Records that follow.
+    /// The number of records in the snapshot.
     pub records: u64,
 }
 
-/// Writes a snapshot piece by piece into `sink`; pieces are at least 256 KiB but for the last.
+/// Encodes a snapshot of `image` and passes it to `sink` in chunks. Every chunk except the last has at least 256 KiB.
+///
+/// # Errors
+///
+/// Returns the first error from `sink`, which is not called again afterwards.
 pub fn encode_to<E>(image: &Image, mut sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-    const PIECE: usize = 256 * 1024;
+    const CHUNK_BYTES: usize = 256 * 1024;
     let mut records = 0u64;
     image.for_each_record(|_| records += 1);
-    let mut piece = Vec::with_capacity(PIECE + 4096);
-    piece.extend_from_slice(&MAGIC);
-    piece.extend_from_slice(&FORMAT.to_be_bytes());
-    piece.extend_from_slice(&image.feature_level().to_be_bytes());
-    piece.extend_from_slice(&image.offset().to_be_bytes());
-    piece.extend_from_slice(&image.epoch().to_be_bytes());
-    piece.extend_from_slice(&records.to_be_bytes());
-    let (mut crc, mut outcome) = (0, Ok(()));
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES + 4096);
+    chunk.extend_from_slice(&MAGIC);
+    chunk.extend_from_slice(&FORMAT.to_be_bytes());
+    chunk.extend_from_slice(&image.feature_level().to_be_bytes());
+    chunk.extend_from_slice(&image.offset().to_be_bytes());
+    chunk.extend_from_slice(&image.epoch().to_be_bytes());
+    chunk.extend_from_slice(&records.to_be_bytes());
+    let (mut crc, mut result) = (0, Ok(()));
     image.for_each_record(|record| {
-        entry::put(record, &mut piece);
-        if piece.len() >= PIECE && outcome.is_ok() {
-            crc = crc32c::crc32c_append(crc, &piece);
-            outcome = sink(&piece);
-            piece.clear();
+        entry::write_framed(record, &mut chunk);
+        if chunk.len() >= CHUNK_BYTES && result.is_ok() {
+            crc = crc32c::crc32c_append(crc, &chunk);
+            result = sink(&chunk);
+            chunk.clear();
         }
     });
-    outcome?;
-    crc = crc32c::crc32c_append(crc, &piece);
-    piece.extend_from_slice(&crc.to_be_bytes());
-    sink(&piece)
+    result?;
+    crc = crc32c::crc32c_append(crc, &chunk);
+    chunk.extend_from_slice(&crc.to_be_bytes());
+    sink(&chunk)
 }
 
-/// A snapshot in one piece.
+/// Encodes a snapshot of `image` into one buffer.
 pub fn encode(image: &Image) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let collected: Result<(), std::convert::Infallible> = encode_to(image, |piece| {
-        bytes.extend_from_slice(piece);
+    let collected: Result<(), std::convert::Infallible> = encode_to(image, |chunk| {
+        bytes.extend_from_slice(chunk);
         Ok(())
     });
     match collected {
@@ -96,7 +150,12 @@ pub fn encode(image: &Image) -> Vec<u8> {
     }
 }
 
-/// Reads the header alone; the checksum is not looked at.
+/// Decodes only the header of a snapshot, without verifying the checksum.
+///
+/// # Errors
+///
+/// Returns [`SnapshotError`] if the header is truncated, has the wrong magic number, or has an unsupported format
+/// version.
 pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
     let Some(header) = bytes.get(..HEADER_LEN) else {
         return Err(SnapshotError::Short(bytes.len()));
@@ -116,7 +175,11 @@ pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
     })
 }
 
-/// Loads an image. Never panics; allocates in proportion to `bytes`.
+/// Decodes a snapshot into an image. Never panics, and allocates memory in proportion to the size of `bytes`.
+///
+/// # Errors
+///
+/// Returns [`SnapshotError`] if the snapshot is truncated or corrupt, or was written by a newer version of Chronik.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     let header = decode_header(bytes)?;
     let end = bytes.len() - CRC_LEN.min(bytes.len());
@@ -130,11 +193,11 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     if header.feature_level > FEATURE_LEVEL {
         return Err(SnapshotError::FeatureLevel { found: header.feature_level });
     }
-    let mut image = Image::at(header.last_offset, header.epoch);
+    let mut image = Image::empty_at(header.last_offset, header.epoch);
     let mut rest = &bytes[HEADER_LEN..end];
     for index in 0..header.records {
         let position = end - rest.len();
-        let (record, after) = entry::take(rest).ok_or(SnapshotError::Truncated { index, position })?;
+        let (record, after) = entry::split_framed(rest).ok_or(SnapshotError::Truncated { index, position })?;
         let record = Record::decode(record).map_err(|source| SnapshotError::Record { index, position, source })?;
         image.apply_record(&record);
         rest = after;
@@ -144,11 +207,11 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
     }
     let (header_level, records) = (header.feature_level, image.feature_level());
     if header_level != records {
-        return Err(SnapshotError::FeatureLevels { header: header_level, records });
+        return Err(SnapshotError::FeatureLevelMismatch { header: header_level, records });
     }
     Ok(image)
 }
 
-fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    std::array::from_fn(|i| bytes[at + i])
+fn field<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
+    std::array::from_fn(|i| bytes[position + i])
 }

@@ -1,8 +1,8 @@
-//! What the controller answers, request by request, with Kafka's codes.
+//! Tests the controller's records, responses and Kafka error codes for each type of request.
 
 mod common;
 
-use chronik_metadata::controller::{Controller, Rules};
+use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::error::*;
 use chronik_metadata::image::Image;
 use chronik_metadata::placement::default_replication_factor;
@@ -13,130 +13,134 @@ use chronik_protocol::error::ErrorCode;
 use common::*;
 use uuid::Uuid;
 
-/// The error of creating one topic on three brokers where `orders.eu` exists.
-fn refused(topic: NewTopic) -> CreateTopicError {
+/// Returns the error from creating `topic` in a cluster with three brokers and an existing topic `orders.eu`.
+fn creation_error(topic: NewTopic) -> CreateTopicError {
     let mut controller = with_brokers(1, 3, false);
-    make(&mut controller, new_topic("orders.eu", 1, 1));
+    create_topic(&mut controller, new_topic("orders.eu", 1, 1));
     let decision = controller.handle(5, create(vec![topic]));
-    assert!(decision.records.is_empty(), "a refused topic leaves nothing: {:?}", decision.records);
-    created(decision).remove(0).result.expect_err("the topic is refused")
+    assert!(decision.records.is_empty(), "a rejected topic must produce no records: {:?}", decision.records);
+    created(decision).remove(0).result.expect_err("the topic is rejected")
 }
 
 #[test]
-fn refusals_have_kafkas_codes() {
-    let named = |name: &str| refused(new_topic(name, 1, 1)).code().code();
+fn create_topic_errors_use_kafka_error_codes() {
+    let named = |name: &str| creation_error(new_topic(name, 1, 1)).code().code();
     for bad in ["", ".", "..", "/", "a b", "ä", &"x".repeat(250)] {
         assert_eq!(named(bad), 17, "{bad}");
     }
-    assert_eq!(named("orders_eu"), 17, "differs only in '.' and '_'");
+    assert_eq!(named("orders_eu"), 17, "names that differ only in '.' and '_' collide");
     assert_eq!(named("orders.eu"), 36);
     for reserved in ["__meta", "__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"]
     {
         assert_eq!(named(reserved), 29, "{reserved}");
     }
     for partitions in [0, -2, i32::MIN] {
-        assert_eq!(refused(new_topic("t", partitions, 1)).code().code(), 37);
+        assert_eq!(creation_error(new_topic("t", partitions, 1)).code().code(), 37);
     }
     for replication_factor in [0, -2, i16::MIN, 4, i16::MAX] {
-        assert_eq!(refused(new_topic("t", 1, replication_factor)).code().code(), 38);
+        assert_eq!(creation_error(new_topic("t", 1, replication_factor)).code().code(), 38);
     }
-    assert_eq!(refused(new_topic("t", 10_001, 1)).code().code(), 44);
-    assert_eq!(refused(new_topic("t", i32::MAX, 1)).code().code(), 44, "and at once");
-    let twice = vec![("k".to_owned(), "1".to_owned()), ("k".to_owned(), "2".to_owned())];
-    assert_eq!(refused(NewTopic { configs: twice, ..new_topic("t", 1, 1) }).code().code(), 40);
+    assert_eq!(creation_error(new_topic("t", 10_001, 1)).code().code(), 44);
+    assert_eq!(
+        creation_error(new_topic("t", i32::MAX, 1)).code().code(),
+        44,
+        "a huge partition count is rejected before placement"
+    );
+    let duplicate = vec![("k".to_owned(), "1".to_owned()), ("k".to_owned(), "2".to_owned())];
+    assert_eq!(creation_error(NewTopic { configs: duplicate, ..new_topic("t", 1, 1) }).code().code(), 40);
     let large = vec![("k".to_owned(), "v".repeat(100_000))];
-    assert_eq!(refused(NewTopic { configs: large, ..new_topic("t", 1, 1) }).code().code(), 40);
+    assert_eq!(creation_error(NewTopic { configs: large, ..new_topic("t", 1, 1) }).code().code(), 40);
 }
 
 #[test]
-fn manual_assignments_are_checked() {
+fn manual_assignments_are_validated() {
     let assigned = |assignments: &[(i32, &[i32])]| {
         let assignments = assignments.iter().map(|(index, replicas)| (*index, replicas.to_vec())).collect();
-        refused(NewTopic { assignments, ..new_topic("t", -1, -1) })
+        creation_error(NewTopic { assignments, ..new_topic("t", -1, -1) })
     };
     use AssignmentError as E;
-    assert_eq!(assigned(&[(1, &[1])]), E::Gaps { first: 0, last: 0 }.into());
-    assert_eq!(assigned(&[(0, &[1]), (0, &[2])]), E::Gaps { first: 0, last: 1 }.into());
+    assert_eq!(assigned(&[(1, &[1])]), E::NotConsecutive { first: 0, last: 0 }.into());
+    assert_eq!(assigned(&[(0, &[1]), (0, &[2])]), E::NotConsecutive { first: 0, last: 1 }.into());
     assert_eq!(assigned(&[(0, &[])]), E::NoReplicas(0).into());
-    assert_eq!(assigned(&[(0, &[1, 1])]), E::Twice { partition: 0, broker: 1 }.into());
+    assert_eq!(assigned(&[(0, &[1, 1])]), E::DuplicateBroker { partition: 0, broker: 1 }.into());
     assert_eq!(assigned(&[(0, &[1, 9])]), E::UnknownBroker { partition: 0, broker: 9 }.into());
     let uneven = assigned(&[(0, &[1, 2]), (1, &[1])]);
-    assert_eq!(uneven, E::Uneven { partition: 1, found: 1, expected: 2 }.into());
+    assert_eq!(uneven, E::ReplicaCountMismatch { partition: 1, found: 1, expected: 2 }.into());
     assert_eq!(uneven.code().code(), 39);
     let numbers = NewTopic { assignments: vec![(0, vec![1])], ..new_topic("t", 1, -1) };
-    assert_eq!(refused(numbers).code().code(), 42);
+    assert_eq!(creation_error(numbers).code().code(), 42);
 
     let mut controller = with_brokers(1, 3, false);
     let assignments = vec![(1, vec![2, 3]), (0, vec![3, 1])];
-    let topic = make(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
+    let topic = create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
     assert_eq!((topic.num_partitions, topic.replication_factor), (2, 2));
-    let topic = controller.tip().topic("t").expect("made");
-    let places: Vec<_> = topic.partitions().iter().map(|p| (p.leader, p.replicas())).collect();
-    assert_eq!(places, [(3, &[3, 1][..]), (2, &[2, 3])]);
+    let topic = controller.pending_image().topic("t").expect("the topic exists");
+    let assignments: Vec<_> = topic.partitions().iter().map(|p| (p.leader, p.replicas())).collect();
+    assert_eq!(assignments, [(3, &[3, 1][..]), (2, &[2, 3])]);
 }
 
 #[test]
-fn a_name_given_twice_is_refused_once_and_the_rest_is_made() {
+fn duplicate_topic_is_rejected_once_and_the_rest_are_created() {
     let mut controller = with_brokers(1, 1, false);
     let topics = ["a", "b", "a", "c.d", "c_d"].map(|name| new_topic(name, 1, 1)).to_vec();
     let results = created(controller.handle(5, create(topics)));
     let codes: Vec<_> =
         results.iter().map(|r| (r.name.as_str(), r.result.as_ref().map_or_else(|e| e.code().code(), |_| 0))).collect();
-    assert_eq!(codes, [("a", 42), ("b", 0), ("c.d", 0), ("c_d", 17)], "the request's own topics collide too");
+    assert_eq!(codes, [("a", 42), ("b", 0), ("c.d", 0), ("c_d", 17)], "topics within one request also collide");
 }
 
-/// One topic with its partitions and configs is one decision, so that no crash leaves it without leaders; the caller's
-/// configs and replication factor are kept as given.
+/// A topic is created with its partitions and configs in one entry, so a crash cannot leave it without leaders.
 #[test]
-fn a_topic_is_one_entry_with_leaders_configs_and_replicas() {
+fn topic_creation_is_a_single_entry() {
     let mut controller = with_brokers(1, 3, false);
-    let before = controller.tip().offset();
+    let before = controller.pending_image().offset();
     let configs =
         vec![("cleanup.policy".to_owned(), "compact".to_owned()), ("retention.ms".to_owned(), "-1".to_owned())];
     let decision = controller.handle(77, create(vec![NewTopic { configs: configs.clone(), ..new_topic("t", 4, 3) }]));
     let kinds: Vec<_> = decision.records.iter().map(Record::name).collect();
     assert_eq!(kinds, ["Topic", "Partition", "Partition", "Partition", "Partition", "Config", "Config"]);
-    let topic = controller.tip().topic("t").expect("made");
-    assert_eq!(topic.created_ms, 77, "the time is in the record");
+    let topic = controller.pending_image().topic("t").expect("the topic exists");
+    assert_eq!(topic.created_ms, 77, "the creation time is the time of the request");
     for partition in topic.partitions() {
         assert_eq!(partition.replicas().len(), 3);
         assert_eq!(partition.isr(), partition.replicas());
         assert_eq!(partition.leader, partition.replicas()[0]);
         assert_eq!((partition.leader_epoch, partition.partition_epoch, partition.log_start_offset), (0, 0, 0));
     }
-    assert!(controller.tip().topic_configs("t").iter().map(|(k, v)| (k.clone(), v.clone())).eq(configs));
-    assert_eq!(controller.tip().offset(), before + 1);
+    assert!(controller.pending_image().topic_configs("t").iter().map(|(k, v)| (k.clone(), v.clone())).eq(configs));
+    assert_eq!(controller.pending_image().offset(), before + 1);
 }
 
 #[test]
-fn defaults_stand_in_for_minus_one() {
+fn minus_one_selects_the_topic_defaults() {
     let mut controller = with_brokers(1, 3, false);
     let defaults = TopicDefaults { num_partitions: 5, replication_factor: 2 };
     let request = CreateTopics { topics: vec![new_topic("t", -1, -1)], validate_only: false, defaults };
-    let made = created(controller.handle(1, Request::CreateTopics(request))).remove(0).result.expect("made");
-    assert_eq!((made.num_partitions, made.replication_factor), (5, 2));
+    let topic =
+        created(controller.handle(1, Request::CreateTopics(request))).remove(0).result.expect("the topic is created");
+    assert_eq!((topic.num_partitions, topic.replication_factor), (5, 2));
 }
 
-/// As many as there are brokers that take any, and three where there are more.
+/// The default is the number of undrained brokers, up to three.
 #[test]
-fn replicas_that_nobody_asked_for_follow_from_the_brokers() {
-    let replicas = |controller: &Controller| default_replication_factor(controller.tip());
+fn default_replication_factor_follows_broker_count() {
+    let replicas = |controller: &Controller| default_replication_factor(controller.pending_image());
     for (brokers, expected) in [(1, 1), (2, 2), (3, 3), (5, 3)] {
         assert_eq!(replicas(&with_brokers(1, brokers, false)), expected, "{brokers} brokers");
     }
     let mut controller = with_brokers(1, 3, false);
-    controller.handle(1, set(ConfigResource::Broker(Some(2)), &[("broker.drain", Some("true"))]));
-    assert_eq!(replicas(&controller), 2, "one is drained");
+    controller.handle(1, set_configs(ConfigResource::Broker(Some(2)), &[("broker.drain", Some("true"))]));
+    assert_eq!(replicas(&controller), 2, "a drained broker does not count");
     for now_ms in (0..=12_000).step_by(3_000) {
-        wait(&mut controller, now_ms);
+        run_ticks(&mut controller, now_ms);
     }
-    assert_eq!(replicas(&controller), 2, "one that is silent gets its replica when it is back");
+    assert_eq!(replicas(&controller), 2, "a fenced broker still counts");
 }
 
 #[test]
-fn validate_only_answers_and_changes_nothing() {
+fn validate_only_returns_results_and_changes_nothing() {
     let mut controller = with_brokers(1, 1, false);
-    let hash = controller.tip().hash();
+    let hash = controller.pending_image().hash();
     let topics = vec![new_topic("a.b", 2, 1), new_topic("a_b", 1, 1)];
     let decision =
         controller.handle(1, Request::CreateTopics(CreateTopics { topics, validate_only: true, defaults: DEFAULTS }));
@@ -145,11 +149,11 @@ fn validate_only_answers_and_changes_nothing() {
     let expected = CreatedTopic { topic_id: Uuid::nil(), num_partitions: 2, replication_factor: 1 };
     assert_eq!(results[0].result, Ok(expected));
     assert_eq!(results[1].result.as_ref().map_err(CreateTopicError::code), Err(ErrorCode::InvalidTopicException));
-    assert_eq!((controller.tip().hash(), controller.tip().topic_count()), (hash, 0));
+    assert_eq!((controller.pending_image().hash(), controller.pending_image().topic_count()), (hash, 0));
 }
 
 #[test]
-fn limits_hold() {
+fn topic_and_partition_limits_are_enforced() {
     let limits = Limits {
         max_topics: 2,
         max_partitions: 5,
@@ -157,56 +161,56 @@ fn limits_hold() {
         max_entry_bytes: 700,
         ..Limits::default()
     };
-    let image = Image::clone(with_brokers(1, 1, false).tip());
-    let mut controller = Controller::new(1, 1, image, Rules { limits, ..Rules::default() });
+    let image = Image::clone(with_brokers(1, 1, false).pending_image());
+    let mut controller = Controller::new(1, 1, image, ControllerConfig { limits, ..ControllerConfig::default() });
     let mut code = |topics: Vec<NewTopic>| {
         let results = created(controller.handle(1, create(topics)));
         results.iter().map(|r| r.result.as_ref().map_or_else(|e| e.code().code(), |_| 0)).collect::<Vec<_>>()
     };
-    assert_eq!(code(vec![new_topic("a", 5, 1)]), [44], "partitions of a topic");
+    assert_eq!(code(vec![new_topic("a", 5, 1)]), [44], "the limit on partitions per topic");
     let configs = vec![("k".to_owned(), "v".repeat(800))];
-    assert_eq!(code(vec![NewTopic { configs, ..new_topic("a", 1, 1) }]), [44], "bytes of an entry");
+    assert_eq!(code(vec![NewTopic { configs, ..new_topic("a", 1, 1) }]), [44], "the limit on the entry size");
     assert_eq!(code(vec![new_topic("a", 4, 1)]), [0]);
-    assert_eq!(code(vec![new_topic("b", 2, 1)]), [44], "partitions in all");
-    assert_eq!(code(vec![new_topic("b", 1, 1), new_topic("c", 1, 1)]), [0, 44], "topics");
+    assert_eq!(code(vec![new_topic("b", 2, 1)]), [44], "the limit on partitions in the cluster");
+    assert_eq!(code(vec![new_topic("b", 1, 1), new_topic("c", 1, 1)]), [0, 44], "the limit on topics");
 }
 
 #[test]
-fn deletions_cascade_and_a_namesake_inherits_nothing() {
+fn recreated_topic_inherits_nothing_from_the_deleted_one() {
     let mut controller = with_brokers(1, 1, false);
-    let old = make(&mut controller, new_topic("t", 3, 1));
+    let old = create_topic(&mut controller, new_topic("t", 3, 1));
     let topic = ConfigResource::Topic("t".to_owned());
-    controller.handle(1, set(topic.clone(), &[("retention.ms", Some("1"))]));
+    controller.handle(1, set_configs(topic.clone(), &[("retention.ms", Some("1"))]));
     let start = ChangeLogStart { topic_id: old.topic_id, partition: 0, offset: 50, leader_epoch: None };
     controller.handle(1, Request::ChangeLogStart(start));
-    assert_eq!(controller.tip().topic_configs("t").len(), 1);
+    assert_eq!(controller.pending_image().topic_configs("t").len(), 1);
 
     let Response::DeleteTopics(results) = controller.handle(2, delete(vec![by_name("t")])).response else { panic!() };
     assert_eq!(
         results[0].result,
         Ok(DeletedTopic { topic_id: old.topic_id, name: "t".to_owned(), partitions: old.num_partitions })
     );
-    let image = controller.tip();
+    let image = controller.pending_image();
     assert_eq!((image.topic_count(), image.partition_count(), image.load(1).replicas), (0, 0, 0));
     assert!(
         image.topic("t").is_none() && image.topic_by_id(old.topic_id).is_none() && image.topic_configs("t").is_empty()
     );
 
-    let new = make(&mut controller, new_topic("t", 1, 1));
+    let new = create_topic(&mut controller, new_topic("t", 1, 1));
     assert_ne!(new.topic_id, old.topic_id);
-    let image = controller.tip();
+    let image = controller.pending_image();
     assert!(image.topic_by_id(old.topic_id).is_none());
     assert!(image.configs(&topic).is_empty());
-    let partitions = image.topic("t").expect("made").partitions();
+    let partitions = image.topic("t").expect("the topic exists").partitions();
     assert_eq!((partitions.len(), partitions[0].log_start_offset), (1, 0));
     let stale = controller.handle(3, Request::ChangeLogStart(start));
     assert_eq!(stale.response, Response::ChangeLogStart(Err(ChangeLogStartError::UnknownTopic(old.topic_id))));
 }
 
 #[test]
-fn deletion_refusals_have_kafkas_codes() {
+fn delete_topic_errors_use_kafka_error_codes() {
     let mut controller = with_brokers(1, 1, false);
-    let ids = ["a", "b", "c"].map(|name| make(&mut controller, new_topic(name, 1, 1)).topic_id);
+    let ids = ["a", "b", "c"].map(|name| create_topic(&mut controller, new_topic(name, 1, 1)).topic_id);
     let unknown = Uuid::from_u128(9);
     let topics = vec![
         by_name("nobody"),
@@ -220,19 +224,22 @@ fn deletion_refusals_have_kafkas_codes() {
     ];
     let Response::DeleteTopics(results) = controller.handle(1, delete(topics)).response else { panic!() };
     let codes: Vec<_> = results.iter().map(|r| r.result.as_ref().map_or_else(|e| e.code().code(), |_| 0)).collect();
-    assert_eq!(codes, [3, 100, 29, 42, 42, 42, 0], "the same topic by name and by id, or twice by name, is refused");
-    assert!(controller.tip().topics().map(|topic| topic.name()).eq(["a", "b"]));
+    assert_eq!(codes, [3, 100, 29, 42, 42, 42, 0], "a topic that is referenced twice, by name or by ID, is rejected");
+    assert!(controller.pending_image().topics().map(|topic| topic.name()).eq(["a", "b"]));
 }
 
 #[test]
-fn partitions_only_grow() {
+fn partition_count_can_only_increase() {
     let mut controller = with_brokers(1, 3, false);
-    make(&mut controller, new_topic("t", 2, 2));
+    create_topic(&mut controller, new_topic("t", 2, 2));
     let mut grow = |name: &str, count, assignments: Option<Vec<Vec<i32>>>, validate_only| {
         let topics = vec![NewPartitions { name: name.to_owned(), count, assignments }];
         let decision = controller.handle(1, Request::CreatePartitions(CreatePartitions { topics, validate_only }));
         let Response::CreatePartitions(results) = decision.response else { panic!() };
-        (results[0].result.as_ref().map_or_else(|e| e.code().code(), |()| 0), controller.tip().partition_count())
+        (
+            results[0].result.as_ref().map_or_else(|e| e.code().code(), |()| 0),
+            controller.pending_image().partition_count(),
+        )
     };
     assert_eq!(grow("nobody", 2, None, false), (3, 2));
     for count in [-1, 0, 1, 2] {
@@ -240,11 +247,15 @@ fn partitions_only_grow() {
     }
     assert_eq!(grow("t", 10_001, None, false), (44, 2));
     assert_eq!(grow("t", 3, Some(vec![]), false), (39, 2));
-    assert_eq!(grow("t", 3, Some(vec![vec![1]]), false), (39, 2), "the replication factor stays");
-    assert_eq!(grow("t", 4, None, true), (0, 2), "validated only");
+    assert_eq!(
+        grow("t", 3, Some(vec![vec![1]]), false),
+        (39, 2),
+        "new partitions must have the topic's replication factor"
+    );
+    assert_eq!(grow("t", 4, None, true), (0, 2), "validate_only adds no partitions");
     assert_eq!(grow("t", 3, Some(vec![vec![3, 1]]), false), (0, 3));
     assert_eq!(grow("t", 5, None, false), (0, 5));
-    let partitions = controller.tip().topic("t").expect("made").partitions();
+    let partitions = controller.pending_image().topic("t").expect("the topic exists").partitions();
     assert_eq!(partitions[2].replicas(), [3, 1]);
     assert!(partitions.iter().all(|p| p.replicas().len() == 2 && p.leader == p.replicas()[0]));
 }
@@ -252,21 +263,26 @@ fn partitions_only_grow() {
 #[test]
 fn configs_are_set_unset_and_replaced() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 1, 1));
+    create_topic(&mut controller, new_topic("t", 1, 1));
     let topic = ConfigResource::Topic("t".to_owned());
     let mut change = |changes: &[(&str, Option<&str>)], replace| {
-        let Request::SetConfigs(mut request) = set(topic.clone(), changes) else { panic!() };
+        let Request::SetConfigs(mut request) = set_configs(topic.clone(), changes) else { panic!() };
         request.resources[0].replace = replace;
         let decision = controller.handle(1, Request::SetConfigs(request));
-        let now =
-            controller.tip().configs(&topic).iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(" ");
+        let now = controller
+            .pending_image()
+            .configs(&topic)
+            .iter()
+            .map(|(k, v)| format!("{k}={v}"))
+            .collect::<Vec<_>>()
+            .join(" ");
         (decision.records.len(), now)
     };
     assert_eq!(change(&[("a", Some("1")), ("b", Some("2"))], false), (2, "a=1 b=2".to_owned()));
     assert_eq!(
         change(&[("a", Some("1")), ("c", None)], false),
         (0, "a=1 b=2".to_owned()),
-        "nothing new, nothing written"
+        "an unchanged config produces no records"
     );
     assert_eq!(change(&[("a", None), ("c", Some("3"))], false), (2, "b=2 c=3".to_owned()));
     assert_eq!(change(&[("c", Some("3")), ("d", Some("4"))], true), (2, "c=3 d=4".to_owned()));
@@ -274,9 +290,9 @@ fn configs_are_set_unset_and_replaced() {
 }
 
 #[test]
-fn config_refusals_have_kafkas_codes() {
+fn config_errors_use_kafka_error_codes() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 1, 1));
+    create_topic(&mut controller, new_topic("t", 1, 1));
     let changes = |resource: ConfigResource, keys: &[&str]| ResourceChanges {
         resource,
         changes: keys.iter().map(|key| ((*key).to_owned(), Some("v".repeat(40_000)))).collect(),
@@ -294,20 +310,20 @@ fn config_refusals_have_kafkas_codes() {
     let Response::SetConfigs(results) = controller.handle(1, Request::SetConfigs(request)).response else { panic!() };
     let codes: Vec<_> = results.iter().map(|r| r.result.as_ref().map_or_else(|e| e.code().code(), |()| 0)).collect();
     assert_eq!(codes, [3, 42, 0, 42, 40]);
-    assert_eq!(controller.tip().broker_configs(Some(1)).len(), 1);
+    assert_eq!(controller.pending_image().broker_configs(Some(1)).len(), 1);
 }
 
 #[test]
-fn broker_epochs_rise_with_each_incarnation() {
+fn broker_epoch_increases_with_each_incarnation() {
     let mut controller = controller(1);
     let mut register = |incarnation| {
         let decision = controller.handle(1, Request::RegisterBroker(register(2, incarnation, None)));
         let Response::RegisterBroker(Ok(registered)) = decision.response else { panic!() };
-        assert_eq!(controller.tip().broker(2).map(|broker| broker.epoch), Some(registered.broker_epoch));
+        assert_eq!(controller.pending_image().broker(2).map(|broker| broker.epoch), Some(registered.broker_epoch));
         registered.broker_epoch
     };
     let first = register(1);
-    assert_eq!(register(1), first, "the same process again");
+    assert_eq!(register(1), first, "the same incarnation keeps its epoch");
     let second = register(2);
     assert!(second > first && register(3) > second);
 
@@ -320,38 +336,41 @@ fn broker_epochs_rise_with_each_incarnation() {
         };
         result.map_err(|e| e.code().code())
     };
-    assert_eq!(ids(second), Err(77), "a stale broker gets no producer ids");
+    assert_eq!(ids(second), Err(77), "a broker with a stale epoch gets no producer IDs");
     let newest = second + 1;
     assert_eq!(ids(newest), Ok(ProducerIdBlock { first: 0, count: 1000 }));
-    assert_eq!(ids(newest), Ok(ProducerIdBlock { first: 1000, count: 1000 }), "ids are given out once");
+    assert_eq!(ids(newest), Ok(ProducerIdBlock { first: 1000, count: 1000 }), "producer IDs are allocated only once");
 }
 
 #[test]
-fn a_broker_leaves_when_it_holds_nothing() {
+fn broker_can_be_unregistered_only_without_replicas() {
     let mut controller = with_brokers(1, 3, false);
-    let first = controller.tip().broker(3).map(|broker| broker.epoch);
-    make(&mut controller, NewTopic { assignments: vec![(0, vec![2])], ..new_topic("t", -1, -1) });
-    controller.handle(1, set(ConfigResource::Broker(Some(3)), &[("k", Some("v"))]));
+    let first = controller.pending_image().broker(3).map(|broker| broker.epoch);
+    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2])], ..new_topic("t", -1, -1) });
+    controller.handle(1, set_configs(ConfigResource::Broker(Some(3)), &[("k", Some("v"))]));
     let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(3)(image) };
-    beat(&mut controller, 0, unready).expect("it is registered");
+    send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
     let mut leave =
         |broker_id| controller.handle(1, Request::UnregisterBroker(UnregisterBroker { broker_id })).response;
-    let holds = UnregisterBrokerError::HoldsReplicas { broker: 2, replicas: 1 };
-    assert_eq!(leave(2), Response::UnregisterBroker(Err(holds)));
+    let has_replicas = UnregisterBrokerError::HasReplicas { broker: 2, replicas: 1 };
+    assert_eq!(leave(2), Response::UnregisterBroker(Err(has_replicas)));
     assert_eq!(leave(3), Response::UnregisterBroker(Ok(())));
     assert_eq!(leave(3), Response::UnregisterBroker(Err(UnregisterBrokerError::Unknown(3))));
-    assert!(controller.tip().broker_configs(Some(3)).is_empty(), "its configs went with it");
+    assert!(
+        controller.pending_image().broker_configs(Some(3)).is_empty(),
+        "unregistering a broker removes its configs"
+    );
     controller.handle(1, Request::RegisterBroker(register(3, 3, None)));
     assert!(
-        controller.tip().broker(3).map(|broker| broker.epoch) > first,
-        "a registration after a removal is a new one"
+        controller.pending_image().broker(3).map(|broker| broker.epoch) > first,
+        "registering after a removal yields a higher broker epoch"
     );
 }
 
 #[test]
-fn log_start_never_goes_back() {
+fn log_start_offset_never_decreases() {
     let mut controller = with_brokers(1, 1, false);
-    let topic_id = make(&mut controller, new_topic("t", 1, 1)).topic_id;
+    let topic_id = create_topic(&mut controller, new_topic("t", 1, 1)).topic_id;
     let mut change = |partition, offset| {
         let decision = controller
             .handle(1, Request::ChangeLogStart(ChangeLogStart { topic_id, partition, offset, leader_epoch: None }));
@@ -365,11 +384,11 @@ fn log_start_never_goes_back() {
     assert_eq!(change(1, 5), (Err(3), 0));
 }
 
-/// After an unclean election a log may end before what an earlier leader had, and wants deleted.
+/// After an unclean election, the log may end before the offset that a previous leader asked to delete up to.
 #[test]
-fn only_the_leader_of_now_moves_a_log_start() {
+fn log_start_offset_change_requires_current_leader_epoch() {
     let mut controller = with_brokers(1, 1, false);
-    let topic_id = make(&mut controller, new_topic("t", 1, 1)).topic_id;
+    let topic_id = create_topic(&mut controller, new_topic("t", 1, 1)).topic_id;
     let mut change = |offset, leader_epoch| {
         let request = ChangeLogStart { topic_id, partition: 0, offset, leader_epoch };
         match controller.handle(1, Request::ChangeLogStart(request)).response {
@@ -379,15 +398,15 @@ fn only_the_leader_of_now_moves_a_log_start() {
     };
     assert_eq!(change(10, Some(0)), Ok(10));
     assert_eq!([change(20, Some(-1)), change(5, Some(1))], [Err(6), Err(6)]);
-    assert_eq!(change(11, None), Ok(11), "an earlier version does not say its epoch");
+    assert_eq!(change(11, None), Ok(11), "older versions send no leader epoch");
 }
 
-/// Not even by a record that says so: decided by a stale leader, say.
+/// This must hold even for a record with a lower value, such as one requested by a stale leader.
 #[test]
-fn apply_never_moves_a_log_start_or_producer_ids_back() {
+fn apply_never_decreases_log_start_offset_or_producer_ids() {
     let mut controller = with_brokers(1, 1, false);
-    let topic_id = make(&mut controller, new_topic("t", 1, 1)).topic_id;
-    let mut image = controller.tip().clone();
+    let topic_id = create_topic(&mut controller, new_topic("t", 1, 1)).topic_id;
+    let mut image = controller.pending_image().clone();
     for (offset, log_start_offset) in (100..).zip([20, 10]) {
         let change = PartitionChange {
             topic_id: topic_id.into(),
@@ -401,13 +420,12 @@ fn apply_never_moves_a_log_start_or_producer_ids_back() {
     assert_eq!(image.next_producer_id(), 20);
 }
 
-/// A change touches what it names and nothing else.
 #[test]
-fn a_partition_change_leaves_the_rest() {
+fn partition_change_keeps_absent_fields() {
     let mut controller = with_brokers(1, 3, false);
-    let topic_id = make(&mut controller, new_topic("t", 2, 3)).topic_id;
-    let mut image = controller.tip().clone();
-    let before = image.partition(topic_id, 1).expect("made").clone();
+    let topic_id = create_topic(&mut controller, new_topic("t", 2, 3)).topic_id;
+    let mut image = controller.pending_image().clone();
+    let before = image.partition(topic_id, 1).expect("the topic exists").clone();
     let followers: Vec<_> = before.replicas().iter().copied().filter(|id| *id != before.leader).collect();
     let change = PartitionChange {
         topic_id: topic_id.into(),
@@ -419,14 +437,14 @@ fn a_partition_change_leaves_the_rest() {
         ..PartitionChange::default()
     };
     image.apply(100, 1, &[Record::PartitionChange(change)]);
-    let after = image.partition(topic_id, 1).expect("made");
+    let after = image.partition(topic_id, 1).expect("the topic exists");
     assert_eq!((after.replicas(), after.isr()), (before.replicas(), &followers[..]));
     assert_eq!((after.leader, after.leader_epoch, after.partition_epoch), (followers[0], 1, 1));
-    assert_eq!(image.partition(topic_id, 0), controller.tip().partition(topic_id, 0));
+    assert_eq!(image.partition(topic_id, 0), controller.pending_image().partition(topic_id, 0));
     let leaders = |image: &Image| (1..=3).map(|id| image.load(id).leaders).sum::<u64>();
     assert_eq!(
         (leaders(&image), image.load(before.leader).leaders),
-        (2, controller.tip().load(before.leader).leaders - 1)
+        (2, controller.pending_image().load(before.leader).leaders - 1)
     );
 }
 
@@ -440,8 +458,8 @@ fn activation_keeps_the_cluster_id() {
         ..Activate::default()
     });
     let decision = controller.handle(1, other);
-    let (found, asked) = ("cluster".to_owned(), "other".to_owned());
-    assert_eq!(decision.response, Response::Activate(Err(ActivateError::OtherCluster { found, asked })));
+    let (found, requested) = ("cluster".to_owned(), "other".to_owned());
+    assert_eq!(decision.response, Response::Activate(Err(ActivateError::ClusterIdMismatch { found, requested })));
     assert!(decision.records.is_empty());
     let again = controller.handle(
         1,
@@ -453,65 +471,75 @@ fn activation_keeps_the_cluster_id() {
         }),
     );
     assert_eq!(again.records.iter().map(Record::name).collect::<Vec<_>>(), ["ControllerElected"]);
-    assert_eq!((controller.tip().cluster_id(), controller.tip().controller()), (Some("cluster"), Some(4)));
+    assert_eq!(
+        (controller.pending_image().cluster_id(), controller.pending_image().controller()),
+        (Some("cluster"), Some(4))
+    );
 }
 
-/// Leaders and replicas spread evenly, and over racks; what is placed follows from the image alone.
+/// Leaders and replicas are spread evenly across brokers and racks, and the placement depends only on the image.
 #[test]
 fn placement_balances_brokers_and_racks() {
     for racks in [false, true] {
         let mut controller = with_brokers(1, 6, racks);
         for (index, partitions) in [1, 7, 30, 4, 120, 18].into_iter().enumerate() {
-            make(&mut controller, new_topic(&format!("t{index}"), partitions, 3));
+            create_topic(&mut controller, new_topic(&format!("t{index}"), partitions, 3));
         }
-        let image = controller.tip();
+        let image = controller.pending_image();
         for id in 1..=6 {
-            assert_eq!((image.load(id).leaders, image.load(id).replicas), (30, 90), "broker {id} of 180 partitions");
+            assert_eq!(
+                (image.load(id).leaders, image.load(id).replicas),
+                (30, 90),
+                "load of broker {id} with 180 partitions in the cluster"
+            );
         }
         for partition in image.topics().flat_map(|topic| topic.partitions()) {
-            let mut places = partition.replicas().to_vec();
+            let mut locations = partition.replicas().to_vec();
             if racks {
-                places.iter_mut().for_each(|id| *id %= 3);
+                locations.iter_mut().for_each(|id| *id %= 3);
             }
-            places.sort_unstable();
-            places.dedup();
-            assert_eq!(places.len(), 3, "{partition:?}");
+            locations.sort_unstable();
+            locations.dedup();
+            assert_eq!(locations.len(), 3, "{partition:?}");
         }
         assert_eq!(placement::place(image, 50, 3), placement::place(&image.clone(), 50, 3));
     }
 }
 
-/// A topic can be made while a node is restarted: it catches up when it is back. (Apache Kafka does so, too.)
+/// As in Apache Kafka, a topic can be created while a broker is restarting. The broker catches up afterwards.
 #[test]
-fn who_is_away_gets_replicas_where_others_are_not_enough() {
+fn fenced_broker_gets_replicas_only_if_needed() {
     let mut controller = with_brokers(1, 3, false);
-    let away = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
-    beat(&mut controller, 5, away).expect("it is registered");
-    make(&mut controller, new_topic("all", 4, 3));
-    make(&mut controller, new_topic("two", 4, 2));
-    for partition in controller.tip().topic("all").expect("it was made").partitions() {
+    let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
+    send_heartbeat(&mut controller, 5, unready).expect("the broker is registered");
+    create_topic(&mut controller, new_topic("all", 4, 3));
+    create_topic(&mut controller, new_topic("two", 4, 2));
+    for partition in controller.pending_image().topic("all").expect("the topic exists").partitions() {
         let in_sync = partition.isr().to_vec();
         assert!(partition.replicas().len() == 3 && in_sync.len() == 2 && !in_sync.contains(&2), "{partition:?}");
-        assert!(in_sync.first() == partition.replicas().first(), "the preferred leader is there: {partition:?}");
+        assert!(
+            in_sync.first() == partition.replicas().first(),
+            "the preferred leader must be an unfenced broker: {partition:?}"
+        );
     }
-    for partition in controller.tip().topic("two").expect("it was made").partitions() {
+    for partition in controller.pending_image().topic("two").expect("the topic exists").partitions() {
         assert!(!partition.replicas().contains(&2), "{partition:?}");
     }
 }
 
 #[test]
-fn without_brokers_nothing_is_placed() {
+fn topic_creation_fails_without_brokers() {
     let mut controller = controller(1);
     let result = created(controller.handle(1, create(vec![new_topic("t", 1, 1)]))).remove(0).result;
     assert_eq!(result.map_err(|e| e.code().code()), Err(38));
 }
 
-/// Collisions are found among many topics of like names without looking at all of them.
+/// The prefix search must find collisions among topics with similar names.
 #[test]
-fn collisions_are_found_anywhere() {
+fn dot_underscore_collisions_are_found_at_any_position() {
     let mut controller = with_brokers(1, 1, false);
     for name in ["_", "a_b", "a.b.c", "a_b-c", "x..y", "pre_1", "pre_10", "z_"] {
-        make(&mut controller, new_topic(name, 1, 1));
+        create_topic(&mut controller, new_topic(name, 1, 1));
     }
     for (name, existing) in [
         (".", None),
@@ -529,31 +557,31 @@ fn collisions_are_found_anywhere() {
         }
     }
     for free in ["a.b-d", "pre.100", "z", "ab", "a.b.c.d", "x.y"] {
-        make(&mut controller, new_topic(free, 1, 1));
+        create_topic(&mut controller, new_topic(free, 1, 1));
     }
 }
 
 #[test]
-fn leader_epochs_are_raised_by_the_leader_only() {
+fn only_the_leader_can_bump_leader_epochs() {
     let mut controller = with_brokers(1, 2, false);
-    make(&mut controller, new_topic("t", 2, 1));
-    let topic = controller.tip().topic("t").expect("made").id;
-    let leader = controller.tip().partition(topic, 0).expect("made").leader;
+    create_topic(&mut controller, new_topic("t", 2, 1));
+    let topic = controller.pending_image().topic("t").expect("the topic exists").id;
+    let leader = controller.pending_image().partition(topic, 0).expect("the topic exists").leader;
     let partitions = vec![(topic, 0), (topic, 9), (Uuid::from_u128(7), 0)];
     let raise = |broker_id| {
         Request::RaiseLeaderEpochs(RaiseLeaderEpochs {
             broker_id,
             broker_epoch: None,
             partitions: partitions.clone(),
-            above: -1,
+            above_epoch: -1,
             has_crashed: false,
-            was_synced: false,
+            was_flushed: false,
         })
     };
     assert_eq!(controller.handle(5, raise(leader + 1)).response, Response::RaiseLeaderEpochs(Ok(0)));
     let decision = controller.handle(5, raise(leader));
     assert_eq!((decision.response, decision.records.len()), (Response::RaiseLeaderEpochs(Ok(1)), 1));
-    let raised = controller.tip().partition(topic, 0).expect("still there");
+    let raised = controller.pending_image().partition(topic, 0).expect("the partition exists");
     assert_eq!((raised.leader_epoch, raised.partition_epoch, raised.leader), (1, 1, leader));
 }
 
@@ -567,54 +595,54 @@ fn commit(group_id: &str, topic_id: Uuid, offsets: &[(i32, i64)]) -> Request {
 }
 
 fn topic_id(controller: &Controller, name: &str) -> Uuid {
-    controller.tip().topic(name).expect("it exists").id
+    controller.pending_image().topic(name).expect("the topic exists").id
 }
 
 #[test]
-fn committed_offsets_are_kept_whole_and_by_partition() {
+fn committed_offsets_are_stored_per_partition() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 3, 1));
+    create_topic(&mut controller, new_topic("t", 3, 1));
     let id = topic_id(&controller, "t");
     controller.handle(70, commit("g", id, &[(2, 20), (0, 5)]));
     controller.handle(80, commit("g", id, &[(0, 3)]));
-    let group = controller.tip().group("g").expect("it exists by its offsets");
+    let group = controller.pending_image().group("g").expect("an offset commit creates the group");
     assert!(group.generation.is_none());
     let kept: Vec<_> = group.offsets().of_topic(id).map(|o| (o.partition, o.offset, o.committed_ms)).collect();
-    assert_eq!(kept, [(0, 3, 80), (2, 20, 70)], "the later commit holds, also when it goes back");
-    let one = group.offset(id, 2).expect("committed");
-    assert_eq!((one.leader_epoch, one.metadata(), one.expires_ms), (2, "words", -1));
-    assert_eq!(controller.tip().committed_offset_count(), 2);
+    assert_eq!(kept, [(0, 3, 80), (2, 20, 70)], "the later commit wins, even with a lower offset");
+    let committed = group.offset(id, 2).expect("the offset was committed");
+    assert_eq!((committed.leader_epoch, committed.metadata(), committed.expires_ms), (2, "words", -1));
+    assert_eq!(controller.pending_image().committed_offset_count(), 2);
 }
 
 #[test]
-fn a_deleted_topic_takes_its_offsets_along() {
+fn deleting_a_topic_deletes_its_committed_offsets() {
     let mut controller = with_brokers(1, 1, false);
     for name in ["t", "u"] {
-        make(&mut controller, new_topic(name, 1, 1));
+        create_topic(&mut controller, new_topic(name, 1, 1));
     }
     let (old, other) = (topic_id(&controller, "t"), topic_id(&controller, "u"));
     controller.handle(1, commit("only-t", old, &[(0, 5)]));
     controller.handle(1, commit("both", old, &[(0, 5)]));
     controller.handle(1, commit("both", other, &[(0, 7)]));
     controller.handle(2, delete(vec![TopicRef::Name("t".into())]));
-    make(&mut controller, new_topic("t", 1, 1));
+    create_topic(&mut controller, new_topic("t", 1, 1));
     let new = topic_id(&controller, "t");
-    assert!(controller.tip().group("only-t").is_none(), "nothing is left of it");
-    let both = controller.tip().group("both").expect("it has another offset");
-    assert_eq!((both.offset(new, 0), both.offset(old, 0)), (None, None), "a namesake inherits nothing");
-    assert_eq!(both.offset(other, 0).map(|known| known.offset), Some(7));
+    assert!(controller.pending_image().group("only-t").is_none(), "a group without members or offsets is removed");
+    let both = controller.pending_image().group("both").expect("the group has an offset for another topic");
+    assert_eq!((both.offset(new, 0), both.offset(old, 0)), (None, None), "a recreated topic inherits no offsets");
+    assert_eq!(both.offset(other, 0).map(|committed| committed.offset), Some(7));
     let late = controller.handle(3, commit("only-t", old, &[(0, 6)]));
     assert_eq!(
         (late.records, late.response),
         (vec![], Response::CommitOffsets(Ok(()))),
-        "a commit that comes too late"
+        "a commit for a deleted topic succeeds and stores nothing"
     );
 }
 
 #[test]
 fn groups_and_offsets_are_removed() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 3, 1));
+    create_topic(&mut controller, new_topic("t", 3, 1));
     let id = topic_id(&controller, "t");
     controller.handle(1, store_group("g".into(), 4));
     controller.handle(1, commit("g", id, &[(0, 5), (1, 6)]));
@@ -622,10 +650,10 @@ fn groups_and_offsets_are_removed() {
     let delete = |committed_until_ms| {
         Request::DeleteOffsets(DeleteOffsets { group_id: "g".into(), topics: topics.clone(), committed_until_ms })
     };
-    assert_eq!(controller.handle(2, delete(0)).records, [], "they were committed after that");
+    assert_eq!(controller.handle(2, delete(0)).records, [], "offsets committed after the cutoff are kept");
     controller.handle(2, delete(1));
-    let group = controller.tip().group("g").expect("it has members");
-    assert_eq!((group.offsets().len(), group.offset(id, 1).map(|known| known.offset)), (1, Some(6)));
+    let group = controller.pending_image().group("g").expect("the group still has members");
+    assert_eq!((group.offsets().len(), group.offset(id, 1).map(|committed| committed.offset)), (1, Some(6)));
     assert_eq!(group.generation.as_ref().map(|stored| (stored.generation, stored.changed_ms)), Some((4, 1)));
     let mut remove = |only_without_offsets| {
         let group_ids = vec!["x".into(), "g".into()];
@@ -633,8 +661,8 @@ fn groups_and_offsets_are_removed() {
     };
     assert_eq!(remove(true).records, []);
     let removed = remove(false);
-    assert_eq!((removed.records.len(), controller.tip().group_count()), (1, 0));
-    assert_eq!(controller.tip().committed_offset_count(), 0);
+    assert_eq!((removed.records.len(), controller.pending_image().group_count()), (1, 0));
+    assert_eq!(controller.pending_image().committed_offset_count(), 0);
 }
 
 fn delete_offsets(group_id: &str, topic_id: Uuid, partitions: &[i32], committed_until_ms: i64) -> Request {
@@ -642,67 +670,78 @@ fn delete_offsets(group_id: &str, topic_id: Uuid, partitions: &[i32], committed_
     Request::DeleteOffsets(DeleteOffsets { group_id: group_id.into(), topics, committed_until_ms })
 }
 
-/// What has expired is found in an image, and deleted some decisions later.
+/// Expired offsets are found in one image and deleted several entries later, so commits can happen in between.
 #[test]
-fn an_expiry_takes_nothing_that_was_committed_since() {
+fn offset_expiry_keeps_offsets_committed_after_the_cutoff() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 3, 1));
+    create_topic(&mut controller, new_topic("t", 3, 1));
     let id = topic_id(&controller, "t");
     controller.handle(70, commit("g", id, &[(0, 5), (1, 6)]));
     let expire = delete_offsets("g", id, &[0, 1], 70);
     controller.handle(71, commit("g", id, &[(0, 5)]));
     controller.handle(72, expire.clone());
-    let left = |controller: &Controller| {
-        let group = controller.tip().group("g");
-        group.map_or(vec![], |group| group.offsets().iter().map(|known| (known.partition, known.offset)).collect())
+    let remaining = |controller: &Controller| {
+        let group = controller.pending_image().group("g");
+        group.map_or(vec![], |group| {
+            group.offsets().iter().map(|committed| (committed.partition, committed.offset)).collect()
+        })
     };
-    assert_eq!(left(&controller), [(0, 5)], "committed again, though to the same place");
+    assert_eq!(
+        remaining(&controller),
+        [(0, 5)],
+        "an offset that was committed again is kept, even with the same value"
+    );
     assert_eq!(controller.handle(73, expire).records, []);
-    // A client deletes it, and it expires: whichever comes second finds nothing, and takes nothing of what comes after.
+    // If a deletion and an expiry race, the second one changes nothing, and a repeated expiry does not remove a later
+    // commit.
     let (deletion, expiry) = (delete_offsets("g", id, &[0], i64::MAX), delete_offsets("g", id, &[0], 71));
     for (first, second) in [(&deletion, &expiry), (&expiry, &deletion)] {
-        let mut controller = Controller::new(1, 1, controller.tip().clone(), Rules::default());
+        let mut controller = Controller::new(1, 1, controller.pending_image().clone(), ControllerConfig::default());
         assert_ne!(controller.handle(80, first.clone()).records, []);
         assert_eq!(controller.handle(80, second.clone()).records, []);
         controller.handle(81, commit("g", id, &[(0, 9)]));
         assert_eq!(controller.handle(82, expiry.clone()).records, []);
-        assert_eq!(left(&controller), [(0, 9)]);
+        assert_eq!(remaining(&controller), [(0, 9)]);
     }
 }
 
 #[test]
-fn an_offset_named_twice_is_deleted_once() {
+fn duplicate_partition_in_offset_deletion_counts_once() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 2, 1));
+    create_topic(&mut controller, new_topic("t", 2, 1));
     let id = topic_id(&controller, "t");
     controller.handle(70, commit("g", id, &[(0, 5), (1, 6)]));
     controller.handle(71, delete_offsets("g", id, &[0, 0], i64::MAX));
-    let group = controller.tip().group("g").expect("it has an offset");
-    assert_eq!((group.offsets().len(), group.generation.is_some()), (1, false), "it is not emptied");
+    let group = controller.pending_image().group("g").expect("the group still has an offset");
+    assert_eq!(
+        (group.offsets().len(), group.generation.is_some()),
+        (1, false),
+        "the group must not be treated as empty"
+    );
 }
 
-/// A client that deletes an offset means the one there is when its turn comes.
+/// A client's deletion applies to the offset that exists when the controller handles the request.
 #[test]
-fn a_deletion_takes_the_commits_decided_before_it_and_no_others() {
+fn offset_deletion_removes_only_earlier_commits() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 1, 1));
+    create_topic(&mut controller, new_topic("t", 1, 1));
     let id = topic_id(&controller, "t");
     for offset in [5, 6] {
         controller.handle(70, commit("g", id, &[(0, offset)]));
     }
     controller.handle(70, delete_offsets("g", id, &[0], i64::MAX));
-    assert!(controller.tip().group("g").expect("it can be deleted next").offsets().is_empty());
+    assert!(controller.pending_image().group("g").expect("the empty group still exists").offsets().is_empty());
     controller.handle(70, commit("g", id, &[(0, 7)]));
-    let group = controller.tip().group("g").expect("it has an offset again");
-    assert_eq!(group.offset(id, 0).map(|known| known.offset), Some(7));
+    let group = controller.pending_image().group("g").expect("the group has an offset again");
+    assert_eq!(group.offset(id, 0).map(|committed| committed.offset), Some(7));
 }
 
 #[test]
-fn groups_and_offsets_are_limited() {
+fn group_and_offset_limits_are_enforced() {
     let limits = Limits { max_groups: 1, max_committed_offsets: 2, ..Limits::default() };
-    let rules = Rules { limits, ..Rules::default() };
-    let mut controller = Controller::new(1, 1, with_brokers(1, 1, false).tip().clone(), rules);
-    make(&mut controller, new_topic("t", 9, 1));
+    let rules = ControllerConfig { limits, ..ControllerConfig::default() };
+    let mut controller = Controller::new(1, 1, with_brokers(1, 1, false).pending_image().clone(), rules);
+    create_topic(&mut controller, new_topic("t", 9, 1));
     let id = topic_id(&controller, "t");
     let mut commits =
         |group: &str, offsets: &[(i32, i64)]| match controller.handle(1, commit(group, id, offsets)).response {
@@ -710,31 +749,34 @@ fn groups_and_offsets_are_limited() {
             other => panic!("{other:?}"),
         };
     assert_eq!(commits("g", &[(0, 1), (1, 1)]), Ok(()));
-    assert_eq!(commits("g", &[(0, 2), (1, 2)]), Ok(()), "no more than before");
-    assert_eq!(commits("g", &[(2, 1)]), Err(GroupError::CommittedOffsets(2)));
-    assert_eq!(commits("h", &[(0, 1)]), Err(GroupError::Groups(1)));
+    assert_eq!(commits("g", &[(0, 2), (1, 2)]), Ok(()), "overwriting offsets does not count against the limit");
+    assert_eq!(commits("g", &[(2, 1)]), Err(GroupError::TooManyOffsets(2)));
+    assert_eq!(commits("h", &[(0, 1)]), Err(GroupError::TooManyGroups(1)));
 }
 
 #[test]
-fn an_image_tells_what_changed_since_another() {
+fn image_reports_changes_since_an_older_image() {
     let mut controller = with_brokers(1, 1, false);
-    let [a, b] = ["a", "b"].map(|name| make(&mut controller, new_topic(name, 1, 1)).topic_id);
-    let before = controller.tip().clone();
+    let [a, b] = ["a", "b"].map(|name| create_topic(&mut controller, new_topic(name, 1, 1)).topic_id);
+    let before = controller.pending_image().clone();
     let configs = vec![("retention.ms".to_owned(), "1".to_owned())];
-    let c = make(&mut controller, NewTopic { configs, ..new_topic("c", 1, 1) }).topic_id;
-    let created = controller.tip().clone();
-    assert!(created.shares_configs(&created.clone()) && !created.shares_configs(&before), "a new topic has some");
+    let c = create_topic(&mut controller, NewTopic { configs, ..new_topic("c", 1, 1) }).topic_id;
+    let created = controller.pending_image().clone();
+    assert!(
+        created.shares_configs(&created.clone()) && !created.shares_configs(&before),
+        "a new topic with configs changes the config data"
+    );
     assert!(
         created.reconfigured_topics(&before).into_iter().eq([c]) && created.partitions_version() <= before.offset()
     );
 
-    controller.handle(1, set(ConfigResource::Topic("a".to_owned()), &[("retention.ms", Some("5"))]));
-    let configured = controller.tip().clone();
+    controller.handle(1, set_configs(ConfigResource::Topic("a".to_owned()), &[("retention.ms", Some("5"))]));
+    let configured = controller.pending_image().clone();
     assert!(configured.reconfigured_topics(&created).into_iter().eq([a]));
     assert!(configured.partitions_version() <= before.offset());
 
     controller.handle(1, delete(vec![by_name("b")]));
-    let deleted = controller.tip();
+    let deleted = controller.pending_image();
     assert!(deleted.deleted_since(configured.offset()).eq([b]) && deleted.was_deleted(b) && !deleted.was_deleted(a));
     assert!(deleted.partitions_version() > configured.offset());
 }

@@ -1,4 +1,4 @@
-//! Delegation tokens: who renews and expires them, until when, and that they do not pile up.
+//! Tests who may renew and expire delegation tokens, their lifetime, and the limits on their number.
 
 mod common;
 
@@ -7,7 +7,7 @@ use chronik_metadata::request::*;
 use chronik_metadata::{Controller, Response, snapshot};
 use common::controller;
 
-/// At time 0, for 100 ms and at most 250.
+/// Creates a token at time 0 with a renewal period of 100 ms and a maximum lifetime of 250 ms. Returns its expiry time.
 fn create(controller: &mut Controller, id: &str, owner: &str) -> Result<i64, DelegationTokenError> {
     let request = CreateDelegationToken {
         token_id: id.into(),
@@ -21,17 +21,17 @@ fn create(controller: &mut Controller, id: &str, owner: &str) -> Result<i64, Del
         salt_secret: vec![9],
     };
     match controller.handle(0, Request::CreateDelegationToken(request)).response {
-        Response::CreateDelegationToken(made) => made.map(|token| token.expiry_ms),
+        Response::CreateDelegationToken(result) => result.map(|token| token.expiry_ms),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_token_is_renewed_by_those_it_names_until_its_end() {
+fn owner_and_renewers_can_renew_up_to_max_lifetime() {
     let mut controller = controller(1);
     assert_eq!(create(&mut controller, "t", "User:ann"), Ok(100));
-    let restored = snapshot::decode(&snapshot::encode(controller.tip())).expect("as it was written");
-    assert_eq!(restored.delegation_tokens(), controller.tip().delegation_tokens());
+    let restored = snapshot::decode(&snapshot::encode(controller.pending_image())).expect("the snapshot decodes");
+    assert_eq!(restored.delegation_tokens(), controller.pending_image().delegation_tokens());
     for (now_ms, principal, period_ms, expected) in [
         (50, "User:eve", Some(100), Err(OwnerMismatch)),
         (50, "User:eve", None, Err(OwnerMismatch)),
@@ -48,26 +48,26 @@ fn a_token_is_renewed_by_those_it_names_until_its_end() {
 }
 
 #[test]
-fn one_user_leaves_room_for_others_and_what_has_expired_goes() {
+fn tokens_are_limited_per_user_and_removed_after_expiry() {
     let mut controller = controller(1);
     (0..1_000).for_each(|id| assert_eq!(create(&mut controller, &id.to_string(), "User:ann"), Ok(100)));
     assert_eq!(create(&mut controller, "more", "User:ann"), Err(TooMany));
     assert_eq!(create(&mut controller, "more", "User:bob"), Ok(100));
-    for (now_ms, left) in [(99, 1_001), (100, 0)] {
+    for (now_ms, remaining) in [(99, 1_001), (100, 0)] {
         controller.handle(now_ms, Request::RemoveExpiredDelegationTokens);
-        assert_eq!(controller.tip().delegation_tokens().len(), left);
+        assert_eq!(controller.pending_image().delegation_tokens().len(), remaining);
     }
 }
 
 #[test]
-fn a_user_that_is_removed_leaves_no_token() {
+fn deleting_a_user_removes_their_tokens() {
     let mut controller = controller(1);
     assert!(create(&mut controller, "a", "User:ann").and(create(&mut controller, "b", "User:bob")).is_ok());
     let password = NewCredential { salt: vec![1], stored_key: vec![1; 32], server_key: vec![1; 32], iterations: 4096 };
-    for (credential, left) in [(Some(password), &["a", "b"][..]), (None, &["b"])] {
+    for (credential, remaining) in [(Some(password), &["a", "b"][..]), (None, &["b"])] {
         let changes = vec![ScramChange { user: "ann".into(), mechanism: 1, credential }];
-        let request = AlterScramCredentials { changes, salt_secret: vec![9], only_first: false };
+        let request = AlterScramCredentials { changes, salt_secret: vec![9], bootstrap_only: false };
         controller.handle(0, Request::AlterScramCredentials(request));
-        assert!(controller.tip().delegation_tokens().keys().eq(left));
+        assert!(controller.pending_image().delegation_tokens().keys().eq(remaining));
     }
 }

@@ -1,4 +1,4 @@
-//! Entries: pinned bytes, refusals, hostile input.
+//! Tests the encoding of metadata log entries: pinned bytes, decoding errors and malformed input.
 
 mod common;
 
@@ -32,33 +32,33 @@ fn the_layout_is_pinned() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, expected.replace('_', ""));
         assert_eq!(entry::decode(&bytes), Ok(records));
-        assert!(!entry::is_lone_record(&bytes));
+        assert!(!entry::is_bare_record(&bytes));
     }
 }
 
-/// As directories of format 1 have it.
+/// Data directories of format 1 store bare records.
 #[test]
-fn a_record_with_a_value_to_itself_is_an_entry() {
+fn bare_record_decodes_as_an_entry() {
     for record in [level(), elected()] {
         let bytes = record.encode();
-        assert!(entry::is_lone_record(&bytes));
+        assert!(entry::is_bare_record(&bytes));
         assert_eq!(entry::decode(&bytes), Ok(vec![record]));
     }
     let source = RecordError::Unknown { record_type: 0x77, version: 1 };
     assert_eq!(entry::decode(&[0, 0x77, 1]), Err(EntryError::Record { index: 0, position: 0, source }));
 }
 
-/// A program that knows no entries names what it finds instead of taking it for something else.
+/// An older version that expects bare records must fail on an entry instead of misreading it.
 #[test]
-fn no_entry_is_taken_for_a_record() {
+fn entry_does_not_decode_as_a_bare_record() {
     for records in [vec![], vec![level()], vec![level(), elected()]] {
         assert!(Record::decode(&encode(&records)).is_err());
     }
-    assert!(Record::TYPES.iter().all(|(_, number)| *number < 0x100), "the first byte of a lone record is 0");
+    assert!(Record::TYPES.iter().all(|(_, number)| *number < 0x100), "the first byte of a bare record must be 0");
 }
 
 #[test]
-fn damage_is_named() {
+fn corruption_is_reported_with_its_position() {
     assert_eq!(entry::decode(&[]), Err(EntryError::Empty));
     assert_eq!(entry::decode(&[2, 0, 0]), Err(EntryError::Format { found: 2 }));
     let good = encode(&[level(), elected()]);
@@ -68,7 +68,7 @@ fn damage_is_named() {
             10 => continue,
             _ => EntryError::Truncated { index: 1, position: 10 },
         };
-        assert_eq!(entry::decode(&good[..len]), Err(expected), "cut at {len}");
+        assert_eq!(entry::decode(&good[..len]), Err(expected), "truncated to {len} bytes");
     }
     let mut unknown = good;
     unknown[14] = 0x77;
@@ -76,9 +76,8 @@ fn damage_is_named() {
     assert_eq!(entry::decode(&unknown), Err(EntryError::Record { index: 1, position: 10, source }));
 }
 
-/// Any bytes are records or an error.
 #[test]
-fn hostile_bytes_never_panic() {
+fn malformed_input_never_panics() {
     let mut rng = Rng(11);
     let good = encode(&[level(), elected(), level()]);
     let mut decoded = 0;
@@ -86,12 +85,12 @@ fn hostile_bytes_never_panic() {
         let mut bytes = good.clone();
         for _ in 0..1 + rng.below(3) {
             let at = rng.below(bytes.len() as u64) as usize;
-            bytes[at] = rng.roll() as u8;
+            bytes[at] = rng.next_u64() as u8;
         }
         if let Ok(records) = entry::decode(&bytes) {
             decoded += 1;
             assert_eq!(entry::decode(&encode(&records)), Ok(records));
         }
     }
-    assert!(decoded > 1000, "mutations leave some entries readable: {decoded}");
+    assert!(decoded > 1000, "only {decoded} mutated entries decoded; expected more than 1,000");
 }

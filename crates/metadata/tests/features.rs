@@ -1,4 +1,4 @@
-//! Levels of features: what they are at first, which way they may go, and that they are kept.
+//! Tests feature levels: their defaults, the allowed changes, and persistence.
 
 mod common;
 
@@ -26,45 +26,47 @@ fn update(
     });
     let request = UpdateFeatures { updates: updates.collect(), validate_only };
     let decision = controller.handle(5, Request::UpdateFeatures(request));
-    let Response::UpdateFeatures(result) = decision.response else { panic!("answered in kind") };
+    let Response::UpdateFeatures(result) = decision.response else {
+        panic!("the response type does not match the request")
+    };
     (decision.records, result)
 }
 
 #[test]
-fn the_table_is_sorted_and_sane() {
+fn features_are_sorted_and_defaults_are_supported() {
     assert!(FEATURES.is_sorted_by(|a, b| a.name < b.name));
-    assert!(FEATURES.iter().all(|feature| feature.supported.contains(&feature.unset)));
+    assert!(FEATURES.iter().all(|feature| feature.supported.contains(&feature.default_level)));
 }
 
-/// Of an empty log, and of one from before there were records of features.
+/// The default applies to an empty log and to a log without feature records.
 #[test]
-fn consumer_groups_are_on_unless_the_log_says_otherwise() {
+fn group_version_defaults_to_1() {
     assert_eq!(Image::default().finalized_level(GROUP_VERSION), 1);
-    assert_eq!(controller(1).tip().finalized_level(GROUP_VERSION), 1);
-    assert_eq!(controller(1).tip().finalized_level("no.such"), 0);
+    assert_eq!(controller(1).pending_image().finalized_level(GROUP_VERSION), 1);
+    assert_eq!(controller(1).pending_image().finalized_level("no.such"), 0);
 }
 
 #[test]
-fn a_level_is_kept() {
+fn feature_level_survives_replay_and_snapshot() {
     let mut controller = controller(1);
     let (records, result) = update(&mut controller, &[(GROUP_VERSION, 0, SAFE)], false);
     assert_eq!((records.len(), result), (1, Ok(())));
     let mut log = vec![records];
-    for image in [controller.tip().clone(), replay(&log, 1)] {
+    for image in [controller.pending_image().clone(), replay(&log, 1)] {
         assert_eq!(image.finalized_level(GROUP_VERSION), 0);
-        let loaded = snapshot::decode(&snapshot::encode(&image)).expect("a snapshot loads");
+        let loaded = snapshot::decode(&snapshot::encode(&image)).expect("the snapshot decodes");
         assert_eq!((loaded.finalized_level(GROUP_VERSION), loaded.hash()), (0, image.hash()));
     }
-    let off = controller.tip().hash();
+    let off = controller.pending_image().hash();
     log.push(update(&mut controller, &[(GROUP_VERSION, 1, UP)], false).0);
-    assert_ne!(controller.tip().hash(), off);
+    assert_ne!(controller.pending_image().hash(), off);
     assert_eq!(replay(&log, 1).finalized_level(GROUP_VERSION), 1);
     log.push(update(&mut controller, &[(GROUP_VERSION, 0, UNSAFE)], false).0);
     assert_eq!(replay(&log, 1).finalized_level(GROUP_VERSION), 0);
 }
 
 #[test]
-fn what_changes_nothing_writes_nothing() {
+fn no_op_update_writes_no_records() {
     let mut controller = controller(1);
     for (updates, validate_only) in [
         (&[][..], false),
@@ -75,13 +77,13 @@ fn what_changes_nothing_writes_nothing() {
         (&[(METADATA_VERSION, 30, UP)], false),
     ] {
         assert_eq!(update(&mut controller, updates, validate_only), (Vec::new(), Ok(())), "{updates:?}");
-        assert_eq!(controller.tip().finalized_level(GROUP_VERSION), 1);
+        assert_eq!(controller.pending_image().finalized_level(GROUP_VERSION), 1);
     }
 }
 
-/// The words are those of Apache Kafka 4.3.1.
+/// The messages match Apache Kafka 4.3.1.
 #[test]
-fn what_kafka_refuses_is_refused_and_with_it_the_rest() {
+fn invalid_update_rejects_the_whole_request() {
     let mut controller = controller(1);
     for ((feature, level, upgrade_type), reason) in [
         ((GROUP_VERSION, 0, None), "The controller does not support the given upgrade type."),
@@ -103,10 +105,12 @@ fn what_kafka_refuses_is_refused_and_with_it_the_rest() {
     }
     let both = [(GROUP_VERSION, 0, SAFE), ("no.such", 1, UP)];
     assert!(update(&mut controller, &both, false).1.is_err());
-    assert_eq!(controller.tip().finalized_level(GROUP_VERSION), 1);
+    assert_eq!(controller.pending_image().finalized_level(GROUP_VERSION), 1);
     assert_eq!(update(&mut controller, &both[..1], false).1, Ok(()));
     for upgrade_type in [SAFE, UNSAFE] {
-        let error = update(&mut controller, &[(GROUP_VERSION, 1, upgrade_type)], false).1.expect_err("it is newer");
+        let error = update(&mut controller, &[(GROUP_VERSION, 1, upgrade_type)], false)
+            .1
+            .expect_err("a downgrade to a higher level is rejected");
         assert!(error.to_string().ends_with("Can't downgrade to a newer version."), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Client quotas: what may be set for whom, and that it is kept.
+//! Tests the validation and persistence of client quotas.
 
 mod common;
 
@@ -22,47 +22,52 @@ fn alter(
     let changes = changes.iter().map(|(key, value)| ((*key).to_owned(), *value)).collect();
     let entries = vec![QuotaChanges { entity, changes }];
     let decision = controller.handle(5, Request::AlterQuotas(AlterQuotas { entries, validate_only }));
-    let Response::AlterQuotas(results) = decision.response.clone() else { panic!("answered in kind") };
+    let Response::AlterQuotas(results) = decision.response.clone() else {
+        panic!("the response type does not match the request")
+    };
     (decision, results[0].clone())
 }
 
 #[test]
-fn what_is_set_is_kept_until_it_is_taken_away() {
+fn quotas_persist_until_removed() {
     let mut controller = controller(1);
     let (user, both) = (entity(&[("user", Some("u"))]), entity(&[("user", None), ("client-id", Some("c"))]));
     let mut log = Vec::new();
-    for (who, changes) in [
+    for (target, changes) in [
         (&user, &[("producer_byte_rate", Some(1024.0)), ("request_percentage", Some(12.5))][..]),
         (&both, &[("consumer_byte_rate", Some(1.0))]),
         (&user, &[("request_percentage", None)]),
     ] {
-        let (decision, result) = alter(&mut controller, who.clone(), changes, false);
+        let (decision, result) = alter(&mut controller, target.clone(), changes, false);
         assert_eq!(result, Ok(()));
         log.push(decision.records);
     }
-    let quotas = controller.tip().quotas();
+    let quotas = controller.pending_image().quotas();
     assert_eq!(quotas[&user].iter().collect::<Vec<_>>(), [(&"producer_byte_rate".to_owned(), &1024.0)]);
     assert_eq!(quotas[&both]["consumer_byte_rate"], 1.0);
     assert_eq!(replay(&log, 0).quotas(), quotas);
     let (decision, _) = alter(&mut controller, user.clone(), &[("producer_byte_rate", None)], false);
     assert_eq!(decision.records.len(), 1);
-    assert!(!controller.tip().quotas().contains_key(&user));
+    assert!(!controller.pending_image().quotas().contains_key(&user));
 }
 
 #[test]
-fn what_changes_nothing_writes_nothing() {
+fn no_op_change_writes_no_records() {
     let mut controller = controller(1);
     let user = entity(&[("user", Some("u"))]);
     let set = [("producer_byte_rate", Some(10.0))];
-    assert!(alter(&mut controller, user.clone(), &set, true).0.records.is_empty(), "it only validates");
-    assert!(controller.tip().quotas().is_empty());
+    assert!(alter(&mut controller, user.clone(), &set, true).0.records.is_empty(), "validate_only writes no records");
+    assert!(controller.pending_image().quotas().is_empty());
     assert_eq!(alter(&mut controller, user.clone(), &set, false).0.records.len(), 1);
-    assert!(alter(&mut controller, user.clone(), &set, false).0.records.is_empty(), "it is so already");
+    assert!(
+        alter(&mut controller, user.clone(), &set, false).0.records.is_empty(),
+        "an unchanged value writes no records"
+    );
     assert!(alter(&mut controller, user, &[("consumer_byte_rate", None)], false).0.records.is_empty());
 }
 
 #[test]
-fn what_kafka_refuses_is_refused() {
+fn invalid_quotas_are_rejected_as_in_kafka() {
     use AlterQuotasError::*;
     let user = || entity(&[("user", Some("u"))]);
     let ip = || entity(&[("ip", Some("10.0.0.1"))]);

@@ -1,4 +1,4 @@
-//! The bytes of every record type are pinned: a change of one is a change of the on-disk format.
+//! Pins the encoding of every record type. Changing any of these bytes changes the on-disk format.
 
 mod common;
 
@@ -21,7 +21,7 @@ fn acl() -> AclRecord {
     }
 }
 
-/// One record of each type with every field set, and its bytes.
+/// Returns one record of each type with its expected encoding in hex.
 fn pinned() -> Vec<(Record, &'static str)> {
     let endpoint = Endpoint { listener: "L".into(), host: "h".into(), port: 9092, security_protocol: 3 };
     vec![
@@ -52,7 +52,7 @@ fn pinned() -> Vec<(Record, &'static str)> {
                 rack: Some("r".into()),
                 fenced: true,
                 registered_ms: 9,
-                moved_at: 0,
+                state_change_offset: 0,
             }),
             "000a01080110021a1209080706050403020111100f0e0d0c0b0a09220b0a014c12016818844720032a017230013809",
         ),
@@ -242,13 +242,13 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn every_type_has_its_pinned_bytes() {
+fn every_record_type_has_pinned_bytes() {
     let pinned = pinned();
     let names: Vec<_> = pinned.iter().map(|(record, _)| record.name()).collect();
     assert_eq!(
         names,
         Record::TYPES.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
-        "a vector for every type, in order"
+        "every record type needs a test vector, in order of type number"
     );
     for ((record, expected), (name, number)) in pinned.iter().zip(Record::TYPES) {
         let bytes = record.encode();
@@ -260,12 +260,12 @@ fn every_type_has_its_pinned_bytes() {
 }
 
 #[test]
-fn type_numbers_are_used_once_and_rise() {
+fn type_numbers_are_unique_and_ascending() {
     assert!(Record::TYPES.is_sorted_by(|a, b| a.1 < b.1));
 }
 
 #[test]
-fn an_unknown_type_or_version_is_named() {
+fn unknown_type_or_version_is_reported() {
     let error = Record::decode(&[0x7f, 0xff, 1, 0]).expect_err("type 32767 is unknown");
     assert_eq!(error, RecordError::Unknown { record_type: 32767, version: 1 });
     assert!(error.to_string().contains("32767"), "{error}");
@@ -275,9 +275,10 @@ fn an_unknown_type_or_version_is_named() {
     }
 }
 
-/// By fields that records have only while one is under way: all others keep their bytes.
+/// The reassignment fields are absent unless a reassignment is in progress, so they do not affect the other test
+/// vectors.
 #[test]
-fn a_reassignment_has_its_pinned_bytes() {
+fn reassignment_fields_have_pinned_bytes() {
     let partition = PartitionRecord {
         topic_id: id(),
         replicas: vec![3, 1],
@@ -291,10 +292,10 @@ fn a_reassignment_has_its_pinned_bytes() {
         removing: Some(BrokerList::default()),
         ..PartitionChange::default()
     };
-    let of_topic = "0a1209080706050403020111100f0e0d0c0b0a09";
+    let topic_id_hex = "0a1209080706050403020111100f0e0d0c0b0a09";
     for (record, bytes) in [
-        (Record::Partition(partition), format!("001501{of_topic}1a0203015201035a0101")),
-        (Record::PartitionChange(change), format!("001601{of_topic}52030a01035a00")),
+        (Record::Partition(partition), format!("001501{topic_id_hex}1a0203015201035a0101")),
+        (Record::PartitionChange(change), format!("001601{topic_id_hex}52030a01035a00")),
     ] {
         assert_eq!(hex(&record.encode()), bytes);
         assert_eq!(Record::decode(&record.encode()), Ok(record));
@@ -305,24 +306,23 @@ fn a_reassignment_has_its_pinned_bytes() {
 fn unknown_fields_are_skipped() {
     let record = Record::FeatureLevel(FeatureLevel { level: 1 });
     let mut bytes = record.encode();
-    // Field 1000, length-delimited, two bytes; field 1001, varint.
+    // The appended bytes are field 1000 (length-delimited, two bytes) and field 1001 (varint).
     bytes.extend_from_slice(&[0xc2, 0x3e, 2, 1, 2, 0xc8, 0x3e, 5]);
     assert_eq!(Record::decode(&bytes), Ok(record));
 }
 
 #[test]
-fn an_absent_field_of_a_change_is_not_an_empty_one() {
+fn absent_list_differs_from_empty_list() {
     let change = PartitionChange { topic_id: id(), isr: Some(BrokerList::default()), ..PartitionChange::default() };
     let Ok(Record::PartitionChange(decoded)) = Record::decode(&Record::PartitionChange(change.clone()).encode()) else {
-        panic!("a partition change decodes");
+        panic!("the partition change does not decode");
     };
     assert_eq!(decoded, change);
     assert_eq!((decoded.replicas, decoded.leader), (None, None));
 }
 
-/// Any bytes are a record or an error.
 #[test]
-fn hostile_bytes_never_panic() {
+fn malformed_input_never_panics() {
     let mut rng = Rng(11);
     let valid: Vec<_> = pinned().into_iter().map(|(record, _)| record.encode()).collect();
     let mut decoded = 0;
@@ -331,12 +331,12 @@ fn hostile_bytes_never_panic() {
         for _ in 0..1 + rng.below(4) {
             let at = rng.below(bytes.len() as u64) as usize;
             match rng.below(3) {
-                0 => bytes[at] = rng.roll() as u8,
+                0 => bytes[at] = rng.next_u64() as u8,
                 1 => bytes[at] ^= 1 << rng.below(8),
                 _ => bytes.truncate(at.max(1)),
             }
         }
         decoded += Record::decode(&bytes).is_ok() as u32;
     }
-    assert!(decoded > 1000, "mutations leave some records readable: {decoded}");
+    assert!(decoded > 1000, "only {decoded} mutated records decoded; expected more than 1,000");
 }

@@ -1,12 +1,12 @@
-//! Nodes are drained and removed, as brokers and as members of the quorum: what is refused, and what becomes of the votes.
+//! Tests draining and decommissioning nodes: which removals are rejected and how the set of voters changes.
 
 mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::controller::{Controller, Rules};
+use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::error::{JoinQuorumError, RegisterBrokerError, UnregisterBrokerError};
-use chronik_metadata::image::DRAIN;
+use chronik_metadata::image::DRAIN_CONFIG;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record, Response};
@@ -15,25 +15,24 @@ use uuid::Uuid;
 
 const SESSION_MS: u64 = 9_000;
 
-/// A cluster, and who of it runs. Its nodes do what real ones do: they join, register, tell that they live, and ask for a vote where one is
-/// wanted.
+/// A model of a cluster whose nodes join, register, send heartbeats and request promotion to voter as real nodes do.
 struct Cluster {
     controller: Controller,
     epoch: i32,
     now_ms: u64,
-    /// The nodes that run, by id, with their directories.
+    /// The data directory ID of each running node, by node ID.
     up: BTreeMap<i32, u128>,
-    /// Those that are stopped and have their directories.
+    /// The data directory ID of each stopped node, by node ID.
     down: BTreeMap<i32, u128>,
     directories: u128,
-    /// The entries that changed the quorum.
+    /// The number of entries that changed the quorum membership.
     changes: usize,
 }
 
 impl Cluster {
-    /// Node 1 is the first.
+    /// Creates a cluster of `nodes` nodes, with node 1 as the initial controller.
     fn new(nodes: i32) -> Self {
-        let mut image = Image::clone(with_brokers(1, 1, false).tip());
+        let mut image = Image::clone(with_brokers(1, 1, false).pending_image());
         let member = QuorumMember {
             member_id: 1,
             node_id: 1,
@@ -43,7 +42,7 @@ impl Cluster {
         };
         image.apply(image.offset() + 1, 1, &[Record::QuorumMember(member)]);
         let mut cluster = Cluster {
-            controller: Controller::new(1, 1, image, Rules::default()),
+            controller: Controller::new(1, 1, image, ControllerConfig::default()),
             epoch: 1,
             now_ms: 0,
             up: BTreeMap::from([(1, 1)]),
@@ -56,13 +55,13 @@ impl Cluster {
         cluster
     }
 
-    fn tip(&self) -> &Image {
-        self.controller.tip()
+    fn image(&self) -> &Image {
+        self.controller.pending_image()
     }
 
-    /// The nodes with this role.
+    /// Returns the IDs of the nodes with this quorum role.
     fn role(&self, role: i32) -> BTreeSet<i32> {
-        self.tip().quorum().filter(|member| member.role == role).map(|member| member.node_id).collect()
+        self.image().quorum().filter(|member| member.role == role).map(|member| member.node_id).collect()
     }
 
     fn voters(&self) -> BTreeSet<i32> {
@@ -74,23 +73,23 @@ impl Cluster {
         voters.iter().filter(|id| self.up.contains_key(id)).count() * 2 > voters.len()
     }
 
-    /// What holds of every entry, and after it.
-    fn check(&mut self, records: &[Record]) {
+    /// Asserts the invariants for a new entry and the resulting image.
+    fn check_entry(&mut self, records: &[Record]) {
         let changes = records.iter().filter(|record| matches!(record, Record::QuorumMember(_))).count();
         assert!(changes == 0 || (changes == 1 && matches!(records[0], Record::QuorumMember(_))), "{records:?}");
         self.changes += changes;
-        let controller = self.tip().controller().expect("there is one");
-        assert!(self.voters().contains(&controller), "the controller has no vote: {records:?}");
-        assert!(self.has_majority(), "nothing goes on after {records:?}");
+        let controller = self.image().controller().expect("a controller is active");
+        assert!(self.voters().contains(&controller), "the active controller is not a voter after {records:?}");
+        assert!(self.has_majority(), "the quorum has no running majority after {records:?}");
         for record in records {
-            let Record::UnregisterBroker(gone) = record else { continue };
-            assert!(self.tip().quorum().all(|member| member.node_id != gone.broker_id));
+            let Record::UnregisterBroker(removed) = record else { continue };
+            assert!(self.image().quorum().all(|member| member.node_id != removed.broker_id));
         }
     }
 
     fn handle(&mut self, request: Request) -> Response {
         let decision = self.controller.handle(self.now_ms as i64, request);
-        self.check(&decision.records);
+        self.check_entry(&decision.records);
         decision.response
     }
 
@@ -100,7 +99,7 @@ impl Cluster {
             if records.is_empty() {
                 return;
             }
-            self.check(&records);
+            self.check_entry(&records);
         }
     }
 
@@ -111,13 +110,13 @@ impl Cluster {
         matches!(self.handle(Request::JoinQuorum(request)), Response::JoinQuorum(Ok(_)))
     }
 
-    /// A node with an empty disk.
+    /// Starts a node with an empty disk.
     fn add(&mut self, id: i32) {
         self.directories += 1;
         self.down.remove(&id);
         self.up.insert(id, self.directories);
-        // What it had before is given up first.
-        assert!(self.join(id, false) || self.join(id, false), "node {id} is not admitted");
+        // The first attempt may only remove the previous member with this node ID.
+        assert!(self.join(id, false) || self.join(id, false), "node {id} could not join the quorum");
         self.register(id);
     }
 
@@ -128,36 +127,36 @@ impl Cluster {
     }
 
     fn stop(&mut self, id: i32) {
-        let directory = self.up.remove(&id).expect("it runs");
+        let directory = self.up.remove(&id).expect("the node is running");
         self.down.insert(id, directory);
         if self.has_majority() {
-            self.elect();
+            self.elect_controller();
         }
     }
 
     fn start(&mut self, id: i32) {
-        let directory = self.down.remove(&id).expect("it is stopped");
+        let directory = self.down.remove(&id).expect("the node is stopped");
         self.up.insert(id, directory);
         if self.has_majority() {
-            self.elect();
+            self.elect_controller();
             self.register(id);
         }
     }
 
-    /// Another voter leads where the one that did is away, or is drained and others are not.
-    fn elect(&mut self) {
+    /// Moves the controller to another voter if it is stopped, or if it is drained and an undrained voter is running.
+    fn elect_controller(&mut self) {
         let may_lead = |id: &i32| self.up.contains_key(id);
-        let stays = |id: &i32| may_lead(id) && !self.tip().is_drained(*id);
-        let controller = self.tip().controller().expect("there is one");
+        let is_preferred = |id: &i32| may_lead(id) && !self.image().is_drained(*id);
+        let controller = self.image().controller().expect("a controller is active");
         let voters = self.voters();
-        let better = voters.iter().find(|id| stays(id)).or_else(|| voters.iter().find(|id| may_lead(id)));
-        if stays(&controller) || (may_lead(&controller) && better.is_none_or(|id| !stays(id))) {
+        let successor = voters.iter().find(|id| is_preferred(id)).or_else(|| voters.iter().find(|id| may_lead(id)));
+        if is_preferred(&controller) || (may_lead(&controller) && successor.is_none_or(|id| !is_preferred(id))) {
             return;
         }
-        let node_id = *better.expect("most voters are up");
+        let node_id = *successor.expect("a majority of voters is running");
         self.epoch += 1;
-        self.controller = Controller::new(1, self.epoch, self.tip().clone(), Rules::default());
-        let incarnation_id = self.tip().broker(node_id).map_or(Uuid::nil(), |broker| broker.incarnation_id);
+        self.controller = Controller::new(1, self.epoch, self.image().clone(), ControllerConfig::default());
+        let incarnation_id = self.image().broker(node_id).map_or(Uuid::nil(), |broker| broker.incarnation_id);
         self.handle(Request::Activate(Activate {
             node_id,
             cluster_id: "cluster".to_owned(),
@@ -166,22 +165,22 @@ impl Cluster {
         }));
     }
 
-    /// Time passes for all who run.
+    /// Advances time by three session timeouts while all running nodes send heartbeats.
     fn settle(&mut self) {
         for _ in 0..12 {
             if !self.has_majority() {
                 return;
             }
-            self.elect();
+            self.elect_controller();
             self.now_ms += SESSION_MS / 4;
             for id in self.up.keys().copied().collect::<Vec<_>>() {
-                let committed = self.tip().clone();
+                let committed = self.image().clone();
                 if self.controller.heartbeat(self.now_ms, &committed, heartbeat(id)(&committed)).is_err() {
                     self.register(id);
                 }
                 let directory = Uuid::from_u128(self.up[&id]);
-                let member = self.tip().quorum().find(|member| member.directory_id.uuid() == directory);
-                if member.is_some_and(|member| self.tip().wants_vote_of(member)) {
+                let member = self.image().quorum().find(|member| member.directory_id.uuid() == directory);
+                if member.is_some_and(|member| self.image().should_promote(member)) {
                     self.join(id, true);
                 }
                 self.tick();
@@ -197,7 +196,7 @@ impl Cluster {
     }
 
     fn drain(&mut self, id: i32, value: Option<&str>) {
-        self.handle(set(ConfigResource::Broker(Some(id)), &[(DRAIN, value)]));
+        self.handle(set_configs(ConfigResource::Broker(Some(id)), &[(DRAIN_CONFIG, value)]));
     }
 }
 
@@ -206,65 +205,67 @@ fn ids(ids: &[i32]) -> BTreeSet<i32> {
 }
 
 #[test]
-fn a_removed_node_is_neither_broker_nor_member() {
+fn decommission_removes_broker_and_quorum_member() {
     let mut cluster = Cluster::new(3);
     assert_eq!(cluster.voters(), ids(&[1, 2, 3]));
     cluster.stop(3);
     cluster.settle();
     let decision = cluster.controller.handle(1, Request::UnregisterBroker(UnregisterBroker { broker_id: 3 }));
     assert!(
-        matches!(&decision.records[..], [Record::QuorumMember(gone), Record::UnregisterBroker(_)] if gone.role == 0)
+        matches!(&decision.records[..], [Record::QuorumMember(removed), Record::UnregisterBroker(_)] if removed.role == 0)
     );
     assert_eq!(cluster.voters(), ids(&[1, 2]));
     cluster.settle();
-    assert_eq!(cluster.voters(), ids(&[1]), "without either of two voters nothing would go on");
-    // Two more, and there are three votes again.
+    assert_eq!(cluster.voters(), ids(&[1]), "a second voter would add no fault tolerance");
+    // Adding a node allows two promotions, which restores three voters.
     cluster.add(4);
     cluster.settle();
     assert_eq!(cluster.voters(), ids(&[1, 2, 4]));
 }
 
-/// What it asked for when it was a member may come later than its removal.
+/// Requests that the node sent as a member can arrive after its removal.
 #[test]
-fn what_a_removed_node_still_asks_for_does_not_bring_it_back() {
+fn delayed_requests_do_not_restore_a_removed_node() {
     let mut cluster = Cluster::new(4);
     cluster.stop(3);
     cluster.settle();
     let directory_id = Uuid::from_u128(cluster.down[&3]);
-    assert!(!cluster.tip().has_removed(directory_id));
+    assert!(!cluster.image().is_removed_from_quorum(directory_id));
     assert_eq!(cluster.remove(3), Ok(()));
-    assert!(cluster.tip().has_removed(directory_id) && !Image::default().has_removed(directory_id));
-    let members = cluster.tip().quorum().count();
-    let late = RegisterBroker { directory_id, replaces: Some(9), ..register(3, 77, None) };
-    let answer = cluster.handle(Request::RegisterBroker(late));
-    assert_eq!(answer, Response::RegisterBroker(Err(RegisterBrokerError::Removed(3))));
+    assert!(
+        cluster.image().is_removed_from_quorum(directory_id) && !Image::default().is_removed_from_quorum(directory_id)
+    );
+    let members = cluster.image().quorum().count();
+    let late = RegisterBroker { directory_id, previous_epoch: Some(9), ..register(3, 77, None) };
+    let response = cluster.handle(Request::RegisterBroker(late));
+    assert_eq!(response, Response::RegisterBroker(Err(RegisterBrokerError::Removed(3))));
     let late =
         JoinQuorum { node_id: 3, directory_id, host: "h3".to_owned(), port: 9092, has_log: true, is_empty: false };
-    let answer = cluster.handle(Request::JoinQuorum(late.clone()));
-    assert_eq!(answer, Response::JoinQuorum(Err(JoinQuorumError::Removed(3))));
-    assert_eq!((cluster.tip().quorum().count(), cluster.tip().broker(3).is_some()), (members, false));
-    // With nothing it comes as a new one.
+    let response = cluster.handle(Request::JoinQuorum(late.clone()));
+    assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(3))));
+    assert_eq!((cluster.image().quorum().count(), cluster.image().broker(3).is_some()), (members, false));
+    // With an empty disk, the node can join as a new member.
     let new = JoinQuorum { has_log: false, directory_id: Uuid::from_u128(99), ..late };
     assert!(matches!(cluster.handle(Request::JoinQuorum(new)), Response::JoinQuorum(Ok(_))));
 }
 
 #[test]
-fn what_cannot_go_stays() {
-    use UnregisterBrokerError::{Controller, HoldsReplicas, Lives, NoMajority, Unknown};
+fn unsafe_decommission_is_rejected() {
+    use UnregisterBrokerError::{Controller, HasReplicas, NoMajority, NotFenced, Unknown};
     let mut cluster = Cluster::new(3);
     assert_eq!(cluster.remove(9), Err(Unknown(9)));
     assert_eq!(cluster.remove(1), Err(Controller(1)));
-    assert_eq!(cluster.remove(2), Err(Lives(2)));
+    assert_eq!(cluster.remove(2), Err(NotFenced(2)));
     let topic = NewTopic { assignments: vec![(0, vec![3]), (1, vec![3])], ..new_topic("t", -1, -1) };
-    make(&mut cluster.controller, topic);
-    assert_eq!(cluster.remove(3), Err(HoldsReplicas { broker: 3, replicas: 2 }));
+    create_topic(&mut cluster.controller, topic);
+    assert_eq!(cluster.remove(3), Err(HasReplicas { broker: 3, replicas: 2 }));
     cluster.controller.handle(1, delete(vec![by_name("t")]));
     cluster.stop(3);
     cluster.settle();
-    // It has the log and is not ready to serve: nobody can tell whether it is about to go as well.
-    let committed = cluster.tip().clone();
+    // Voter 2 is running but fenced, so the controller does not count it toward the remaining majority.
+    let committed = cluster.image().clone();
     let unready = BrokerHeartbeat { want_fence: true, ..heartbeat(2)(&committed) };
-    cluster.controller.heartbeat(cluster.now_ms, &committed, unready).expect("it is registered");
+    cluster.controller.heartbeat(cluster.now_ms, &committed, unready).expect("the broker is registered");
     cluster.tick();
     assert_eq!(cluster.remove(3), Err(NoMajority { up: 1, voters: 2 }));
     cluster.settle();
@@ -272,53 +273,55 @@ fn what_cannot_go_stays() {
 }
 
 #[test]
-fn others_vote_in_place_of_a_drained_node() {
+fn drained_voter_is_replaced_by_an_observer() {
     let mut cluster = Cluster::new(4);
-    assert_eq!((cluster.voters().len(), cluster.role(QuorumMember::LEARNER).len()), (3, 1));
+    assert_eq!((cluster.voters().len(), cluster.role(QuorumMember::OBSERVER).len()), (3, 1));
     assert!(cluster.voters().contains(&1));
     cluster.drain(1, Some("true"));
     cluster.settle();
-    assert_eq!(cluster.voters(), ids(&[2, 3, 4]), "also where it was the controller");
+    assert_eq!(cluster.voters(), ids(&[2, 3, 4]), "a drained voter is replaced even if it was the controller");
     cluster.stop(1);
     cluster.settle();
     assert_eq!(cluster.remove(1), Ok(()));
     cluster.settle();
     assert_eq!(cluster.voters(), ids(&[2, 3, 4]));
-    // Of two nodes only one votes, and it may be the one that is to go.
+    // A two-node cluster has a single voter, which can also be drained.
     let mut cluster = Cluster::new(2);
     assert_eq!(cluster.voters(), ids(&[1]));
     cluster.drain(1, Some("true"));
     cluster.settle();
-    assert_eq!((cluster.voters(), cluster.tip().controller()), (ids(&[2]), Some(2)));
+    assert_eq!((cluster.voters(), cluster.image().controller()), (ids(&[2]), Some(2)));
 }
 
-/// Partitions with other replicas in sync are led by those, now and later; those without stay.
+/// Leadership moves to another ISR member as soon as there is one. A partition without one keeps the drained leader.
 #[test]
-fn others_lead_in_place_of_a_drained_node() {
+fn leadership_moves_off_a_drained_broker() {
     let mut cluster = Cluster::new(3);
     for (name, replicas) in [("t", vec![2, 3]), ("alone", vec![2])] {
-        make(&mut cluster.controller, NewTopic { assignments: vec![(0, replicas)], ..new_topic(name, -1, -1) });
+        create_topic(&mut cluster.controller, NewTopic { assignments: vec![(0, replicas)], ..new_topic(name, -1, -1) });
     }
-    let leaders =
-        |cluster: &Cluster| ["t", "alone"].map(|name| cluster.tip().topic(name).expect("made").partitions()[0].leader);
+    let leaders = |cluster: &Cluster| {
+        ["t", "alone"].map(|name| cluster.image().topic(name).expect("the topic exists").partitions()[0].leader)
+    };
     cluster.drain(2, Some("true"));
-    assert!(cluster.controller.is_unsettled());
+    assert!(cluster.controller.has_pending_work());
     cluster.settle();
     assert_eq!(leaders(&cluster), [3, 2]);
-    let isr = cluster.tip().topic("t").expect("made").partitions()[0].isr().to_vec();
-    assert_eq!(isr, [2, 3], "it goes on to follow");
+    let isr = cluster.image().topic("t").expect("the topic exists").partitions()[0].isr().to_vec();
+    assert_eq!(isr, [2, 3], "the drained broker stays in the ISR");
     for name in ["u", "v", "w"] {
-        make(&mut cluster.controller, new_topic(name, 3, 2));
+        create_topic(&mut cluster.controller, new_topic(name, 3, 2));
     }
-    assert_eq!(cluster.tip().load(2).replicas, 2);
-    // While the other one is away it leads, and no longer than that.
+    assert_eq!(cluster.image().load(2).replicas, 2);
+    // The drained broker leads only while the other replica is out of sync.
     cluster.stop(3);
     cluster.settle();
     assert_eq!(leaders(&cluster), [2, 2]);
     cluster.start(3);
     cluster.settle();
-    let image = cluster.tip().clone();
-    let (topic, epoch) = (image.topic("t").expect("made"), |id| image.broker(id).expect("registered").epoch);
+    let image = cluster.image().clone();
+    let (topic, epoch) =
+        (image.topic("t").expect("the topic exists"), |id| image.broker(id).expect("the broker is registered").epoch);
     let request = AlterPartition {
         broker_id: 2,
         broker_epoch: epoch(2),
@@ -331,13 +334,14 @@ fn others_lead_in_place_of_a_drained_node() {
     assert_eq!(cluster.handle(Request::AlterPartition(request)), Response::AlterPartition(Ok(())));
     assert_eq!(leaders(&cluster), [3, 2]);
     cluster.drain(2, None);
-    make(&mut cluster.controller, new_topic("x", 3, 3));
-    assert_eq!(cluster.tip().load(2).replicas, 5);
+    create_topic(&mut cluster.controller, new_topic("x", 3, 3));
+    assert_eq!(cluster.image().load(2).replicas, 5);
 }
 
-/// Whoever comes, goes, is drained or removed: the rest can go on, and in the end votes are as many as are of use.
+/// Under random starts, stops, drains and removals, a majority of voters keeps running and the quorum converges to the
+/// largest useful odd size.
 #[test]
-fn removals_never_end_a_quorum() {
+fn random_removals_never_break_the_quorum() {
     const NODES: u64 = 7;
     let (mut removed, mut changes) = (0, 0);
     for seed in 0..2_000 {
@@ -366,8 +370,16 @@ fn removals_never_end_a_quorum() {
         cluster.up.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| cluster.drain(id, None));
         cluster.settle();
         let nodes = cluster.up.len().min(5);
-        assert_eq!(cluster.voters().len(), nodes - (nodes + 1) % 2, "seed {seed}: of {:?}", cluster.up.keys());
+        assert_eq!(
+            cluster.voters().len(),
+            nodes - (nodes + 1) % 2,
+            "seed {seed}: wrong number of voters for nodes {:?}",
+            cluster.up.keys()
+        );
         changes += cluster.changes;
     }
-    assert!(removed > 1_000 && changes > 10_000, "the histories do too little: {removed} removed, {changes} changes");
+    assert!(
+        removed > 1_000 && changes > 10_000,
+        "the random histories cover too few events: {removed} removals, {changes} membership changes"
+    );
 }

@@ -1,4 +1,4 @@
-//! Passwords of users (SCRAM): the checks of Kafka's controller, and that the first users of a cluster are made once.
+//! Tests the validation of SCRAM credentials and the one-time creation of a cluster's initial users.
 
 mod common;
 
@@ -24,46 +24,52 @@ fn set(user: &str, credential: Option<NewCredential>) -> ScramChange {
 fn alter(
     controller: &mut Controller,
     changes: Vec<ScramChange>,
-    only_first: bool,
+    bootstrap_only: bool,
 ) -> (Vec<Record>, BTreeMap<String, Result<(), AlterScramError>>) {
-    let request = AlterScramCredentials { changes, salt_secret: vec![9], only_first };
+    let request = AlterScramCredentials { changes, salt_secret: vec![9], bootstrap_only };
     let decision = controller.handle(5, Request::AlterScramCredentials(request));
-    let Response::AlterScramCredentials(results) = decision.response else { panic!("answered in kind") };
+    let Response::AlterScramCredentials(results) = decision.response else {
+        panic!("the response type does not match the request")
+    };
     (decision.records, results)
 }
 
-fn alone(controller: &mut Controller, change: ScramChange) -> Result<(), AlterScramError> {
+fn alter_one(controller: &mut Controller, change: ScramChange) -> Result<(), AlterScramError> {
     let user = change.user.clone();
-    alter(controller, vec![change], false).1.remove(&user).expect("a result for the user")
+    alter(controller, vec![change], false).1.remove(&user).expect("the response has a result for the user")
 }
 
 #[test]
-fn the_first_users_are_made_once() {
+fn initial_users_are_created_only_once() {
     let mut controller = controller(1);
     let first = |key| vec![set("admin", Some(password(key)))];
-    let (made, results) = alter(&mut controller, first(1), true);
-    assert_eq!((made.len(), results["admin"].clone()), (2, Ok(())), "a password, and the secret of salts");
-    // Another node of the new cluster asks for the same user, with a salt of its own.
-    let (made, results) = alter(&mut controller, first(2), true);
-    assert_eq!((made, results["admin"].clone()), (Vec::new(), Ok(())));
-    let image = controller.tip();
-    let loaded = snapshot::decode(&snapshot::encode(image)).expect("a snapshot loads");
+    let (records, results) = alter(&mut controller, first(1), true);
+    assert_eq!(
+        (records.len(), results["admin"].clone()),
+        (2, Ok(())),
+        "one record for the credential and one for the salt secret"
+    );
+    // Another node of the new cluster submits the same user with a different salt.
+    let (records, results) = alter(&mut controller, first(2), true);
+    assert_eq!((records, results["admin"].clone()), (Vec::new(), Ok(())));
+    let image = controller.pending_image();
+    let loaded = snapshot::decode(&snapshot::encode(image)).expect("the snapshot decodes");
     for image in [image, &loaded] {
-        assert_eq!(image.scram_credentials().values().next().expect("a password").salt, [1]);
+        assert_eq!(image.scram_credentials().values().next().expect("the credential exists").salt, [1]);
         assert_eq!(image.salt_secret(), [9]);
     }
 }
 
 #[test]
-fn what_kafka_refuses_changes_nothing() {
+fn invalid_credentials_are_rejected_and_change_nothing() {
     let mut controller = controller(1);
     let with = |change: fn(&mut NewCredential)| {
         let mut new = password(1);
         change(&mut new);
         set("u", Some(new))
     };
-    let refused = [
-        (set("", Some(password(1))), AlterScramError::NoName),
+    let rejected = [
+        (set("", Some(password(1))), AlterScramError::EmptyUser),
         (set("u", None), AlterScramError::NotFound),
         (ScramChange { mechanism: 3, ..set("u", Some(password(1))) }, AlterScramError::UnknownMechanism),
         (ScramChange { mechanism: SHA_512, ..set("u", Some(password(1))) }, AlterScramError::Malformed),
@@ -72,27 +78,27 @@ fn what_kafka_refuses_changes_nothing() {
         (with(|new| new.salt.clear()), AlterScramError::Malformed),
         (with(|new| new.salt = vec![1; 1025]), AlterScramError::Malformed),
     ];
-    for (change, error) in refused {
-        assert_eq!(alone(&mut controller, change.clone()), Err(error), "{change:?}");
+    for (change, error) in rejected {
+        assert_eq!(alter_one(&mut controller, change.clone()), Err(error), "{change:?}");
     }
     let twice = vec![set("u", Some(password(1))), set("u", None), set("v", Some(password(1)))];
     let results = alter(&mut controller, twice, false).1;
-    assert_eq!(results, [("u".to_owned(), Err(AlterScramError::Twice)), ("v".to_owned(), Ok(()))].into());
-    assert_eq!(alone(&mut controller, set("v", None)), Ok(()));
-    assert!(controller.tip().scram_credentials().is_empty());
+    assert_eq!(results, [("u".to_owned(), Err(AlterScramError::DuplicateCredential)), ("v".to_owned(), Ok(()))].into());
+    assert_eq!(alter_one(&mut controller, set("v", None)), Ok(()));
+    assert!(controller.pending_image().scram_credentials().is_empty());
 }
 
 #[test]
-fn a_first_user_who_was_removed_does_not_come_back() {
+fn deleted_initial_user_is_not_recreated() {
     let mut controller = controller(1);
     let first = || vec![set("admin", Some(password(1)))];
     assert!(!alter(&mut controller, first(), true).0.is_empty());
-    assert_eq!(alone(&mut controller, set("admin", None)), Ok(()));
+    assert_eq!(alter_one(&mut controller, set("admin", None)), Ok(()));
     assert_eq!(alter(&mut controller, first(), true).0, []);
 }
 
 #[test]
-fn the_kinds_of_credentials_are_those_that_somebody_has() {
+fn credential_parameter_index_tracks_existing_credentials() {
     let mut controller = controller(1);
     let with = |iterations| Some(NewCredential { iterations, ..password(1) });
     let steps = [
@@ -107,11 +113,12 @@ fn the_kinds_of_credentials_are_those_that_somebody_has() {
         (set("c", None), 0),
     ];
     for (change, count) in steps {
-        assert_eq!(alone(&mut controller, change.clone()), Ok(()));
-        let image = controller.tip();
-        let had = Vec::from_iter(BTreeSet::from_iter(image.scram_credentials().values().map(|known| known.kind())));
-        let loaded = snapshot::decode(&snapshot::encode(image)).expect("a snapshot loads");
-        assert_eq!((had.len(), image.scram_kinds(Hash::Sha512).len()), (count, 0), "{change:?}");
-        assert_eq!([image.scram_kinds(Hash::Sha256), loaded.scram_kinds(Hash::Sha256)], [&*had; 2], "{change:?}");
+        assert_eq!(alter_one(&mut controller, change.clone()), Ok(()));
+        let image = controller.pending_image();
+        let expected =
+            Vec::from_iter(BTreeSet::from_iter(image.scram_credentials().values().map(|credential| credential.kind())));
+        let loaded = snapshot::decode(&snapshot::encode(image)).expect("the snapshot decodes");
+        assert_eq!((expected.len(), image.scram_kinds(Hash::Sha512).len()), (count, 0), "{change:?}");
+        assert_eq!([image.scram_kinds(Hash::Sha256), loaded.scram_kinds(Hash::Sha256)], [&*expected; 2], "{change:?}");
     }
 }

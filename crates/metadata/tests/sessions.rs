@@ -1,84 +1,85 @@
-//! Brokers come, fall silent and go: what the controller makes of it, and when.
+//! Tests broker sessions: fencing, unfencing, controlled shutdown, and the resulting ISR and leader changes.
 
 mod common;
 
-use chronik_metadata::controller::{Controller, Rules};
+use chronik_metadata::controller::{Controller, ControllerConfig};
 use chronik_metadata::image::Partition;
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record};
 use common::*;
 
 const SESSION_MS: u64 = 9_000;
-/// How often a controller looks who is there.
-const LOOK_MS: u64 = 100;
-/// How long others lead before a broker that goes is fenced.
-const HANDOVER_MS: u64 = 500;
+/// The interval at which the controller checks broker sessions.
+const CHECK_INTERVAL_MS: u64 = 100;
+/// The delay between moving leadership off a stopping broker and fencing it.
+const HANDOVER_DELAY_MS: u64 = 500;
 
-/// Brokers 1 to 3, broker 1 in the controller's process, and a topic whose partition 0 is held by 2, 3 and 1.
+/// Returns a controller with brokers 1 to 3 and partition `t-0` on replicas 2, 3 and 1. Broker 1 runs in the
+/// controller's process.
 fn cluster() -> Controller {
     let mut controller = with_brokers(1, 3, false);
-    make(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3, 1])], ..new_topic("t", -1, -1) });
+    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3, 1])], ..new_topic("t", -1, -1) });
     controller
 }
 
 fn partition(image: &Image) -> &Partition {
-    &image.topic("t").expect("made").partitions()[0]
+    &image.topic("t").expect("the topic exists").partitions()[0]
 }
 
 fn is_fenced(controller: &Controller, id: i32) -> bool {
-    controller.tip().broker(id).expect("registered").fenced
+    controller.pending_image().broker(id).expect("the broker is registered").fenced
 }
 
-fn set_min(controller: &mut Controller, resource: ConfigResource, min: &str) {
-    controller.handle(1, set(resource, &[("min.insync.replicas", Some(min))]));
+fn set_min_isr(controller: &mut Controller, resource: ConfigResource, min: &str) {
+    controller.handle(1, set_configs(resource, &[("min.insync.replicas", Some(min))]));
 }
 
-/// Tells the time whenever it is due, while these brokers alone are heard every two seconds.
-fn live(controller: &mut Controller, from_ms: u64, to_ms: u64, brokers: &[i32]) {
+/// Ticks every 500 ms while only `brokers` send a heartbeat every two seconds.
+fn advance_time(controller: &mut Controller, from_ms: u64, to_ms: u64, brokers: &[i32]) {
     for now_ms in (from_ms..=to_ms).step_by(500) {
         if now_ms % 2_000 == 0 {
             for id in brokers {
-                beat(controller, now_ms, heartbeat(*id)).expect("it is registered");
+                send_heartbeat(controller, now_ms, heartbeat(*id)).expect("the broker is registered");
             }
         }
-        wait(controller, now_ms);
+        run_ticks(controller, now_ms);
     }
 }
 
 #[test]
-fn a_silent_broker_is_fenced_after_its_session_and_another_leads() {
+fn session_expiry_fences_broker_and_elects_new_leader() {
     let mut controller = cluster();
-    live(&mut controller, 0, SESSION_MS - 500, &[3]);
+    advance_time(&mut controller, 0, SESSION_MS - 500, &[3]);
     assert!(!is_fenced(&controller, 2));
-    assert_eq!(partition(controller.tip()).leader, 2);
-    live(&mut controller, SESSION_MS, SESSION_MS, &[3]);
+    assert_eq!(partition(controller.pending_image()).leader, 2);
+    advance_time(&mut controller, SESSION_MS, SESSION_MS, &[3]);
     assert!(is_fenced(&controller, 2) && !is_fenced(&controller, 3));
     assert_eq!(controller.silence_ms(2, SESSION_MS), Some(SESSION_MS));
-    let now = partition(controller.tip());
+    let now = partition(controller.pending_image());
     assert_eq!((now.leader, now.isr(), now.elr()), (3, &[3, 1][..], &[][..]));
     assert_eq!((now.leader_epoch, now.partition_epoch), (1, 1));
-    // It comes back, and waits to be in sync again.
-    beat(&mut controller, SESSION_MS + 100, heartbeat(2)).expect("it is registered");
+    // The returning broker is unfenced but stays out of the ISR until it catches up.
+    send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(2)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 2));
-    assert_eq!(partition(controller.tip()).isr(), [3, 1]);
+    assert_eq!(partition(controller.pending_image()).isr(), [3, 1]);
 }
 
 #[test]
-fn a_broker_is_unfenced_once_it_has_seen_its_registration_and_wants_to_serve() {
+fn broker_is_unfenced_when_caught_up_and_ready() {
     let mut controller = controller(1);
     controller.handle(1, Request::RegisterBroker(register(2, 7, None)));
     assert!(is_fenced(&controller, 2));
     let behind = |image: &Image| BrokerHeartbeat { metadata_offset: image.offset() - 1, ..heartbeat(2)(image) };
     let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
-    let answer = beat(&mut controller, 0, behind).expect("it is registered");
-    assert_eq!((answer.is_caught_up, answer.is_fenced, is_fenced(&controller, 2)), (false, true, true));
-    let answer = beat(&mut controller, 0, unready).expect("it is registered");
-    assert_eq!((answer.is_caught_up, is_fenced(&controller, 2)), (true, true));
-    beat(&mut controller, 0, heartbeat(2)).expect("it is registered");
+    let response = send_heartbeat(&mut controller, 0, behind).expect("the broker is registered");
+    assert_eq!((response.is_caught_up, response.is_fenced, is_fenced(&controller, 2)), (false, true, true));
+    let response = send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
+    assert_eq!((response.is_caught_up, is_fenced(&controller, 2)), (true, true));
+    send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 2));
     let stale = |image: &Image| BrokerHeartbeat { broker_epoch: 0, ..heartbeat(2)(image) };
-    assert_eq!(beat(&mut controller, 0, stale).map_err(|e| e.code().code()), Err(77));
-    assert_eq!(beat(&mut controller, 0, heartbeat(9)).map_err(|e| e.code().code()), Err(102));
+    assert_eq!(send_heartbeat(&mut controller, 0, stale).map_err(|e| e.code().code()), Err(77));
+    assert_eq!(send_heartbeat(&mut controller, 0, heartbeat(9)).map_err(|e| e.code().code()), Err(102));
 }
 
 fn register_as(controller: &mut Controller, broker_id: i32, incarnation: u128) -> Result<(), i16> {
@@ -88,23 +89,24 @@ fn register_as(controller: &mut Controller, broker_id: i32, incarnation: u128) -
     }
 }
 
-/// Nobody but it can end the session of a process, so a broker that is there has to be believed.
+/// The first process may still be running, so its registration stands until its session expires.
 #[test]
-fn a_second_process_waits_until_the_first_is_fenced() {
+fn second_process_is_rejected_until_the_first_is_fenced() {
     let mut controller = cluster();
     assert_eq!(register_as(&mut controller, 2, 99), Err(101));
-    live(&mut controller, 0, SESSION_MS, &[3]);
+    advance_time(&mut controller, 0, SESSION_MS, &[3]);
     assert_eq!(register_as(&mut controller, 2, 99), Ok(()));
-    assert!(is_fenced(&controller, 2), "until it has caught up");
+    assert!(is_fenced(&controller, 2), "the new process stays fenced until it has caught up");
 }
 
 #[test]
-fn nobody_takes_the_place_of_the_controllers_own_broker() {
+fn controllers_local_broker_cannot_be_replaced() {
     let mut controller = cluster();
     assert_eq!(register_as(&mut controller, 1, 99), Err(101));
-    assert_eq!(register_as(&mut controller, 1, 1), Ok(()), "the same process again");
-    // A restart: the controller is there before its broker is, which need not wait for the end of a session.
-    let mut controller = Controller::new(1, 2, controller.tip().clone(), Rules::default());
+    assert_eq!(register_as(&mut controller, 1, 1), Ok(()), "the same process can register again");
+    // After a restart, the controller activates first, and its local broker registers without waiting for the old
+    // session to expire.
+    let mut controller = Controller::new(1, 2, controller.pending_image().clone(), ControllerConfig::default());
     let incarnation_id = uuid::Uuid::from_u128(99);
     controller.handle(
         1,
@@ -121,251 +123,283 @@ fn nobody_takes_the_place_of_the_controllers_own_broker() {
 }
 
 #[test]
-fn a_controller_that_was_away_or_is_new_gives_a_full_session() {
+fn new_or_stalled_controller_grants_a_full_session() {
     let mut controller = cluster();
-    live(&mut controller, 0, 4_000, &[2, 3]);
-    // Heartbeats were sent all the time, and nobody has read them.
-    let (entries, next_ms) = wait(&mut controller, 60_000);
-    assert_eq!((entries.len(), next_ms), (0, Some(60_000 + LOOK_MS)));
-    live(&mut controller, 60_500, 60_000 + SESSION_MS - 500, &[]);
+    advance_time(&mut controller, 0, 4_000, &[2, 3]);
+    // The controller stalls, so heartbeats sent during this gap were not read.
+    let (entries, next_ms) = run_ticks(&mut controller, 60_000);
+    assert_eq!((entries.len(), next_ms), (0, Some(60_000 + CHECK_INTERVAL_MS)));
+    advance_time(&mut controller, 60_500, 60_000 + SESSION_MS - 500, &[]);
     assert!(!is_fenced(&controller, 2) && !is_fenced(&controller, 3));
-    let mut successor = Controller::new(1, 2, controller.tip().clone(), Rules::default());
-    live(&mut controller, 60_000 + SESSION_MS, 60_000 + SESSION_MS, &[]);
+    let mut successor = Controller::new(1, 2, controller.pending_image().clone(), ControllerConfig::default());
+    advance_time(&mut controller, 60_000 + SESSION_MS, 60_000 + SESSION_MS, &[]);
     assert!(is_fenced(&controller, 2) && is_fenced(&controller, 3));
 
-    live(&mut successor, 70_000, 70_000 + SESSION_MS - 500, &[]);
+    advance_time(&mut successor, 70_000, 70_000 + SESSION_MS - 500, &[]);
     assert!(!is_fenced(&successor, 2) && !is_fenced(&successor, 3));
-    live(&mut successor, 70_000 + SESSION_MS, 70_000 + SESSION_MS, &[]);
+    advance_time(&mut successor, 70_000 + SESSION_MS, 70_000 + SESSION_MS, &[]);
     assert!(is_fenced(&successor, 2) && is_fenced(&successor, 3));
 }
 
-/// After a power cut of all nodes one comes back, and one never does: what the first one holds is not left to the other.
+/// After a cluster-wide power loss, one broker returns and another never does. The returning broker must not be dropped
+/// from the ISR in favor of the dead one.
 #[test]
-fn who_is_gone_leaves_its_part_to_nobody_who_was_not_heard_of() {
+fn unreachable_broker_stays_in_isr_until_peers_are_known_alive() {
     let mut before = cluster();
-    make(&mut before, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("both", -1, -1) });
-    let both = |controller: &Controller| controller.tip().topic("both").expect("made").partitions()[0].clone();
-    let mut controller = Controller::new(1, 2, before.tip().clone(), Rules::default());
-    controller.note_silent([3].into());
-    live(&mut controller, 0, SESSION_MS - 500, &[]);
+    create_topic(&mut before, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("both", -1, -1) });
+    let both = |controller: &Controller| {
+        controller.pending_image().topic("both").expect("the topic exists").partitions()[0].clone()
+    };
+    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
+    controller.set_unreachable_brokers([3].into());
+    advance_time(&mut controller, 0, SESSION_MS - 500, &[]);
     assert_eq!(both(&controller).isr(), [2, 3]);
-    live(&mut controller, SESSION_MS, SESSION_MS, &[]);
+    advance_time(&mut controller, SESSION_MS, SESSION_MS, &[]);
     assert_eq!((both(&controller).isr(), both(&controller).elr()), (&[][..], &[2, 3][..]));
-    controller.note_silent([].into());
-    beat(&mut controller, SESSION_MS + 100, heartbeat(3)).expect("it is registered");
+    controller.set_unreachable_brokers([].into());
+    send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(3)).expect("the broker is registered");
     assert_eq!(both(&controller).leader, 3);
-    // Where the other one is known to live it leads at once.
-    let mut controller = Controller::new(1, 2, before.tip().clone(), Rules::default());
-    beat(&mut controller, 0, heartbeat(2)).expect("it is registered");
-    controller.note_silent([3].into());
-    wait(&mut controller, 100);
+    // If the other broker is known to be alive, the unreachable one is removed from the ISR immediately.
+    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
+    send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
+    controller.set_unreachable_brokers([3].into());
+    run_ticks(&mut controller, 100);
     assert_eq!((both(&controller).leader, both(&controller).isr()), (2, &[2][..]));
 }
 
 #[test]
-fn a_broker_alone_needs_no_session_and_no_timer() {
+fn standalone_broker_needs_no_session_or_ticks() {
     let mut controller = with_brokers(1, 1, false);
-    make(&mut controller, new_topic("t", 3, 1));
+    create_topic(&mut controller, new_topic("t", 3, 1));
     for now_ms in [0, 10_000, 1_000_000] {
-        assert_eq!(wait(&mut controller, now_ms), (vec![], None));
+        assert_eq!(run_ticks(&mut controller, now_ms), (vec![], None));
     }
-    // With another one there is something to wait for, until that is fenced.
+    // Ticks are needed only while a second broker is unfenced.
     controller.handle(1, Request::RegisterBroker(register(2, 7, None)));
-    assert_eq!(wait(&mut controller, 1_000_000).1, None);
-    beat(&mut controller, 1_000_000, heartbeat(2)).expect("it is registered");
-    assert_eq!(wait(&mut controller, 1_000_000).1, Some(1_000_000 + LOOK_MS));
-    live(&mut controller, 1_000_000, 1_000_000 + 2 * SESSION_MS, &[]);
-    assert_eq!(wait(&mut controller, 1_000_000 + 2 * SESSION_MS).1, None);
+    assert_eq!(run_ticks(&mut controller, 1_000_000).1, None);
+    send_heartbeat(&mut controller, 1_000_000, heartbeat(2)).expect("the broker is registered");
+    assert_eq!(run_ticks(&mut controller, 1_000_000).1, Some(1_000_000 + CHECK_INTERVAL_MS));
+    advance_time(&mut controller, 1_000_000, 1_000_000 + 2 * SESSION_MS, &[]);
+    assert_eq!(run_ticks(&mut controller, 1_000_000 + 2 * SESSION_MS).1, None);
     assert!(!is_fenced(&controller, 1));
 }
 
 #[test]
-fn a_broker_may_stop_once_others_lead_and_know_it() {
+fn controlled_shutdown_waits_for_new_leaders() {
     let mut controller = cluster();
     let leave = |image: &Image| BrokerHeartbeat { want_shut_down: true, ..heartbeat(2)(image) };
-    for now_ms in [0, HANDOVER_MS] {
-        let answer = beat(&mut controller, now_ms, leave).expect("it is registered");
-        assert!(!answer.should_shut_down);
-        assert_eq!((partition(controller.tip()).leader, controller.tip().load(2).leaders), (3, 0));
+    for now_ms in [0, HANDOVER_DELAY_MS] {
+        let response = send_heartbeat(&mut controller, now_ms, leave).expect("the broker is registered");
+        assert!(!response.should_shut_down);
+        assert_eq!((partition(controller.pending_image()).leader, controller.pending_image().load(2).leaders), (3, 0));
     }
-    let answer = beat(&mut controller, HANDOVER_MS + 100, leave).expect("it is registered");
-    assert_eq!(controller.silence_ms(2, HANDOVER_MS + 100), None, "it goes by itself");
-    assert!(answer.is_fenced && !answer.should_shut_down, "broker 3 does not know yet that it leads");
-    beat(&mut controller, HANDOVER_MS + 200, heartbeat(3)).expect("it is registered");
-    assert!(beat(&mut controller, HANDOVER_MS + 300, leave).expect("it is registered").should_shut_down);
-    assert!(is_fenced(&controller, 2), "nor does it come back by itself");
+    let response = send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 100, leave).expect("the broker is registered");
+    assert_eq!(
+        controller.silence_ms(2, HANDOVER_DELAY_MS + 100),
+        None,
+        "the broker is fenced for a controlled shutdown, not for missed heartbeats"
+    );
+    assert!(response.is_fenced && !response.should_shut_down, "broker 3 has not yet applied the leader change");
+    send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 200, heartbeat(3)).expect("the broker is registered");
+    assert!(
+        send_heartbeat(&mut controller, HANDOVER_DELAY_MS + 300, leave)
+            .expect("the broker is registered")
+            .should_shut_down
+    );
+    assert!(is_fenced(&controller, 2), "a broker that is shutting down stays fenced");
 }
 
-/// librdkafka 2.16 took up to a second to find the leader of a partition when one answer told it of the new one and that the last one's
-/// broker was gone.
+/// librdkafka 2.16 needs as long as a second to find a partition's leader if one metadata response both names a new
+/// leader and omits the old leader's broker.
 #[test]
-fn clients_find_new_leaders_while_the_broker_that_goes_is_still_there() {
+fn leadership_moves_before_a_stopping_broker_is_fenced() {
     let mut controller = cluster();
     let leave = |id| move |image: &Image| BrokerHeartbeat { want_shut_down: true, ..heartbeat(id)(image) };
-    beat(&mut controller, 0, leave(2)).expect("it is registered");
-    for now_ms in (0..HANDOVER_MS).step_by(50) {
-        wait(&mut controller, now_ms);
-        let now = partition(controller.tip());
+    send_heartbeat(&mut controller, 0, leave(2)).expect("the broker is registered");
+    for now_ms in (0..HANDOVER_DELAY_MS).step_by(50) {
+        run_ticks(&mut controller, now_ms);
+        let now = partition(controller.pending_image());
         assert_eq!((now.leader, now.leader_epoch, now.isr(), is_fenced(&controller, 2)), (3, 1, &[2, 3, 1][..], false));
     }
-    make(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("new", -1, -1) });
-    assert_eq!(controller.tip().load(2).leaders, 0, "nor does it lead what is new");
-    wait(&mut controller, HANDOVER_MS);
-    assert_eq!((partition(controller.tip()).isr(), is_fenced(&controller, 2)), (&[3, 1][..], true));
-    // Where all stop together there is nobody to be found.
-    beat(&mut controller, HANDOVER_MS, leave(3)).expect("it is registered");
+    create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("new", -1, -1) });
+    assert_eq!(controller.pending_image().load(2).leaders, 0, "a stopping broker must not lead new partitions");
+    run_ticks(&mut controller, HANDOVER_DELAY_MS);
+    assert_eq!((partition(controller.pending_image()).isr(), is_fenced(&controller, 2)), (&[3, 1][..], true));
+    // If all brokers are stopping, there is no new leader for clients to find, so fencing is immediate.
+    send_heartbeat(&mut controller, HANDOVER_DELAY_MS, leave(3)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 3));
-    beat(&mut controller, HANDOVER_MS, leave(1)).expect("it is registered");
+    send_heartbeat(&mut controller, HANDOVER_DELAY_MS, leave(1)).expect("the broker is registered");
     assert!(is_fenced(&controller, 3) && is_fenced(&controller, 1));
 }
 
-/// KIP-966. With `min.insync.replicas=2` nothing is acknowledged that only the last one has.
+/// With `min.insync.replicas=2`, nothing is acknowledged while the ISR has one member, so the last replica to leave it
+/// stays eligible (KIP-966).
 #[test]
-fn the_last_ones_in_sync_may_lead_again_and_nobody_else_ever_does() {
+fn only_isr_and_elr_members_are_elected() {
     let mut controller = cluster();
-    set_min(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
+    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
     let unready = |id| move |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(id)(image) };
-    let seen = |controller: &Controller| {
-        let now = partition(controller.tip());
+    let state = |controller: &Controller| {
+        let now = partition(controller.pending_image());
         (now.leader, now.isr().to_vec(), now.elr().to_vec())
     };
-    beat(&mut controller, 0, unready(2)).expect("it is registered");
-    assert_eq!(seen(&controller), (3, vec![3, 1], vec![]));
-    beat(&mut controller, 0, unready(3)).expect("it is registered");
-    assert_eq!(seen(&controller), (1, vec![1], vec![3]));
-    beat(&mut controller, 0, unready(1)).expect("it is registered");
-    assert_eq!(seen(&controller), (-1, vec![], vec![3, 1]));
-    beat(&mut controller, 0, heartbeat(2)).expect("it is registered");
-    assert_eq!(seen(&controller), (-1, vec![], vec![3, 1]), "2 may lack what 3 and 1 acknowledged");
-    beat(&mut controller, 0, heartbeat(3)).expect("it is registered");
-    assert_eq!(seen(&controller), (3, vec![3], vec![1]));
+    send_heartbeat(&mut controller, 0, unready(2)).expect("the broker is registered");
+    assert_eq!(state(&controller), (3, vec![3, 1], vec![]));
+    send_heartbeat(&mut controller, 0, unready(3)).expect("the broker is registered");
+    assert_eq!(state(&controller), (1, vec![1], vec![3]));
+    send_heartbeat(&mut controller, 0, unready(1)).expect("the broker is registered");
+    assert_eq!(state(&controller), (-1, vec![], vec![3, 1]));
+    send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
+    assert_eq!(
+        state(&controller),
+        (-1, vec![], vec![3, 1]),
+        "broker 2 may lack records that brokers 3 and 1 acknowledged"
+    );
+    send_heartbeat(&mut controller, 0, heartbeat(3)).expect("the broker is registered");
+    assert_eq!(state(&controller), (3, vec![3], vec![1]));
 
-    // From here on broker 3 alone may acknowledge, and 1 does not have that.
-    set_min(&mut controller, ConfigResource::Topic("t".to_owned()), "1");
-    assert_eq!(seen(&controller), (3, vec![3], vec![]));
-    set_min(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
-    beat(&mut controller, 0, unready(3)).expect("it is registered");
-    beat(&mut controller, 0, heartbeat(1)).expect("it is registered");
-    assert_eq!(seen(&controller), (-1, vec![], vec![3]));
+    // With `min.insync.replicas=1`, broker 3 can acknowledge records that broker 1 lacks, so the ELR is cleared.
+    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "1");
+    assert_eq!(state(&controller), (3, vec![3], vec![]));
+    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
+    send_heartbeat(&mut controller, 0, unready(3)).expect("the broker is registered");
+    send_heartbeat(&mut controller, 0, heartbeat(1)).expect("the broker is registered");
+    assert_eq!(state(&controller), (-1, vec![], vec![3]));
 }
 
-/// Of what was acknowledged but not synced, a crash takes what the page cache had. The last one that may have it all stays eligible.
+/// A crash loses records that were acknowledged but not flushed. The last ELR member stays eligible even if it crashed.
 #[test]
-fn who_may_have_lost_records_leads_only_where_nobody_else_can() {
+fn crashed_broker_leaves_elr_unless_it_is_the_last_member() {
     let mut controller = cluster();
-    set_min(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
+    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
     for id in [2, 3, 1] {
         let unready = move |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(id)(image) };
-        beat(&mut controller, 0, unready).expect("it is registered");
+        send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
     }
-    let topic_id = controller.tip().topic("t").expect("made").id;
+    let topic_id = controller.pending_image().topic("t").expect("the topic exists").id;
     let mut crashed = |broker_id| {
         let broker_epoch = Some(epoch(&controller, broker_id));
         let partitions = vec![(topic_id, 0)];
-        let request =
-            RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above: -1, has_crashed: true, was_synced: false };
+        let request = RaiseLeaderEpochs {
+            broker_id,
+            broker_epoch,
+            partitions,
+            above_epoch: -1,
+            has_crashed: true,
+            was_flushed: false,
+        };
         controller.handle(0, Request::RaiseLeaderEpochs(request));
-        partition(controller.tip()).elr().to_vec()
+        partition(controller.pending_image()).elr().to_vec()
     };
     assert_eq!(crashed(3), [1]);
-    assert_eq!(crashed(1), [1], "somebody has to lead");
-    beat(&mut controller, 0, heartbeat(3)).expect("it is registered");
-    assert_eq!(partition(controller.tip()).leader, -1);
-    beat(&mut controller, 0, heartbeat(1)).expect("it is registered");
-    assert_eq!(partition(controller.tip()).leader, 1);
+    assert_eq!(crashed(1), [1], "the last ELR member stays eligible");
+    send_heartbeat(&mut controller, 0, heartbeat(3)).expect("the broker is registered");
+    assert_eq!(partition(controller.pending_image()).leader, -1);
+    send_heartbeat(&mut controller, 0, heartbeat(1)).expect("the broker is registered");
+    assert_eq!(partition(controller.pending_image()).leader, 1);
 }
 
-/// The broker of the controller is never fenced, so its crash is told by itself alone. What it had acknowledged others in sync have.
+/// The controller's local broker is not fenced across a restart, so only its own report reveals the crash. The other
+/// ISR members have the records that it acknowledged.
 #[test]
-fn the_controllers_own_broker_leaves_the_lead_to_others_in_sync_when_it_may_have_lost_records() {
+fn crashed_local_broker_is_removed_from_shared_isrs() {
     let mut controller = with_brokers(1, 2, false);
-    set_min(&mut controller, ConfigResource::Broker(None), "2");
+    set_min_isr(&mut controller, ConfigResource::Broker(None), "2");
     let assignments = vec![(0, vec![1, 2]), (1, vec![2, 1])];
-    let topic_id = make(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) }).topic_id;
-    let alone =
-        make(&mut controller, NewTopic { assignments: vec![(0, vec![1])], ..new_topic("alone", -1, -1) }).topic_id;
-    let partitions = vec![(topic_id, 0), (topic_id, 1), (alone, 0)];
+    let topic_id = create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) }).topic_id;
+    let single =
+        create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![1])], ..new_topic("alone", -1, -1) })
+            .topic_id;
+    let partitions = vec![(topic_id, 0), (topic_id, 1), (single, 0)];
     let broker_epoch = Some(epoch(&controller, 1));
-    let ask =
-        RaiseLeaderEpochs { broker_id: 1, broker_epoch, partitions, above: -1, has_crashed: true, was_synced: false };
-    controller.handle(0, Request::RaiseLeaderEpochs(ask));
-    let seen = |topic_id, index| {
-        let now = controller.tip().partition(topic_id, index).expect("made");
+    let request = RaiseLeaderEpochs {
+        broker_id: 1,
+        broker_epoch,
+        partitions,
+        above_epoch: -1,
+        has_crashed: true,
+        was_flushed: false,
+    };
+    controller.handle(0, Request::RaiseLeaderEpochs(request));
+    let state = |topic_id, index| {
+        let now = controller.pending_image().partition(topic_id, index).expect("the topic exists");
         (now.leader, now.leader_epoch, now.isr().to_vec(), now.elr().to_vec())
     };
-    assert_eq!(seen(topic_id, 0), (2, 1, vec![2], vec![]));
-    assert_eq!(seen(topic_id, 1), (2, 0, vec![2], vec![]));
-    assert_eq!(seen(alone, 0), (1, 1, vec![1], vec![]), "nobody else has them");
+    assert_eq!(state(topic_id, 0), (2, 1, vec![2], vec![]));
+    assert_eq!(state(topic_id, 1), (2, 0, vec![2], vec![]));
+    assert_eq!(state(single, 0), (1, 1, vec![1], vec![]), "the only replica stays the leader");
 }
 
-/// Broker 1 has crashed and is back, as the controller again, before anybody took it out: it leads what broker 2 and 3 have as well.
-fn back_from_a_crash() -> Controller {
+/// Returns a controller whose local broker 1 has crashed and restarted without being fenced. It still leads `t-0`, with
+/// brokers 2 and 3 in the ISR.
+fn restarted_after_crash() -> Controller {
     let mut before = with_brokers(1, 3, false);
-    make(&mut before, NewTopic { assignments: vec![(0, vec![1, 2, 3])], ..new_topic("t", -1, -1) });
-    let mut controller = Controller::new(1, 2, before.tip().clone(), Rules::default());
+    create_topic(&mut before, NewTopic { assignments: vec![(0, vec![1, 2, 3])], ..new_topic("t", -1, -1) });
+    let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
     let incarnation_id = uuid::Uuid::from_u128(7);
-    let own = Activate { node_id: 1, cluster_id: "cluster".to_owned(), incarnation_id, ..Activate::default() };
-    controller.handle(1, Request::Activate(own));
+    let activate = Activate { node_id: 1, cluster_id: "cluster".to_owned(), incarnation_id, ..Activate::default() };
+    controller.handle(1, Request::Activate(activate));
     controller.handle(1, Request::RegisterBroker(register(1, 7, None)));
-    wait(&mut controller, 0);
-    assert_eq!((partition(controller.tip()).leader, is_fenced(&controller, 1)), (1, false));
+    run_ticks(&mut controller, 0);
+    assert_eq!((partition(controller.pending_image()).leader, is_fenced(&controller, 1)), (1, false));
     controller
 }
 
-/// Broker 1 says that it has crashed. Who leads then, who is in sync, and who eligible.
-fn gives_way(controller: &mut Controller) -> (i32, Vec<i32>, Vec<i32>) {
+/// Reports a crash of broker 1 with `flush.mode=sync`. Returns the resulting leader, ISR and ELR.
+fn report_crash(controller: &mut Controller) -> (i32, Vec<i32>, Vec<i32>) {
     let request = RaiseLeaderEpochs {
         broker_id: 1,
         broker_epoch: Some(epoch(controller, 1)),
-        partitions: vec![(controller.tip().topic("t").expect("made").id, 0)],
-        above: -1,
+        partitions: vec![(controller.pending_image().topic("t").expect("the topic exists").id, 0)],
+        above_epoch: -1,
         has_crashed: true,
-        was_synced: true,
+        was_flushed: true,
     };
     controller.handle(0, Request::RaiseLeaderEpochs(request));
-    let now = partition(controller.tip());
+    let now = partition(controller.pending_image());
     (now.leader, now.isr().to_vec(), now.elr().to_vec())
 }
 
-/// What is damaged at the end of its log it has cut off, and would have the others cut off as well.
+/// The broker has truncated any corrupt tail of its log. If it stayed the leader, its followers would truncate those
+/// records too.
 #[test]
-fn a_controller_that_crashed_leaves_what_it_led_to_others_that_live() {
-    let mut controller = back_from_a_crash();
-    assert_eq!(gives_way(&mut controller), (1, vec![1, 2, 3], vec![]), "they may have crashed as well");
-    beat(&mut controller, 100, heartbeat(3)).expect("it is registered");
-    assert_eq!(gives_way(&mut controller), (2, vec![2, 3], vec![]));
-    assert_eq!(partition(controller.tip()).leader_epoch, 1);
+fn crashed_leader_yields_to_a_live_isr_member() {
+    let mut controller = restarted_after_crash();
+    assert_eq!(report_crash(&mut controller), (1, vec![1, 2, 3], vec![]), "the other ISR members may have crashed too");
+    send_heartbeat(&mut controller, 100, heartbeat(3)).expect("the broker is registered");
+    assert_eq!(report_crash(&mut controller), (2, vec![2, 3], vec![]));
+    assert_eq!(partition(controller.pending_image()).leader_epoch, 1);
 }
 
 #[test]
-fn who_crashed_stays_eligible_where_the_others_are_too_few_to_acknowledge() {
-    let mut controller = back_from_a_crash();
-    set_min(&mut controller, ConfigResource::Topic("t".to_owned()), "3");
-    beat(&mut controller, 100, heartbeat(2)).expect("it is registered");
-    assert_eq!(gives_way(&mut controller), (2, vec![2, 3], vec![1]));
+fn crashed_broker_joins_elr_if_isr_is_below_the_minimum() {
+    let mut controller = restarted_after_crash();
+    set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "3");
+    send_heartbeat(&mut controller, 100, heartbeat(2)).expect("the broker is registered");
+    assert_eq!(report_crash(&mut controller), (2, vec![2, 3], vec![1]));
 }
 
 #[test]
-fn after_a_power_cut_what_is_left_leads() {
-    let mut controller = back_from_a_crash();
-    live(&mut controller, 0, SESSION_MS, &[]);
+fn only_survivor_of_a_power_loss_stays_leader() {
+    let mut controller = restarted_after_crash();
+    advance_time(&mut controller, 0, SESSION_MS, &[]);
     assert!(is_fenced(&controller, 2) && is_fenced(&controller, 3));
-    assert_eq!(gives_way(&mut controller), (1, vec![1], vec![]));
+    assert_eq!(report_crash(&mut controller), (1, vec![1], vec![]));
 }
 
 #[test]
-fn the_default_of_all_brokers_counts_where_a_topic_says_nothing() {
+fn cluster_default_min_isr_applies_without_topic_override() {
     let mut controller = cluster();
-    set_min(&mut controller, ConfigResource::Broker(None), "3");
+    set_min_isr(&mut controller, ConfigResource::Broker(None), "3");
     let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
-    beat(&mut controller, 0, unready).expect("it is registered");
-    assert_eq!(partition(controller.tip()).elr(), [2]);
-    set_min(&mut controller, ConfigResource::Broker(None), "2");
-    assert_eq!(partition(controller.tip()).elr(), [] as [i32; 0]);
+    send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
+    assert_eq!(partition(controller.pending_image()).elr(), [2]);
+    set_min_isr(&mut controller, ConfigResource::Broker(None), "2");
+    assert_eq!(partition(controller.pending_image()).elr(), [] as [i32; 0]);
 }
 
 fn epoch(controller: &Controller, id: i32) -> i64 {
-    controller.tip().broker(id).expect("registered").epoch
+    controller.pending_image().broker(id).expect("the broker is registered").epoch
 }
 
 fn alter(controller: &mut Controller, request: &AlterPartition) -> Result<(), i16> {
@@ -375,35 +409,35 @@ fn alter(controller: &mut Controller, request: &AlterPartition) -> Result<(), i1
     }
 }
 
-/// It still fetches, so its leader finds it in sync until the last entry has fenced it.
+/// A stopping broker keeps fetching until it is fenced, so its leader still sees it as caught up.
 #[test]
-fn a_leader_takes_nobody_back_who_is_leaving() {
+fn broker_about_to_be_fenced_cannot_rejoin_isr() {
     let mut controller = cluster();
-    let committed = controller.tip().clone();
+    let committed = controller.pending_image().clone();
     let leave = BrokerHeartbeat { want_shut_down: true, ..heartbeat(3)(&committed) };
-    controller.heartbeat(0, &committed, leave).expect("it is registered");
-    controller.tick(HANDOVER_MS);
-    assert!(partition(controller.tip()).isr() == [2, 1] && !is_fenced(&controller, 3));
-    let ask = AlterPartition {
+    controller.heartbeat(0, &committed, leave).expect("the broker is registered");
+    controller.tick(HANDOVER_DELAY_MS);
+    assert!(partition(controller.pending_image()).isr() == [2, 1] && !is_fenced(&controller, 3));
+    let request = AlterPartition {
         broker_id: 2,
         broker_epoch: epoch(&controller, 2),
-        topic_id: controller.tip().topic("t").expect("made").id,
+        topic_id: controller.pending_image().topic("t").expect("the topic exists").id,
         partition: 0,
         leader_epoch: 0,
         partition_epoch: 1,
         isr: vec![(2, -1), (3, epoch(&controller, 3)), (1, epoch(&controller, 1))],
     };
-    assert_eq!(alter(&mut controller, &ask), Err(107));
-    // It stays after all.
-    beat(&mut controller, HANDOVER_MS, heartbeat(3)).expect("it is registered");
-    assert_eq!(alter(&mut controller, &ask), Ok(()));
+    assert_eq!(alter(&mut controller, &request), Err(107));
+    // The broker withdraws its shutdown request.
+    send_heartbeat(&mut controller, HANDOVER_DELAY_MS, heartbeat(3)).expect("the broker is registered");
+    assert_eq!(alter(&mut controller, &request), Ok(()));
 }
 
 #[test]
-fn a_leader_changes_its_isr_under_the_epochs_that_hold() {
+fn isr_change_requires_current_epochs_and_valid_members() {
     let mut controller = cluster();
-    let topic_id = controller.tip().topic("t").expect("made").id;
-    let ask = AlterPartition {
+    let topic_id = controller.pending_image().topic("t").expect("the topic exists").id;
+    let valid = AlterPartition {
         broker_id: 2,
         broker_epoch: epoch(&controller, 2),
         topic_id,
@@ -412,85 +446,92 @@ fn a_leader_changes_its_isr_under_the_epochs_that_hold() {
         partition_epoch: 0,
         isr: vec![(2, -1), (3, epoch(&controller, 3))],
     };
-    let refused = [
-        (AlterPartition { broker_epoch: 0, ..ask.clone() }, 77),
-        (AlterPartition { topic_id: uuid::Uuid::nil(), ..ask.clone() }, 100),
-        (AlterPartition { partition: 1, ..ask.clone() }, 3),
-        (AlterPartition { leader_epoch: 1, ..ask.clone() }, 74),
-        (AlterPartition { partition_epoch: 1, ..ask.clone() }, 95),
-        (AlterPartition { broker_id: 3, broker_epoch: epoch(&controller, 3), ..ask.clone() }, 42),
-        (AlterPartition { isr: vec![(3, -1)], ..ask.clone() }, 42),
-        (AlterPartition { isr: vec![(2, -1), (2, -1)], ..ask.clone() }, 42),
-        (AlterPartition { isr: vec![(2, -1), (9, -1)], ..ask.clone() }, 42),
-        (AlterPartition { isr: vec![(2, -1), (3, 0)], ..ask.clone() }, 107),
+    let rejected = [
+        (AlterPartition { broker_epoch: 0, ..valid.clone() }, 77),
+        (AlterPartition { topic_id: uuid::Uuid::nil(), ..valid.clone() }, 100),
+        (AlterPartition { partition: 1, ..valid.clone() }, 3),
+        (AlterPartition { leader_epoch: 1, ..valid.clone() }, 74),
+        (AlterPartition { partition_epoch: 1, ..valid.clone() }, 95),
+        (AlterPartition { broker_id: 3, broker_epoch: epoch(&controller, 3), ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(3, -1)], ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(2, -1), (2, -1)], ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(2, -1), (9, -1)], ..valid.clone() }, 42),
+        (AlterPartition { isr: vec![(2, -1), (3, 0)], ..valid.clone() }, 107),
     ];
-    for (request, code) in refused {
+    for (request, code) in rejected {
         assert_eq!(alter(&mut controller, &request), Err(code), "{request:?}");
     }
-    assert_eq!(partition(controller.tip()).isr(), [2, 3, 1]);
-    assert_eq!(alter(&mut controller, &ask), Ok(()));
-    let now = partition(controller.tip());
+    assert_eq!(partition(controller.pending_image()).isr(), [2, 3, 1]);
+    assert_eq!(alter(&mut controller, &valid), Ok(()));
+    let now = partition(controller.pending_image());
     assert_eq!((now.isr(), now.leader, now.leader_epoch, now.partition_epoch), (&[2, 3][..], 2, 0, 1));
-    assert_eq!(alter(&mut controller, &ask), Err(95), "the same once more");
+    assert_eq!(alter(&mut controller, &valid), Err(95), "a repeated request has a stale partition epoch");
 }
 
-/// Each entry leaves metadata in order, and none is large. When the controller dies in between, the next one finds the
-/// rest.
+/// Each entry is bounded in size and leaves the metadata consistent, so a new controller can finish the work after a
+/// failover.
 #[test]
-fn fencing_a_broker_in_100_000_isrs_takes_several_entries_and_survives_its_controller() {
+fn fencing_100_000_replicas_is_batched_and_survives_failover() {
     let mut controller = with_brokers(1, 3, false);
     for number in 0..10 {
-        make(&mut controller, new_topic(&format!("t{number}"), 10_000, 3));
+        create_topic(&mut controller, new_topic(&format!("t{number}"), 10_000, 3));
     }
     let in_sync = |image: &Image| {
         let partitions = || image.topics().flat_map(|topic| topic.partitions());
         assert!(partitions().all(|partition| partition.isr().contains(&partition.leader)));
         partitions().filter(|partition| partition.isr().contains(&2)).count()
     };
-    assert_eq!(in_sync(controller.tip()), 100_000);
+    assert_eq!(in_sync(controller.pending_image()), 100_000);
     let leave = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
-    let (mut left, mut entries) = (100_000, 0);
+    let (mut remaining, mut entries) = (100_000, 0);
     while !is_fenced(&controller, 2) {
         if entries % 3 == 0 {
-            controller = Controller::new(1, 2 + entries, controller.tip().clone(), Rules::default());
-            let committed = controller.tip().clone();
-            controller.heartbeat(0, &committed, leave(&committed)).expect("it is registered");
+            controller =
+                Controller::new(1, 2 + entries, controller.pending_image().clone(), ControllerConfig::default());
+            let committed = controller.pending_image().clone();
+            controller.heartbeat(0, &committed, leave(&committed)).expect("the broker is registered");
         }
         let records = controller.tick(0).records;
         assert!(records.iter().map(Record::encoded_len).sum::<usize>() < 600_000);
-        let now_left = in_sync(controller.tip());
-        assert!(now_left < left || (left == 0 && is_fenced(&controller, 2)), "{left} left after {entries} entries");
-        (left, entries) = (now_left, entries + 1);
+        let now_remaining = in_sync(controller.pending_image());
+        assert!(
+            now_remaining < remaining || (remaining == 0 && is_fenced(&controller, 2)),
+            "no progress: broker 2 is still in {remaining} ISRs after {entries} entries"
+        );
+        (remaining, entries) = (now_remaining, entries + 1);
     }
     assert!((8..40).contains(&entries), "{entries} entries");
-    assert_eq!(controller.tip().load(2).leaders, 0);
+    assert_eq!(controller.pending_image().load(2).leaders, 0);
 }
 
-/// Brokers 1 to 3 say how their disks are. Who is told that it is relieved.
-fn disks(controller: &mut Controller, states: [DiskState; 3]) -> Vec<i32> {
-    let mut tell = |(id, disk)| {
-        let answer = beat(controller, 0, |image| BrokerHeartbeat { disk, ..heartbeat(id)(image) });
-        answer.expect("it is registered").is_relieved.then_some(id)
+/// Sends heartbeats with the given disk states for brokers 1 to 3. Returns the brokers whose responses have
+/// `is_fenced_for_disk` set.
+fn report_disks(controller: &mut Controller, states: [DiskState; 3]) -> Vec<i32> {
+    let mut report = |(id, disk)| {
+        let response = send_heartbeat(controller, 0, |image| BrokerHeartbeat { disk, ..heartbeat(id)(image) });
+        response.expect("the broker is registered").is_fenced_for_disk.then_some(id)
     };
-    (1..).zip(states).filter_map(&mut tell).for_each(drop);
-    (1..).zip(states).filter_map(tell).collect()
+    (1..).zip(states).filter_map(&mut report).for_each(drop);
+    (1..).zip(states).filter_map(report).collect()
 }
 
 #[test]
-fn others_lead_for_a_broker_that_is_short_of_space_and_go_on_without_one_that_has_none() {
+fn low_disk_moves_leadership_and_full_disk_fences() {
     use DiskState::{Full, Low, Writable};
     let mut controller = cluster();
-    for (disk, relieved, isr) in [(Low, &[][..], &[2, 3, 1][..]), (Full, &[2], &[3, 1]), (Writable, &[], &[3, 1])] {
-        assert_eq!(disks(&mut controller, [Writable, disk, Writable]), relieved);
-        let now = partition(controller.tip());
+    for (disk, fenced_for_disk, isr) in
+        [(Low, &[][..], &[2, 3, 1][..]), (Full, &[2], &[3, 1]), (Writable, &[], &[3, 1])]
+    {
+        assert_eq!(report_disks(&mut controller, [Writable, disk, Writable]), fenced_for_disk);
+        let now = partition(controller.pending_image());
         assert_eq!((now.leader, now.isr(), is_fenced(&controller, 2)), (3, isr, disk == Full), "{disk:?}");
     }
 }
 
 #[test]
-fn brokers_whose_disks_fill_up_together_go_on_serving() {
+fn brokers_keep_serving_if_all_disks_are_full() {
     let mut controller = cluster();
-    assert!(disks(&mut controller, [DiskState::Full; 3]).is_empty());
+    assert!(report_disks(&mut controller, [DiskState::Full; 3]).is_empty());
     assert!((1..=3).all(|id| !is_fenced(&controller, id)));
-    assert_eq!(partition(controller.tip()).leader, 2);
+    assert_eq!(partition(controller.pending_image()).leader, 2);
 }

@@ -1,4 +1,4 @@
-//! Snapshots: pinned bytes, refusals, hostile input, size in memory.
+//! Tests metadata snapshots (pinned bytes, decoding errors, malformed input) and the memory use of images.
 
 mod common;
 
@@ -8,18 +8,19 @@ use chronik_metadata::snapshot::{self, SnapshotError, SnapshotHeader};
 use chronik_metadata::{Image, controller::Controller};
 use common::*;
 
-fn some_image() -> Image {
+fn sample_image() -> Image {
     let mut controller = with_brokers(3, 3, true);
     for index in 0..5 {
-        make(&mut controller, new_topic(&format!("topic.{index}"), 1 + index % 3, 2));
+        create_topic(&mut controller, new_topic(&format!("topic.{index}"), 1 + index % 3, 2));
     }
-    controller.handle(1, set(ConfigResource::Topic("topic.1".to_owned()), &[("a", Some("1")), ("b", Some("2"))]));
-    controller.handle(1, set(ConfigResource::Broker(None), &[("c", Some("3"))]));
-    controller.tip().clone()
+    controller
+        .handle(1, set_configs(ConfigResource::Topic("topic.1".to_owned()), &[("a", Some("1")), ("b", Some("2"))]));
+    controller.handle(1, set_configs(ConfigResource::Broker(None), &[("c", Some("3"))]));
+    controller.pending_image().clone()
 }
 
-/// Rewrites the checksum after a change.
-fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
+/// Recomputes the checksum of a modified snapshot.
+fn fix_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.len() - 4;
     let crc = crc32c::crc32c(&bytes[..end]);
     bytes[end..].copy_from_slice(&crc.to_be_bytes());
@@ -40,32 +41,32 @@ fn the_layout_is_pinned() {
 }
 
 #[test]
-fn an_empty_image_has_a_snapshot() {
-    let loaded = snapshot::decode(&snapshot::encode(&Image::default())).expect("loads");
+fn empty_image_round_trips() {
+    let loaded = snapshot::decode(&snapshot::encode(&Image::default())).expect("the snapshot decodes");
     assert_eq!((loaded.offset(), loaded.epoch(), loaded.hash()), (-1, -1, Image::default().hash()));
 }
 
 #[test]
-fn pieces_add_up_to_the_whole() {
+fn chunks_concatenate_to_the_whole_snapshot() {
     let mut controller = with_brokers(3, 1, false);
     for index in 0..20_000 {
-        make(&mut controller, new_topic(&format!("topic-{index}"), 1, 1));
+        create_topic(&mut controller, new_topic(&format!("topic-{index}"), 1, 1));
     }
-    let (mut pieces, mut whole) = (0, Vec::new());
-    let written = snapshot::encode_to(controller.tip(), |piece| {
-        pieces += 1;
-        whole.extend_from_slice(piece);
+    let (mut chunks, mut whole) = (0, Vec::new());
+    let written = snapshot::encode_to(controller.pending_image(), |chunk| {
+        chunks += 1;
+        whole.extend_from_slice(chunk);
         Ok::<_, ()>(())
     });
     assert_eq!(written, Ok(()));
-    assert!(pieces > 3, "{pieces}");
-    assert_eq!(whole, snapshot::encode(controller.tip()));
-    assert_eq!(snapshot::encode_to(controller.tip(), |_| Err("full")), Err("full"));
+    assert!(chunks > 3, "{chunks}");
+    assert_eq!(whole, snapshot::encode(controller.pending_image()));
+    assert_eq!(snapshot::encode_to(controller.pending_image(), |_| Err("full")), Err("full"));
 }
 
 #[test]
-fn damage_is_named() {
-    let good = snapshot::encode(&some_image());
+fn corruption_is_reported_with_a_specific_error() {
+    let good = snapshot::encode(&sample_image());
     let with = |at: usize, byte: u8| {
         let mut bytes = good.clone();
         bytes[at] = byte;
@@ -74,64 +75,64 @@ fn damage_is_named() {
     assert_eq!(snapshot::decode(&with(0, b'X')).err(), Some(SnapshotError::Magic));
     assert_eq!(snapshot::decode(&with(9, 2)).err(), Some(SnapshotError::Format { found: 2 }));
     assert!(matches!(snapshot::decode(&with(good.len() / 2, 0xee)), Err(SnapshotError::Crc { .. })));
-    assert_eq!(snapshot::decode(&seal(with(13, 9))).err(), Some(SnapshotError::FeatureLevel { found: 9 }));
+    assert_eq!(snapshot::decode(&fix_crc(with(13, 9))).err(), Some(SnapshotError::FeatureLevel { found: 9 }));
     assert!(
-        matches!(snapshot::decode(&seal(with(33, 0xff))), Err(SnapshotError::Truncated { .. })),
-        "more records than there are"
+        matches!(snapshot::decode(&fix_crc(with(33, 0xff))), Err(SnapshotError::Truncated { .. })),
+        "the header claims more records than the snapshot has"
     );
-    assert!(matches!(snapshot::decode(&seal(with(33, 1))), Err(SnapshotError::Trailing(_))));
-    assert!(matches!(snapshot::decode(&seal(with(38, 0x7f))), Err(SnapshotError::Record { index: 0, .. })));
+    assert!(matches!(snapshot::decode(&fix_crc(with(33, 1))), Err(SnapshotError::Trailing(_))));
+    assert!(matches!(snapshot::decode(&fix_crc(with(38, 0x7f))), Err(SnapshotError::Record { index: 0, .. })));
     for len in 0..good.len() {
-        assert!(snapshot::decode(&good[..len]).is_err(), "cut at {len}");
+        assert!(snapshot::decode(&good[..len]).is_err(), "truncated to {len} bytes");
     }
 }
 
-/// Any bytes with a right checksum are an image or an error, quickly: lengths are believed only as far as bytes are
-/// there.
+/// Any input with a valid checksum must decode or fail quickly, because lengths are checked against the remaining
+/// bytes.
 #[test]
-fn hostile_bytes_never_panic() {
-    let good = snapshot::encode(&some_image());
+fn malformed_input_never_panics() {
+    let good = snapshot::encode(&sample_image());
     let mut rng = Rng(5);
     let mut loaded = 0;
     for _ in 0..40_000 {
         let mut bytes = good.clone();
         for _ in 0..1 + rng.below(3) {
             let at = rng.below(bytes.len() as u64) as usize;
-            bytes[at] = rng.roll() as u8;
+            bytes[at] = rng.next_u64() as u8;
         }
         if rng.below(4) == 0 {
             bytes.truncate(38 + rng.below(bytes.len() as u64 - 38) as usize);
         }
-        if let Ok(image) = snapshot::decode(&seal(bytes)) {
+        if let Ok(image) = snapshot::decode(&fix_crc(bytes)) {
             loaded += 1;
-            let again = snapshot::decode(&snapshot::encode(&image)).expect("what was loaded can be written and loaded");
+            let again = snapshot::decode(&snapshot::encode(&image)).expect("a decoded image round-trips");
             assert_eq!(again.hash(), image.hash());
         }
     }
     assert!(loaded > 1000, "{loaded}");
 }
 
-/// A topic with one partition takes at most 100 bytes, ten thousand of them 1 MB.
+/// The memory target is at most 100 bytes per single-partition topic.
 #[test]
 fn ten_thousand_topics_take_at_most_a_megabyte() {
     let bytes_of = |topics: u64, insert: &dyn Fn(&mut Controller)| {
         let mut controller = with_brokers(3, 3, false);
-        let before = controller.tip().memory_bytes();
+        let before = controller.pending_image().memory_bytes();
         insert(&mut controller);
-        assert_eq!(controller.tip().topic_count(), topics);
-        let bytes = controller.tip().memory_bytes() - before;
-        assert!(bytes as u64 > topics * 60, "the count leaves nothing out: {bytes}");
+        assert_eq!(controller.pending_image().topic_count(), topics);
+        let bytes = controller.pending_image().memory_bytes() - before;
+        assert!(bytes as u64 > topics * 60, "the memory estimate of {bytes} bytes is implausibly low");
         bytes
     };
     let in_order = bytes_of(10_000, &|controller| {
         for index in 0..10_000 {
-            make(controller, new_topic(&format!("topic-name-{index:05}"), 1, 3));
+            create_topic(controller, new_topic(&format!("topic-name-{index:05}"), 1, 3));
         }
     });
-    let in_disorder = bytes_of(10_000, &|controller| {
+    let shuffled = bytes_of(10_000, &|controller| {
         for index in 0..10_000 {
-            make(controller, new_topic(&format!("{}-topic-name", index * 7919 % 10_000), 1, 3));
+            create_topic(controller, new_topic(&format!("{}-topic-name", index * 7919 % 10_000), 1, 3));
         }
     });
-    assert!(in_order <= 1_000_000 && in_disorder <= 1_000_000, "{in_order} and {in_disorder} bytes");
+    assert!(in_order <= 1_000_000 && shuffled <= 1_000_000, "{in_order} and {shuffled} bytes");
 }

@@ -1,26 +1,28 @@
-//! Builds record batches: for the broker's own topics, for compaction, for clients and tests.
+//! Builds v2 record batches, for the broker's internal topics and for clients and tests.
 
 use bytes::Bytes;
 
 use crate::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
 use crate::compression;
 
-/// One header of a record to be written: its key and its value (`None` = null).
+/// A borrowed record header: its key and its value, which is `None` for null.
 pub type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
 
-/// The batch would be longer than its 32-bit length field can say.
+/// The error returned when a batch is too large for its 32-bit length field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a record batch of {bytes} bytes is longer than its length field can say")]
+#[error("record batch of {bytes} bytes exceeds the 2 GiB limit of the batch length field")]
 pub struct BatchTooLarge {
+    /// The size that the batch would have, in bytes.
     pub bytes: usize,
 }
 
-/// Collects records and writes them as one v2 batch.
+/// A builder that collects records and encodes them as one v2 batch.
 ///
-/// Base offset 0, leader epoch −1, no producer, no compression, `CreateTime`, unless said otherwise.
+/// By default the batch has base offset 0, leader epoch -1, no producer ID, no compression and the `CreateTime`
+/// timestamp type.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
-    /// Lengths, CRC and counts are filled in by [`BatchBuilder::build`].
+    /// The header so far. [`BatchBuilder::build`] fills in the length, codec and CRC.
     header: BatchHeader,
     codec: Compression,
     level: Option<i32>,
@@ -40,6 +42,7 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
+    /// Creates an empty builder with the default header values.
     pub fn new() -> Self {
         let header = BatchHeader {
             base_offset: 0,
@@ -59,23 +62,26 @@ impl BatchBuilder {
         BatchBuilder { header, codec: Compression::None, level: None, log_append_time_ms: None, records: Vec::new() }
     }
 
+    /// Sets the base offset.
     pub fn base_offset(mut self, base_offset: i64) -> Self {
         self.header.base_offset = base_offset;
         self
     }
 
+    /// Sets the partition leader epoch.
     pub fn leader_epoch(mut self, partition_leader_epoch: i32) -> Self {
         self.header.partition_leader_epoch = partition_leader_epoch;
         self
     }
 
-    /// `level` as in [`compression::compress`].
+    /// Sets the compression codec. See [`compression::compress`] for the meaning of `level`.
     pub fn compression(mut self, codec: Compression, level: Option<i32>) -> Self {
         self.codec = codec;
         self.level = level;
         self
     }
 
+    /// Sets the producer ID, producer epoch and base sequence number.
     pub fn producer(mut self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = producer_id;
         self.header.producer_epoch = producer_epoch;
@@ -83,29 +89,31 @@ impl BatchBuilder {
         self
     }
 
+    /// Marks the batch as part of a transaction.
     pub fn transactional(mut self) -> Self {
         self.header.attributes |= TRANSACTIONAL;
         self
     }
 
-    /// Marks a control batch (KIP-98): its records are markers, not data.
+    /// Marks the batch as a control batch (KIP-98), whose records are markers rather than user data.
     pub fn control(mut self) -> Self {
         self.header.attributes |= CONTROL;
         self
     }
 
-    /// Gives all records one timestamp (`LogAppendTime`), in milliseconds.
+    /// Sets the timestamp type to `LogAppendTime`, so that every record is read with the timestamp `now_ms`.
     pub fn log_append_time(mut self, now_ms: i64) -> Self {
         self.log_append_time_ms = Some(now_ms);
         self
     }
 
-    /// Appends a record at the next offset. `timestamp_ms` −1 = none.
+    /// Appends a record at the next offset. A `timestamp_ms` of -1 means no timestamp.
     pub fn push(&mut self, timestamp_ms: i64, key: Option<&[u8]>, value: Option<&[u8]>, headers: &[HeaderRef<'_>]) {
         self.push_at(self.header.last_offset_delta + 1, timestamp_ms, key, value, headers);
     }
 
-    /// Appends a record at `offset_delta` from the base offset: above all before it, gaps allowed (compaction leaves them).
+    /// Appends a record at `offset_delta`, which must be greater than that of the previous record. Gaps are allowed, as
+    /// in a compacted log.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -114,7 +122,7 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[HeaderRef<'_>],
     ) {
-        debug_assert!(offset_delta > self.header.last_offset_delta, "offset deltas rise");
+        debug_assert!(offset_delta > self.header.last_offset_delta, "offset deltas must be strictly increasing");
         if self.header.records_count == 0 {
             self.header.base_timestamp = timestamp_ms;
         }
@@ -144,29 +152,38 @@ impl BatchBuilder {
         }
     }
 
-    /// Sets the last offset delta by hand, after the last push: compaction keeps a batch's span when its last records go.
-    pub fn span(mut self, last_offset_delta: i32) -> Self {
-        debug_assert!(last_offset_delta >= self.header.last_offset_delta, "the span covers every record");
+    /// Overrides the last offset delta. Call it after the last push. This models a compacted batch, which keeps its
+    /// offset range when its last records are removed.
+    pub fn last_offset_delta(mut self, last_offset_delta: i32) -> Self {
+        debug_assert!(
+            last_offset_delta >= self.header.last_offset_delta,
+            "the last offset delta must not be less than that of the last record"
+        );
         self.header.last_offset_delta = last_offset_delta;
         self
     }
 
-    /// Records pushed so far.
+    /// Returns the number of records appended so far.
     pub fn len(&self) -> usize {
         self.header.records_count as usize
     }
 
+    /// Returns whether no records have been appended.
     pub fn is_empty(&self) -> bool {
         self.header.records_count == 0
     }
 
-    /// Bytes the batch has uncompressed, header included.
+    /// Returns the size of the batch before compression in bytes, including the header.
     pub fn uncompressed_size(&self) -> usize {
         HEADER_LEN + self.records.len()
     }
 
-    /// The encoded batch, its length and CRC right. A batch without records (compaction may leave one) is valid
-    /// with [`BatchBuilder::span`].
+    /// Encodes the batch and computes its length and CRC. To build a valid batch without records, as compaction can
+    /// leave, call [`BatchBuilder::last_offset_delta`] first.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BatchTooLarge`] if the batch length does not fit in an `i32`.
     pub fn build(self) -> Result<Bytes, BatchTooLarge> {
         let BatchBuilder { mut header, codec, level, log_append_time_ms, records } = self;
         let compressed = match codec {
@@ -193,7 +210,8 @@ fn zigzag(value: i64) -> u64 {
     (value << 1 ^ value >> 63) as u64
 }
 
-/// The bytes a zigzag varint takes; for values of 32 bits the same in Kafka's 32- and 64-bit forms.
+/// Returns the size of `value` in bytes as a zigzag varint. Kafka's varint and varlong encodings are identical for
+/// values that fit in 32 bits.
 pub(crate) fn varint_len(value: i64) -> usize {
     (70 - (zigzag(value) | 1).leading_zeros() as usize) / 7
 }

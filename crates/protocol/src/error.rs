@@ -1,16 +1,23 @@
-//! Kafka's error codes, as numbered on the wire.
+//! Kafka protocol error codes and their names.
 
 macro_rules! error_codes {
     ($($name:ident = $code:literal, $kafka:literal;)*) => {
-        /// An error code of the Kafka protocol. `None` (0) is success.
+        /// A Kafka protocol error code. `None` (0) means success. Only a subset of Kafka's codes is listed; [`name_of`]
+        /// also names the rest.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
-        pub enum ErrorCode { $($name = $code,)* }
+        pub enum ErrorCode {
+            $(
+                #[doc = concat!("Kafka's `", $kafka, "` (error code ", stringify!($code), ").")]
+                $name = $code,
+            )*
+        }
 
         impl ErrorCode {
+            /// All variants, in ascending order of their numeric codes.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$name),*];
 
-            /// The name Kafka's documentation uses, such as `UNKNOWN_TOPIC_OR_PARTITION`.
+            /// Returns the name used in Kafka's documentation, such as `UNKNOWN_TOPIC_OR_PARTITION`.
             pub fn name(self) -> &'static str {
                 match self { $(ErrorCode::$name => $kafka,)* }
             }
@@ -119,11 +126,12 @@ error_codes! {
 }
 
 impl ErrorCode {
+    /// Returns the numeric code that is sent on the wire.
     pub fn code(self) -> i16 {
         self as i16
     }
 
-    /// The known code with this number.
+    /// Returns the variant with this numeric code, or `None` if there is no such variant.
     pub fn from_code(code: i16) -> Option<Self> {
         Self::ALL.iter().copied().find(|e| e.code() == code)
     }
@@ -135,18 +143,19 @@ impl From<ErrorCode> for i16 {
     }
 }
 
-/// The name Kafka's documentation uses for any code that Kafka has, also those this broker never answers with.
+/// Returns Kafka's name for an error code, including codes that Chronik never returns. Returns `ERROR_<code>` for an
+/// unknown code.
 pub fn name_of(code: i16) -> String {
-    if let Some(known) = ErrorCode::from_code(code) {
-        return known.name().to_owned();
+    if let Some(error) = ErrorCode::from_code(code) {
+        return error.name().to_owned();
     }
     match kafka_protocol::ResponseError::try_from_code(code) {
         Some(kafka_protocol::ResponseError::Unknown(_)) | None => format!("ERROR_{code}"),
-        Some(known) => screaming(&format!("{known:?}")),
+        Some(error) => to_screaming_snake_case(&format!("{error:?}")),
     }
 }
 
-fn screaming(camel: &str) -> String {
+fn to_screaming_snake_case(camel: &str) -> String {
     let mut name = String::with_capacity(camel.len() + 8);
     for c in camel.chars() {
         if c.is_ascii_uppercase() && !name.is_empty() {
@@ -162,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_of_others_have_names_too() {
+    fn name_of_handles_known_and_unknown_codes() {
         assert_eq!(name_of(3), "UNKNOWN_TOPIC_OR_PARTITION");
         assert_eq!(name_of(29), "TOPIC_AUTHORIZATION_FAILED");
         assert_eq!(name_of(31_000), "ERROR_31000");

@@ -1,44 +1,52 @@
-//! A request's bytes as its decoder sees them: only so many fields of them.
+//! A request buffer that limits the number of fields that the decoder can read, to bound the memory usage of a decoded
+//! request.
 //!
-//! Lists take far more memory decoded than on the wire, where a topic without partitions is three bytes. Strings and records are not
-//! copied, so their length does not matter here.
+//! Arrays use far more memory when decoded than on the wire, where a topic without partitions is three bytes. Strings
+//! and records are not copied, so their length does not count toward the limit.
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
 
-/// The most fields a request may have; each number, length and tag counts. A Fetch of 100,000 partitions, each of another topic, has
-/// a million. What they become takes a hundred megabytes at most.
+/// The maximum number of fields in a request, counting every number, length prefix and tag. A Fetch for 100,000
+/// single-partition topics has about one million. The limit keeps a decoded request within about 100 MB.
 pub(crate) const MAX_FIELDS: usize = 1_200_000;
-/// The longest field that is not a string or records: a UUID, in bytes.
-const LONGEST: usize = 16;
+/// The size in bytes of the largest fixed-size field, a UUID.
+const MAX_FIXED_FIELD_BYTES: usize = 16;
 
-/// How long the strings of a request may be together that are not UTF-8.
-const MOST_TO_MEND: usize = 1 << 16;
+/// The maximum total size, in bytes, of the strings in one request that contain invalid UTF-8 and are decoded lossily.
+const MAX_LOSSY_BYTES: usize = 1 << 16;
 
-pub(crate) struct Fields {
+/// A request body that appears to end once `MAX_FIELDS` fields have been read from it.
+pub(crate) struct FieldLimitedBuf {
     bytes: Bytes,
-    left: usize,
-    /// As Kafka, a string is taken whatever its bytes are, with U+FFFD for those that are not UTF-8. So many may still be; none where
-    /// a field may be something else than a string.
-    to_mend: usize,
+    fields_left: usize,
+    /// The remaining budget, in bytes, for strings with invalid UTF-8. As in Kafka, such strings are accepted, with
+    /// U+FFFD replacing the invalid bytes. The budget is 0 if the request has binary fields, which must not be altered.
+    lossy_bytes_left: usize,
 }
 
-impl Fields {
-    /// `has_bytes`: not every field of any length is a string.
-    pub(crate) fn new(bytes: Bytes, has_bytes: bool) -> Self {
-        Fields { bytes, left: MAX_FIELDS, to_mend: if has_bytes { 0 } else { MOST_TO_MEND } }
+impl FieldLimitedBuf {
+    /// Wraps a request body. `has_binary_fields` disables UTF-8 replacement, because this buffer cannot distinguish
+    /// binary fields from strings.
+    pub(crate) fn new(bytes: Bytes, has_binary_fields: bool) -> Self {
+        FieldLimitedBuf {
+            bytes,
+            fields_left: MAX_FIELDS,
+            lossy_bytes_left: if has_binary_fields { 0 } else { MAX_LOSSY_BYTES },
+        }
     }
 
-    /// Whether there were more than a request may have.
-    pub(crate) fn are_used_up(&self) -> bool {
-        self.left == 0
+    /// Returns whether the field limit has been reached.
+    pub(crate) fn is_limit_reached(&self) -> bool {
+        self.fields_left == 0
     }
 }
 
-impl Buf for Fields {
-    /// Memory for a list is taken at once, for as many elements as there are bytes left: here for no more than may still come.
+impl Buf for FieldLimitedBuf {
+    /// Returns the number of remaining bytes, capped by the remaining field budget. The decoder preallocates arrays
+    /// based on this value, so the cap bounds that allocation.
     fn remaining(&self) -> usize {
-        if self.left == 0 { 0 } else { self.bytes.len().min(self.left + LONGEST) }
+        if self.fields_left == 0 { 0 } else { self.bytes.len().min(self.fields_left + MAX_FIXED_FIELD_BYTES) }
     }
 
     fn chunk(&self) -> &[u8] {
@@ -47,21 +55,21 @@ impl Buf for Fields {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
-        self.left = self.left.saturating_sub(1);
+        self.fields_left = self.fields_left.saturating_sub(1);
     }
 }
 
-impl ByteBuf for Fields {
+impl ByteBuf for FieldLimitedBuf {
     fn peek_bytes(&mut self, range: std::ops::Range<usize>) -> Bytes {
         self.bytes.slice(range)
     }
 
     fn get_bytes(&mut self, size: usize) -> Bytes {
         let field = self.bytes.split_to(size);
-        if size > self.to_mend || std::str::from_utf8(&field).is_ok() {
+        if size > self.lossy_bytes_left || std::str::from_utf8(&field).is_ok() {
             return field;
         }
-        self.to_mend -= size;
+        self.lossy_bytes_left -= size;
         String::from_utf8_lossy(&field).into_owned().into()
     }
 

@@ -1,7 +1,8 @@
-//! Request frames in, response frames out.
+//! The broker's side of the wire protocol: parses request frames and encodes response frames.
 //!
-//! A frame is a 4-byte length and that many bytes: a header (key, version, correlation id, client id, tagged fields from header
-//! version 2 on) and a body. Nothing here allocates more than a small multiple of the bytes that arrived.
+//! A frame is a 4-byte length followed by a header and a body. A request header contains the API key, API version,
+//! correlation ID, client ID and, from header version 2, tagged fields. Memory is allocated in proportion to the bytes
+//! received, never to a length that the request declares.
 
 use std::sync::LazyLock;
 
@@ -12,59 +13,92 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::{self, RequestBody};
-use crate::fields::{Fields, MAX_FIELDS};
+use crate::fields::{FieldLimitedBuf, MAX_FIELDS};
 
-/// A request's header.
+/// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
+    /// The API key.
     pub api_key: i16,
+    /// The API version of the request and of its response.
     pub api_version: i16,
+    /// The ID that the response echoes, so that the client can match it to the request.
     pub correlation_id: i32,
+    /// The client's `client.id`, or `None` if it is null.
     pub client_id: Option<StrBytes>,
 }
 
-/// What a frame holds.
+/// A parsed request frame.
 #[derive(Debug)]
 pub enum Frame {
+    /// A request with a supported API and version.
     Request(Box<(RequestHeader, RequestBody)>),
-    /// An ApiVersions request of a version above ours: answered with version 0 and UNSUPPORTED_VERSION (KIP-511).
+    /// An ApiVersions request with a version higher than the broker supports. The broker responds in version 0 with
+    /// `UNSUPPORTED_VERSION` (KIP-511).
     NewerApiVersions {
+        /// The correlation ID to use in the response.
         correlation_id: i32,
     },
 }
 
-/// Why a frame closes its connection. The text goes to the log.
+/// An error in a request frame. The broker logs the message and closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    #[error("the request ends inside its header")]
-    ShortHeader,
-    #[error("unknown api key {0}")]
+    /// The frame ends before the header is complete.
+    #[error("request header is truncated")]
+    TruncatedHeader,
+    /// The API key is not in the table of supported APIs.
+    #[error("unsupported API key {0}")]
     UnknownApi(i16),
-    #[error("{name} version {version} is not one of {min} to {max}")]
-    UnsupportedVersion { name: &'static str, version: i16, min: i16, max: i16 },
-    #[error("the header's {0} is malformed")]
+    /// The API is supported, but the requested version is not.
+    #[error("unsupported {name} request version {version} (supported versions: {min} to {max})")]
+    UnsupportedVersion {
+        /// The name of the API.
+        name: &'static str,
+        /// The requested version.
+        version: i16,
+        /// The lowest supported version.
+        min: i16,
+        /// The highest supported version.
+        max: i16,
+    },
+    /// The named header field is invalid.
+    #[error("malformed {0} in the request header")]
     MalformedHeader(&'static str),
-    #[error("malformed {name} version {version}: {reason}")]
-    MalformedBody { name: &'static str, version: i16, reason: String },
+    /// The request body cannot be decoded.
+    #[error("malformed {name} request (version {version}): {reason}")]
+    MalformedBody {
+        /// The name of the API.
+        name: &'static str,
+        /// The version of the request.
+        version: i16,
+        /// The decoder's description of the problem.
+        reason: String,
+    },
 }
 
-/// The most tagged fields a request header may carry, as Kafka's own decoder allows.
+/// The maximum number of tagged fields accepted in a request header.
 const MAX_HEADER_TAGS: u32 = 10_000;
 
-/// The API that a frame (without its length) asks for.
+/// Returns the API key of a request frame (without its length prefix), or `None` if the frame is too short.
 pub fn api_key(frame: &[u8]) -> Option<i16> {
     frame.first_chunk().map(|key| i16::from_be_bytes(*key))
 }
 
-/// Reads a request out of a frame (without its length). Bytes after the request are ignored, as Kafka does.
+/// Parses a request frame (without its length prefix). Bytes after the end of the request are ignored, as in Kafka.
+///
+/// # Errors
+///
+/// Returns a [`FrameError`] if the API or version is unsupported, the header or body is malformed, or the request has
+/// too many fields.
 pub fn parse_request(mut frame: Bytes) -> Result<Frame, FrameError> {
     if frame.len() < 8 {
-        return Err(FrameError::ShortHeader);
+        return Err(FrameError::TruncatedHeader);
     }
     let api_key = frame.get_i16();
     let api_version = frame.get_i16();
     let correlation_id = frame.get_i32();
-    let Some(row) = api::of(api_key) else {
+    let Some(row) = api::by_key(api_key) else {
         return Err(FrameError::UnknownApi(api_key));
     };
     const API_VERSIONS: i16 = 18;
@@ -87,29 +121,30 @@ pub fn parse_request(mut frame: Bytes) -> Result<Frame, FrameError> {
         return Err(unsupported);
     }
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
-    let mut fields = Fields::new(frame, api::has_bytes(api_key));
+    let mut fields = FieldLimitedBuf::new(frame, api::has_binary_fields(api_key));
     let body = RequestBody::decode(api_key, api_version, &mut fields).map_err(|reason| FrameError::MalformedBody {
         name: row.name,
         version: api_version,
-        reason: if fields.are_used_up() { format!("it has more than {MAX_FIELDS} fields") } else { reason },
+        reason: if fields.is_limit_reached() { format!("request has more than {MAX_FIELDS} fields") } else { reason },
     })?;
     Ok(Frame::Request(Box::new((header, body))))
 }
 
-/// A non-compact nullable string, in header version 2 as well.
+/// Reads the client ID, which is a non-compact nullable string even in header version 2.
 fn client_id(frame: &mut Bytes) -> Result<Option<StrBytes>, FrameError> {
-    const WHAT: FrameError = FrameError::MalformedHeader("client id");
+    const MALFORMED: FrameError = FrameError::MalformedHeader("client ID");
     if frame.len() < 2 {
-        return Err(FrameError::ShortHeader);
+        return Err(FrameError::TruncatedHeader);
     }
     match frame.get_i16() {
         -1 => Ok(None),
         len => {
-            let len = usize::try_from(len).map_err(|_| WHAT)?;
+            let len = usize::try_from(len).map_err(|_| MALFORMED)?;
             if frame.len() < len {
-                return Err(WHAT);
+                return Err(MALFORMED);
             }
-            // Copied: it lives as long as the request is handled, and would keep all of the frame.
+            // The client ID is copied because it lives until the request completes, and a slice would keep the whole
+            // frame in memory.
             let text = String::from_utf8_lossy(&frame.split_to(len)).into_owned();
             Ok(Some(StrBytes::from_string(text)))
         }
@@ -136,7 +171,7 @@ fn unsigned_varint(frame: &mut Bytes) -> Result<u32, FrameError> {
     let mut value = 0u32;
     for shift in (0..35).step_by(7) {
         if frame.is_empty() {
-            return Err(FrameError::ShortHeader);
+            return Err(FrameError::TruncatedHeader);
         }
         let byte = frame.get_u8();
         if shift == 28 && byte > 0x0f {
@@ -150,46 +185,61 @@ fn unsigned_varint(frame: &mut Bytes) -> Result<u32, FrameError> {
     Err(FrameError::MalformedHeader("varint"))
 }
 
-/// A response frame, length included, ready for vectored writes; large byte fields are shared, not copied.
+/// An encoded response with its length prefix, ready for vectored writes. Large byte fields are shared rather than
+/// copied.
 pub type ResponseFrame = SegmentedBuf;
 
-/// The longest [`hole`], in bytes.
-pub const MAX_HOLE: usize = 16 * 1024 * 1024;
+/// The maximum length of a [`placeholder`], in bytes.
+pub const MAX_PLACEHOLDER_BYTES: usize = 16 * 1024 * 1024;
 
-/// What holes are made of: zeros that nobody reads or writes, so that they take no memory. They are the program's own, for an allocator
-/// clears what it has given out before, and all of it would be there.
-static NOTHING: LazyLock<&[u8]> = LazyLock::new(|| MutexGuard::leak(ZEROS.lock()));
-static ZEROS: Mutex<[u8; MAX_HOLE]> = Mutex::new([0; MAX_HOLE]);
+/// The zeros that back every placeholder. They are never read or written, so they use no physical memory. They are a
+/// static rather than a heap allocation, because the allocator may zero reused memory explicitly, which would make all
+/// of it resident.
+static PLACEHOLDER_BYTES: LazyLock<&[u8]> = LazyLock::new(|| MutexGuard::leak(ZEROS.lock()));
+static ZEROS: Mutex<[u8; MAX_PLACEHOLDER_BYTES]> = Mutex::new([0; MAX_PLACEHOLDER_BYTES]);
 
-/// Stands in a response for `len` bytes, at most [`MAX_HOLE`], that are sent from elsewhere in their turn. Long ones are kept apart in
-/// the frame as all large fields are.
-pub fn hole(len: usize) -> Bytes {
-    Bytes::from_static(&NOTHING[..len])
+/// Returns a placeholder for `len` bytes of a response, which the sender replaces with data from a file (zero-copy
+/// fetch). Like any large field, a large placeholder remains a separate segment of the frame.
+///
+/// # Panics
+///
+/// Panics if `len` exceeds [`MAX_PLACEHOLDER_BYTES`].
+pub fn placeholder(len: usize) -> Bytes {
+    Bytes::from_static(&PLACEHOLDER_BYTES[..len])
 }
 
-/// Whether a part of a frame is a hole.
-pub fn is_hole(part: &[u8]) -> bool {
-    NOTHING.as_ptr_range().contains(&part.as_ptr())
+/// Returns whether a segment of a response frame is a [`placeholder`].
+pub fn is_placeholder(part: &[u8]) -> bool {
+    PLACEHOLDER_BYTES.as_ptr_range().contains(&part.as_ptr())
 }
 
-/// An answer that is no response of an API: these bytes, with their length.
-pub fn bare(body: &[u8]) -> ResponseFrame {
+/// Returns a length-prefixed frame without a response header. SASL tokens are sent this way after a version 0
+/// SaslHandshake.
+pub fn headerless(body: &[u8]) -> ResponseFrame {
     let mut frame = ResponseFrame::new();
     frame.put_u32(body.len() as u32);
     frame.put_slice(body);
     frame
 }
 
-/// A response that cannot be expressed in the version asked for.
+/// The error returned when a response cannot be encoded in the requested version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot encode the response to api key {api_key} version {version}: {reason}")]
+#[error("failed to encode the response for API key {api_key}, version {version}: {reason}")]
 pub struct EncodeError {
+    /// The API key of the request.
     pub api_key: i16,
+    /// The API version of the request.
     pub version: i16,
+    /// The encoder's description of the problem.
     pub reason: String,
 }
 
-/// Encodes a response with its header and length.
+/// Encodes a response with its length prefix and header.
+///
+/// # Errors
+///
+/// Returns an error if the API is not supported, the response cannot be represented in `version`, or the frame exceeds
+/// `i32::MAX` bytes.
 pub fn encode_response<R: Encodable>(
     api_key: i16,
     version: i16,
@@ -198,7 +248,7 @@ pub fn encode_response<R: Encodable>(
 ) -> Result<ResponseFrame, EncodeError> {
     let error = |reason: String| EncodeError { api_key, version, reason };
     let header_version =
-        api::response_header_version(api_key, version).ok_or_else(|| error("unknown api key".into()))?;
+        api::response_header_version(api_key, version).ok_or_else(|| error("unsupported API key".into()))?;
     let mut frame = ResponseFrame::new();
     frame.put_i32(0);
     let mut header = ResponseHeader::default();
@@ -206,7 +256,8 @@ pub fn encode_response<R: Encodable>(
     header.encode(&mut frame, header_version).map_err(|e| error(e.to_string()))?;
     response.encode(&mut frame, version).map_err(|e| error(e.to_string()))?;
     let len = frame.remaining() - 4;
-    let len = i32::try_from(len).map_err(|_| error(format!("{len} bytes do not fit a frame")))?;
+    let len =
+        i32::try_from(len).map_err(|_| error(format!("response of {len} bytes exceeds the 2 GiB frame limit")))?;
     frame.patch_i32(0, len).map_err(|e| error(e.to_string()))?;
     Ok(frame)
 }

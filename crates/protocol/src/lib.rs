@@ -1,13 +1,41 @@
-//! Kafka's wire and log formats: bounded decoding of requests, encoding of responses, record batches, compression, error codes.
+//! Kafka's wire protocol and record format: request decoding, response encoding, record batches, compression and error
+//! codes.
 //!
-//! Pure: no sockets, no state, no decisions. The only crate that names the generated message types' library.
+//! This crate does no I/O, keeps no broker state and makes no policy decisions. Request decoding and batch validation
+//! limit their memory usage, so they are safe for untrusted input. Other crates use the generated `kafka-protocol`
+//! message types only through [`messages`].
+//!
+//! - [`api`] lists the supported APIs and their versions.
+//! - [`frame`] is the broker's side of a connection, and [`request`] is the client's side.
+//! - [`batch::BatchHeader`], [`builder::BatchBuilder`] and [`records`] read and write record batches, and [`validate`]
+//!   checks produced batches.
+//! - [`error::ErrorCode`] lists Kafka's error codes.
+//! - [`peer`] is the framing of Chronik's internal node-to-node requests.
+//!
+//! # Examples
+//!
+//! Build a record batch, validate it as a partition leader does, and read its records:
+//!
+//! ```
+//! use chronik_protocol::builder::BatchBuilder;
+//! use chronik_protocol::records::{self, Limits};
+//! use chronik_protocol::validate::{ProduceRules, validate};
+//!
+//! let now_ms = 1_700_000_000_000;
+//! let mut builder = BatchBuilder::new();
+//! builder.push(now_ms, Some(b"key"), Some(b"value"), &[]);
+//! let batch = validate(&builder.build()?, &ProduceRules::default(), now_ms)?;
+//!
+//! let record = records::iterate(&batch.header, &batch.body, Limits::NONE)?.next().unwrap()?;
+//! assert_eq!(record.value.unwrap(), "value");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod api;
 pub mod base64;
 pub mod batch;
 pub mod builder;
 pub mod compression;
-pub mod dice;
 pub mod error;
 mod fields;
 pub mod frame;
@@ -16,6 +44,7 @@ pub mod peer;
 pub mod records;
 pub mod replica_image;
 pub mod request;
+pub mod rng;
 pub mod types;
 pub mod validate;
 

@@ -1,5 +1,7 @@
-//! Kafka's messages: the codec's, but for those whose newest versions it lacks. These are here, under the names and with the fields
-//! that the codec gives them.
+//! Kafka's request and response types.
+//!
+//! Most are re-exported from the `kafka-protocol` crate. Messages whose newest version that crate lacks are defined
+//! here, with the same type and field names.
 
 mod table;
 
@@ -11,7 +13,7 @@ pub use list_offsets_response::ListOffsetsResponse;
 pub use offset_commit_request::OffsetCommitRequest;
 pub use offset_fetch_request::OffsetFetchRequest;
 
-/// What the tables below are written with.
+/// The imports shared by the message definitions below.
 mod prelude {
     pub(super) use kafka_protocol::ProtoError;
     pub(super) use kafka_protocol::error::Result;
@@ -22,10 +24,11 @@ mod prelude {
     };
     pub(super) use uuid::Uuid;
 
-    pub(super) use super::table::{self, Field, Form, message, structures};
+    pub(super) use super::table::{self, Field, WireFormat, message, structures};
 }
 
-/// ListOffsets (2): version 11 may ask for the earliest offset that is still to go to tiered storage (KIP-1023).
+/// The ListOffsets request (API key 2). Version 11 can request the earliest offset that is pending upload to tiered
+/// storage (KIP-1023).
 pub mod list_offsets_request {
     use super::prelude::*;
 
@@ -55,6 +58,7 @@ pub mod list_offsets_request {
     }
 }
 
+/// The ListOffsets response (API key 2).
 pub mod list_offsets_response {
     use super::prelude::*;
 
@@ -79,7 +83,7 @@ pub mod list_offsets_response {
     message!(ListOffsetsResponse, (1..=11), 6, 0);
 }
 
-/// OffsetCommit (8): version 10 names topics by id (KIP-848).
+/// The OffsetCommit request (API key 8). Version 10 identifies topics by ID instead of by name (KIP-848).
 pub mod offset_commit_request {
     use super::prelude::*;
 
@@ -113,7 +117,7 @@ pub mod offset_commit_request {
     }
 }
 
-/// OffsetFetch (9): version 10 names topics by id (KIP-848).
+/// The OffsetFetch request (API key 9). Version 10 identifies topics by ID instead of by name (KIP-848).
 pub mod offset_fetch_request {
     use super::prelude::*;
 
@@ -149,7 +153,7 @@ pub mod offset_fetch_request {
     }
 }
 
-/// DescribeLogDirs (35): version 5 tells which directories are cordoned (KIP-1066).
+/// The DescribeLogDirs request (API key 35). The version 5 response reports which directories are cordoned (KIP-1066).
 pub mod describe_log_dirs_request {
     use super::prelude::*;
 
@@ -171,6 +175,7 @@ pub mod describe_log_dirs_request {
     }
 }
 
+/// The DescribeLogDirs response (API key 35).
 pub mod describe_log_dirs_response {
     use super::prelude::*;
 

@@ -1,48 +1,55 @@
-//! What the nodes of a cluster ask each other: frames as those of Kafka's clients, under an API key that is ours alone and that no
-//! client is told of. The header's client id is the id of the cluster. The body says what is asked (1 byte), on which connection of which
-//! link (8 bytes each), and the rest.
+//! The framing of Chronik's internal requests between the nodes of a cluster.
+//!
+//! They use Kafka's request framing with a private API key that ApiVersions does not advertise. The client ID field of
+//! the header carries the cluster ID. The body consists of the request type (1 byte), the link ID (8 bytes), the
+//! connection number (8 bytes) and the payload.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::frame::ResponseFrame;
 
-/// "CH". Kafka's keys count from 0.
+/// The private API key of node-to-node requests: "CH" in ASCII, far above Kafka's API keys.
 pub const API_KEY: i16 = 0x4348;
-/// The version of all this.
+/// The version of the node-to-node protocol.
 const VERSION: i16 = 0;
-/// Bytes of a request around the cluster's id and the body, without its length.
+/// The size of a request's fixed fields in bytes, which excludes the length prefix, the cluster ID and the payload.
 const HEADER_BYTES: usize = 2 + 2 + 4 + 2 + 1 + 8 + 8;
 
-/// The longest answer, in bytes. A decision has at most a few MiB, and its answer less.
+/// The maximum size of a response in bytes. A controller request is at most a few MiB, and its response is smaller.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// What a node asks another for.
+/// The type of a node-to-node request. The discriminant is sent on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
-    /// Who it is, and what it knows of a cluster. The only one that a node of another cluster may ask.
-    Greeting,
-    /// Takes a message about the metadata log.
-    Log,
-    /// A decision of the controller.
-    Decision,
-    /// Takes a [`Piece`] of a message about the metadata log that is too long for one frame.
-    Piece,
+pub enum PeerRequestType {
+    /// A discovery request for the node's identity and cluster membership. It is the only type that is served for a
+    /// node of another cluster.
+    Discovery,
+    /// A Raft message for the metadata log.
+    Raft,
+    /// A request that is forwarded to the active controller.
+    Controller,
+    /// A [`Chunk`] of a Raft message that is too large for one frame.
+    Chunk,
 }
 
-const ASKS: [Ask; 4] = [Ask::Greeting, Ask::Log, Ask::Decision, Ask::Piece];
+const REQUEST_TYPES: [PeerRequestType; 4] =
+    [PeerRequestType::Discovery, PeerRequestType::Raft, PeerRequestType::Controller, PeerRequestType::Chunk];
 
-/// A part of a long message. They come in order.
+/// A part of a large Raft message, such as a snapshot. Chunks are sent in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
-    /// Random id of the message.
+pub struct Chunk {
+    /// The random ID of the message that the chunk belongs to.
     pub message: u64,
-    /// Where it begins, in bytes of the message, and how long that is.
+    /// The byte position of the chunk within the message.
     pub position: u64,
+    /// The size of the whole message in bytes.
     pub total: u64,
+    /// The contents of the chunk.
     pub bytes: Bytes,
 }
 
-impl Piece {
+impl Chunk {
+    /// Encodes the chunk as a request payload.
     pub fn encode(&self) -> Bytes {
         let mut body = BytesMut::with_capacity(3 * 8 + self.bytes.len());
         body.put_u64(self.message);
@@ -52,64 +59,79 @@ impl Piece {
         body.freeze()
     }
 
+    /// Decodes a chunk from a request payload.
+    ///
     /// # Errors
-    /// It is too short to be one.
+    ///
+    /// Returns [`PeerError::Truncated`] if the payload is shorter than the chunk header.
     pub fn decode(mut body: Bytes) -> Result<Self, PeerError> {
-        let mut number = || body.try_get_u64().map_err(|_| PeerError::Short);
-        let (message, position, total) = (number()?, number()?, number()?);
-        Ok(Piece { message, position, total, bytes: body })
+        let mut read_u64 = || body.try_get_u64().map_err(|_| PeerError::Truncated);
+        let (message, position, total) = (read_u64()?, read_u64()?, read_u64()?);
+        Ok(Chunk { message, position, total, bytes: body })
     }
 }
 
+/// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerRequest {
+    /// The ID that the response echoes.
     pub correlation_id: i32,
-    /// Empty where the node that asks belongs to none yet.
+    /// The sender's cluster ID, or empty if the sender has not joined a cluster yet.
     pub cluster_id: String,
-    pub ask: Ask,
-    /// Random id of what asks: one process has several, which do not wait for each other.
+    /// The type of the request, which determines the format of `body`.
+    pub request_type: PeerRequestType,
+    /// The random ID of the sending link. A node has several independent links, so that one kind of traffic does not
+    /// block another.
     pub link: u64,
-    /// Its connections, counted: what comes on an earlier one after something on a later one is late.
+    /// The sequence number of the link's connection, which increases on each reconnect. A request is stale if a request
+    /// from a later connection of the same link has already arrived.
     pub connection: u64,
+    /// The payload.
     pub body: Bytes,
 }
 
-/// Why a frame under [`API_KEY`] closes its connection.
+/// An error in a node-to-node request or response. The receiver closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    #[error("a request of another node ends too early")]
-    Short,
-    #[error("another node speaks version {0} of what nodes ask each other")]
-    Version(i16),
-    #[error("another node asks for {0}, which is not known here")]
-    Unknown(u8),
-    #[error("another node answers with {0} bytes")]
-    Response(usize),
+    /// The request ends before all of its fixed fields.
+    #[error("request from a peer node is truncated")]
+    Truncated,
+    /// The request has an unsupported protocol version.
+    #[error("peer node uses unsupported version {0} of the node-to-node protocol")]
+    UnsupportedVersion(i16),
+    /// The request type is unknown.
+    #[error("peer node sent unknown request type {0}")]
+    UnknownRequestType(u8),
+    /// The length prefix of a response is too small or too large.
+    #[error("peer node sent a response with an invalid length of {0} bytes")]
+    InvalidResponseLength(usize),
 }
 
 impl PeerRequest {
-    /// The frame, with its length.
+    /// Encodes the request as a frame with its length prefix.
     ///
     /// # Panics
-    /// The cluster's id has more than 32 KiB.
+    ///
+    /// Panics if the cluster ID is longer than 32,767 bytes.
     pub fn encode(&self) -> Bytes {
-        let PeerRequest { correlation_id, cluster_id, ask, link, connection, body } = self;
+        let PeerRequest { correlation_id, cluster_id, request_type, link, connection, body } = self;
         let len = HEADER_BYTES + cluster_id.len() + body.len();
         let mut frame = BytesMut::with_capacity(4 + len);
         frame.put_u32(len as u32);
         frame.put_i16(API_KEY);
         frame.put_i16(VERSION);
         frame.put_i32(*correlation_id);
-        frame.put_i16(i16::try_from(cluster_id.len()).expect("an id is short"));
+        frame.put_i16(i16::try_from(cluster_id.len()).expect("cluster ID must be at most 32,767 bytes"));
         frame.put_slice(cluster_id.as_bytes());
-        frame.put_u8(*ask as u8);
+        frame.put_u8(*request_type as u8);
         frame.put_u64(*link);
         frame.put_u64(*connection);
         frame.put_slice(body);
         frame.freeze()
     }
 
-    /// Reads a frame without its length. `None`: it is a client's.
+    /// Decodes a frame (without its length prefix). Returns `None` if the frame does not start with [`API_KEY`], which
+    /// means that it is a regular Kafka request.
     pub fn decode(frame: &Bytes) -> Option<Result<Self, PeerError>> {
         let mut rest = frame.clone();
         if rest.try_get_i16() != Ok(API_KEY) {
@@ -119,25 +141,28 @@ impl PeerRequest {
     }
 
     fn decode_rest(mut frame: Bytes) -> Result<Self, PeerError> {
-        let version = frame.try_get_i16().map_err(|_| PeerError::Short)?;
+        let version = frame.try_get_i16().map_err(|_| PeerError::Truncated)?;
         if version != VERSION {
-            return Err(PeerError::Version(version));
+            return Err(PeerError::UnsupportedVersion(version));
         }
-        let correlation_id = frame.try_get_i32().map_err(|_| PeerError::Short)?;
-        let len = frame.try_get_i16().map_err(|_| PeerError::Short)?.max(0) as usize;
+        let correlation_id = frame.try_get_i32().map_err(|_| PeerError::Truncated)?;
+        let len = frame.try_get_i16().map_err(|_| PeerError::Truncated)?.max(0) as usize;
         if frame.len() < len {
-            return Err(PeerError::Short);
+            return Err(PeerError::Truncated);
         }
         let cluster_id = String::from_utf8_lossy(&frame.split_to(len)).into_owned();
-        let ask = frame.try_get_u8().map_err(|_| PeerError::Short)?;
-        let ask = ASKS.into_iter().find(|known| *known as u8 == ask).ok_or(PeerError::Unknown(ask))?;
-        let link = frame.try_get_u64().map_err(|_| PeerError::Short)?;
-        let connection = frame.try_get_u64().map_err(|_| PeerError::Short)?;
-        Ok(PeerRequest { correlation_id, cluster_id, ask, link, connection, body: frame })
+        let request_type = frame.try_get_u8().map_err(|_| PeerError::Truncated)?;
+        let request_type = REQUEST_TYPES
+            .into_iter()
+            .find(|candidate| *candidate as u8 == request_type)
+            .ok_or(PeerError::UnknownRequestType(request_type))?;
+        let link = frame.try_get_u64().map_err(|_| PeerError::Truncated)?;
+        let connection = frame.try_get_u64().map_err(|_| PeerError::Truncated)?;
+        Ok(PeerRequest { correlation_id, cluster_id, request_type, link, connection, body: frame })
     }
 }
 
-/// The answer to a request, with its length.
+/// Encodes a response as a frame with its length prefix.
 pub fn response(correlation_id: i32, body: &[u8]) -> ResponseFrame {
     let mut frame = ResponseFrame::new();
     frame.put_u32(4 + body.len() as u32);
@@ -146,14 +171,16 @@ pub fn response(correlation_id: i32, body: &[u8]) -> ResponseFrame {
     frame
 }
 
-/// Takes the next answer out of what was received, once it is whole: its correlation id and its body.
+/// Removes the next complete response from `received`, and returns its correlation ID and body. Returns `None` if more
+/// bytes are needed.
 ///
 /// # Errors
-/// No node answers so.
+///
+/// Returns [`PeerError::InvalidResponseLength`] if the length prefix is below 4 bytes or above 64 MiB.
 pub fn take_response(received: &mut BytesMut) -> Result<Option<(i32, Bytes)>, PeerError> {
     let Some(len) = received.first_chunk().map(|len| u32::from_be_bytes(*len) as usize) else { return Ok(None) };
     if !(4..=MAX_RESPONSE_BYTES).contains(&len) {
-        return Err(PeerError::Response(len));
+        return Err(PeerError::InvalidResponseLength(len));
     }
     if received.len() < 4 + len {
         return Ok(None);
@@ -168,11 +195,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_and_answers_are_pinned() {
+    fn request_and_response_encodings_are_pinned() {
         let request = PeerRequest {
             correlation_id: 7,
             cluster_id: "c1".to_owned(),
-            ask: Ask::Decision,
+            request_type: PeerRequestType::Controller,
             link: 5,
             connection: 3,
             body: Bytes::from_static(b"body"),
@@ -181,29 +208,29 @@ mod tests {
         assert_eq!(&frame[..], b"\0\0\0\x21CH\0\0\0\0\0\x07\0\x02c1\x02\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x03body");
         assert_eq!(PeerRequest::decode(&frame.slice(4..)), Some(Ok(request)));
 
-        let piece = Piece { message: 1, position: 2, total: 7, bytes: Bytes::from_static(b"piece") };
-        assert_eq!(&piece.encode()[..], b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x07piece");
-        assert_eq!(Piece::decode(piece.encode()), Ok(piece));
+        let chunk = Chunk { message: 1, position: 2, total: 7, bytes: Bytes::from_static(b"piece") };
+        assert_eq!(&chunk.encode()[..], b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x07piece");
+        assert_eq!(Chunk::decode(chunk.encode()), Ok(chunk));
 
         let mut received = BytesMut::new();
-        let mut answer = response(7, b"yes");
-        received.put_slice(&answer.copy_to_bytes(answer.remaining()));
+        let mut response_frame = response(7, b"yes");
+        received.put_slice(&response_frame.copy_to_bytes(response_frame.remaining()));
         assert_eq!(&received[..], b"\0\0\0\x07\0\0\0\x07yes");
         received.put_slice(b"\0\0\0");
         assert_eq!(take_response(&mut received), Ok(Some((7, Bytes::from_static(b"yes")))));
         assert_eq!(take_response(&mut received), Ok(None));
         received.put_slice(b"\x03");
-        assert_eq!(take_response(&mut received), Err(PeerError::Response(3)));
+        assert_eq!(take_response(&mut received), Err(PeerError::InvalidResponseLength(3)));
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn malformed_requests_are_rejected() {
         let decode = |frame: &'static [u8]| PeerRequest::decode(&Bytes::from_static(frame));
-        assert_eq!(decode(b"\0\x12\0\0"), None, "ApiVersions");
-        assert_eq!(decode(b"CH"), Some(Err(PeerError::Short)));
-        assert_eq!(decode(b"CH\0\x01"), Some(Err(PeerError::Version(1))));
-        assert_eq!(decode(b"CH\0\0\0\0\0\x07\0\x02c1"), Some(Err(PeerError::Short)));
-        assert_eq!(decode(b"CH\0\0\0\0\0\x07\0\x02c1\x09"), Some(Err(PeerError::Unknown(9))));
-        assert_eq!(Piece::decode(Bytes::from_static(b"too short")), Err(PeerError::Short));
+        assert_eq!(decode(b"\0\x12\0\0"), None, "an ApiVersions request is not a peer request");
+        assert_eq!(decode(b"CH"), Some(Err(PeerError::Truncated)));
+        assert_eq!(decode(b"CH\0\x01"), Some(Err(PeerError::UnsupportedVersion(1))));
+        assert_eq!(decode(b"CH\0\0\0\0\0\x07\0\x02c1"), Some(Err(PeerError::Truncated)));
+        assert_eq!(decode(b"CH\0\0\0\0\0\x07\0\x02c1\x09"), Some(Err(PeerError::UnknownRequestType(9))));
+        assert_eq!(Chunk::decode(Bytes::from_static(b"too short")), Err(PeerError::Truncated));
     }
 }

@@ -1,5 +1,8 @@
-//! The records inside a batch: a walk that keeps nothing, for checking and searching, whole records, for tools and clients, and
-//! batches with some of them left out, for compaction.
+//! Reads the records in a batch.
+//!
+//! - [`walk`] visits the metadata of each record without retaining its data, for validation and searches.
+//! - [`iterate`] decodes complete records, for tools and clients.
+//! - [`retain()`] rewrites a batch without some of its records, for compaction.
 
 mod parse;
 mod retain;
@@ -16,81 +19,109 @@ use crate::compression::{self, DecompressError};
 use parse::Slice;
 pub use retain::{Candidate, candidates, retain};
 
-/// The shape of one record, without its bytes.
+/// The metadata of a record, without its key, value or header contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordMeta {
-    /// Its offset less the batch's base offset.
+    /// The record's offset relative to the batch's base offset.
     pub offset_delta: i32,
-    /// Milliseconds from the batch's base timestamp.
+    /// The record's timestamp relative to the batch's base timestamp, in milliseconds.
     pub timestamp_delta: i64,
-    /// No bit of it is in use.
+    /// The record attributes, which Kafka does not currently use.
     pub attributes: i8,
-    /// Bytes; `None` = a null key.
+    /// The key size in bytes, or `None` for a null key.
     pub key_len: Option<usize>,
-    /// Bytes; `None` = a null value.
+    /// The value size in bytes, or `None` for a null value.
     pub value_len: Option<usize>,
-    /// How many headers it has.
+    /// The number of headers.
     pub headers: usize,
 }
 
-/// One header of a record. The key is UTF-8 by convention only.
+/// A record header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
+    /// The header key. It is UTF-8 by convention, but this is not validated.
     pub key: Bytes,
-    /// `None` = null.
+    /// The header value, or `None` if it is null.
     pub value: Option<Bytes>,
 }
 
-/// One whole record.
+/// A fully decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// In the log: the batch's base offset counted in.
+    /// The absolute offset in the partition.
     pub offset: i64,
-    /// Milliseconds: the record's own, or the batch's for `LogAppendTime`; -1 = none.
+    /// The timestamp in milliseconds since the Unix epoch, or -1 if there is none. For `LogAppendTime` it is the
+    /// batch's append time.
     pub timestamp: i64,
+    /// The record attributes, which Kafka does not currently use.
     pub attributes: i8,
-    /// `None` = null.
+    /// The key, or `None` if it is null.
     pub key: Option<Bytes>,
-    /// `None` = null.
+    /// The value, or `None` if it is null.
     pub value: Option<Bytes>,
+    /// The headers, in their original order.
     pub headers: Vec<RecordHeader>,
 }
 
-/// What is wrong with one record's bytes.
+/// The reason why a single record is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
-    #[error("its length is negative")]
+    /// The record's length prefix is negative.
+    #[error("record length is negative")]
     NegativeLength,
-    #[error("a field runs past its end")]
+    /// A field extends past the end of the record.
+    #[error("a field extends past the end of the record")]
     FieldPastEnd,
-    #[error("bytes are left over after its last field")]
-    LeftOver,
-    #[error("a number takes more bytes than its type can need")]
+    /// The record's fields end before its declared length.
+    #[error("unexpected bytes after the last field of the record")]
+    TrailingBytes,
+    /// A varint has more bytes or bits than its type allows.
+    #[error("a varint is too long for its type")]
     Varint,
-    #[error("a key or value has a length below -1")]
+    /// The length of a key or value is less than -1.
+    #[error("a key or value length is less than -1")]
     FieldLength,
-    #[error("its header count is negative or more than its bytes can hold")]
+    /// The header count is negative, or the record is too short for that many headers.
+    #[error("header count is negative or too large for the record's size")]
     HeaderCount,
-    #[error("a header has a null key")]
+    /// A header has a null key.
+    #[error("a header key is null")]
     HeaderKey,
 }
 
-/// Why the records of a batch could not be read.
+/// An error from reading the records of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsError {
+    /// The batch attributes contain an unknown codec ID.
     #[error("unknown compression type {0}")]
     UnknownCodec(i16),
+    /// The batch cannot be decompressed.
     #[error(transparent)]
     Decompress(#[from] DecompressError),
+    /// A record cannot be parsed.
     #[error("record {index} is malformed: {fault}")]
-    Malformed { index: i32, fault: RecordFault },
-    /// The bytes end before the header's count of records.
-    #[error("the batch ends in record {index} of {count}")]
-    Truncated { index: i32, count: i32 },
-    /// Bytes follow the header's count of records.
-    #[error("bytes follow the last of {count} records")]
-    Trailing { count: i32 },
-    #[error("the record count {0} is negative")]
+    Malformed {
+        /// The zero-based index of the record in the batch.
+        index: i32,
+        /// The problem with the record.
+        fault: RecordFault,
+    },
+    /// The data ends before all of the records declared in the batch header.
+    #[error("record batch is truncated at record index {index}; its header declares {count} records")]
+    Truncated {
+        /// The zero-based index of the first incomplete record.
+        index: i32,
+        /// The record count in the batch header.
+        count: i32,
+    },
+    /// The data continues after the last record declared in the batch header.
+    #[error("record batch has unexpected bytes after the {count} records that its header declares")]
+    Trailing {
+        /// The record count in the batch header.
+        count: i32,
+    },
+    /// The record count in the batch header is negative.
+    #[error("record batch has a negative record count ({0})")]
     NegativeCount(i32),
 }
 
@@ -98,12 +129,19 @@ fn codec_of(header: &BatchHeader) -> Result<Compression, RecordsError> {
     header.compression().ok_or(RecordsError::UnknownCodec(header.attributes & 0x07))
 }
 
-/// Visits the shape of each record of a batch, in order, without keeping its bytes. `body` is what follows the 61-byte header.
+/// Calls `visit` with the metadata of each record in a batch, in order. `body` is the data after the 61-byte header.
 ///
-/// Checks each record's structure, and that there are exactly `records_count` and nothing after; whether offsets and timestamps
-/// make sense is the visitor's affair. A visitor that breaks ends the walk with `Ok`, the rest unchecked.
-/// An uncompressed body is read in place; a compressed one through a fixed window beside what its codec holds, whatever the size of its
-/// records.
+/// This validates the structure of each record, and that the body contains exactly `records_count` records. The visitor
+/// is responsible for validating offsets and timestamps. If it returns `Break`, the function returns `Ok` without
+/// checking the remaining records.
+///
+/// An uncompressed body is read in place. A compressed body is streamed through a fixed-size buffer, in addition to the
+/// codec's own window, regardless of the size of its records.
+///
+/// # Errors
+///
+/// Returns a [`RecordsError`] if the codec is unknown, decompression fails or exceeds `limits`, a record is malformed,
+/// or the record count does not match the data.
 pub fn walk(
     header: &BatchHeader,
     body: &[u8],
@@ -137,7 +175,7 @@ fn walk_slice(
     if rest.is_empty() { Ok(()) } else { Err(RecordsError::Trailing { count }) }
 }
 
-/// Takes the next record, without its length, off `rest`.
+/// Removes the next record from `rest` and returns it without its length prefix.
 #[inline]
 fn next_record<'a>(rest: &mut &'a [u8], index: i32, count: i32) -> Result<&'a [u8], RecordsError> {
     let mut slice = Slice::new(rest);
@@ -152,7 +190,7 @@ fn next_record<'a>(rest: &mut &'a [u8], index: i32, count: i32) -> Result<&'a [u
     Ok(record)
 }
 
-/// The whole records of a batch, as [`iterate`] gives them. Ends after its first error.
+/// An iterator over the records of a batch, created by [`iterate`]. It ends after the first error.
 #[derive(Debug)]
 pub struct Records {
     header: BatchHeader,
@@ -160,8 +198,15 @@ pub struct Records {
     index: i32,
 }
 
-/// Yields the whole records of a batch. `body` is what follows the 61-byte header; keys and values of an uncompressed batch are
-/// views into it. A compressed body is decompressed at once, into at most `limits` bytes.
+/// Returns an iterator over the records of a batch. `body` is the data after the 61-byte header.
+///
+/// The keys and values of an uncompressed batch are slices of `body`. A compressed body is fully decompressed first,
+/// subject to `limits`.
+///
+/// # Errors
+///
+/// Returns an error if the codec is unknown, the record count is negative, or decompression fails or exceeds `limits`.
+/// The iterator reports errors in individual records.
 pub fn iterate(header: &BatchHeader, body: &Bytes, limits: Limits) -> Result<Records, RecordsError> {
     let codec = codec_of(header)?;
     if header.records_count < 0 {
@@ -219,12 +264,12 @@ impl Iterator for Records {
     }
 }
 
-/// Fills as much of `buf` as there is data for.
+/// Reads once from `source` into `buf`, retrying if the read is interrupted.
 fn read_some(source: &mut impl Read, buf: &mut [u8]) -> std::io::Result<usize> {
     loop {
         match source.read(buf) {
             Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
-            done => return done,
+            result => return result,
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What a node has made of the metadata log, told with DescribeQuorum in a tagged field that is ours alone: Kafka's tools pass it over.
+//! A Chronik extension to the DescribeQuorum response that reports each node's applied metadata offset and metadata
+//! image hash. It is sent in a private tagged field, which Kafka's tools ignore.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +8,22 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::messages::describe_quorum_response::ReplicaState;
 use crate::types::Offset;
 
-/// "CH". Kafka's tags count from 0.
+/// The tag of the private field: "CH" in ASCII, far above Kafka's tags.
 const TAG: i32 = 0x4348;
 
-/// How far a node has acted upon the metadata, and what one of its last images is.
+/// A node's progress in applying the metadata log, and the hash of one of its recent metadata images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaImage {
+    /// The metadata log offset up to which the node has applied changes.
     pub applied: Offset,
-    /// Offset of the image, and its hash. Nodes whose images have the same offset and another hash differ.
+    /// The offset and 128-bit hash of a recent metadata image, if available. Two nodes have diverged if they report
+    /// different hashes for the same offset.
     pub image: Option<(Offset, [u64; 2])>,
 }
 
 impl ReplicaImage {
-    pub fn tell(&self, state: ReplicaState) -> ReplicaState {
+    /// Returns `state` with this value stored in its private tagged field.
+    pub fn attach_to(&self, state: ReplicaState) -> ReplicaState {
         let mut field = BytesMut::new();
         field.put_i64(self.applied);
         if let Some((offset, [high, low])) = self.image {
@@ -30,8 +34,8 @@ impl ReplicaImage {
         state.with_unknown_tagged_fields(BTreeMap::from([(TAG, field.freeze())]))
     }
 
-    /// `None` where a broker does not say.
-    pub fn told(state: &ReplicaState) -> Option<Self> {
+    /// Reads the private tagged field from `state`. Returns `None` if it is absent, as in a response from Apache Kafka.
+    pub fn from_state(state: &ReplicaState) -> Option<Self> {
         let mut field: Bytes = state.unknown_tagged_fields.get(&TAG)?.clone();
         let applied = field.try_get_i64().ok()?;
         let image = (field.len() >= 24).then(|| (field.get_i64(), [field.get_u64(), field.get_u64()]));
@@ -44,11 +48,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_read() {
+    fn tagged_field_round_trips() {
         for image in [None, Some((7, [1, u64::MAX]))] {
-            let told = ReplicaImage { applied: 9, image };
-            assert_eq!(ReplicaImage::told(&told.tell(ReplicaState::default())), Some(told));
+            let expected = ReplicaImage { applied: 9, image };
+            assert_eq!(ReplicaImage::from_state(&expected.attach_to(ReplicaState::default())), Some(expected));
         }
-        assert_eq!(ReplicaImage::told(&ReplicaState::default()), None, "as a broker of Apache Kafka");
+        assert_eq!(
+            ReplicaImage::from_state(&ReplicaState::default()),
+            None,
+            "a replica state from Apache Kafka has no such field"
+        );
     }
 }

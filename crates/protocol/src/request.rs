@@ -1,4 +1,4 @@
-//! The client's side of the wire: requests out, responses in.
+//! The client's side of the wire protocol: encodes requests and decodes responses.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
@@ -6,12 +6,16 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 
 pub use kafka_protocol::protocol::{Message, Request};
 
-/// A message that does not fit the version, or bytes that do not fit the message.
+/// An error from encoding a request or decoding a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WireError(String);
 
-/// A request as a frame, length included.
+/// Encodes a request as a frame with its length prefix and header.
+///
+/// # Errors
+///
+/// Returns an error if the request cannot be represented in `version`, or the frame exceeds `i32::MAX` bytes.
 pub fn encode<R: Request>(request: &R, version: i16, correlation_id: i32, client_id: &str) -> Result<Bytes, WireError> {
     let error = |e: kafka_protocol::ProtoError| WireError(e.to_string());
     let header = RequestHeader::default()
@@ -23,13 +27,17 @@ pub fn encode<R: Request>(request: &R, version: i16, correlation_id: i32, client
     frame.put_i32(0);
     header.encode(&mut frame, R::header_version(version)).map_err(error)?;
     request.encode(&mut frame, version).map_err(error)?;
-    let length =
-        i32::try_from(frame.len() - 4).map_err(|_| WireError(format!("a request of {} bytes", frame.len())))?;
+    let length = i32::try_from(frame.len() - 4)
+        .map_err(|_| WireError(format!("request of {} bytes exceeds the 2 GiB frame limit", frame.len())))?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Ok(frame.freeze())
 }
 
-/// A response frame, without its length: the correlation id and the response.
+/// Decodes a response frame (without its length prefix), and returns the correlation ID and the response.
+///
+/// # Errors
+///
+/// Returns an error if the frame is not a valid response of this type and version.
 pub fn decode_response<R: Request>(mut frame: Bytes, version: i16) -> Result<(i32, R::Response), WireError> {
     let error = |e: kafka_protocol::ProtoError| WireError(e.to_string());
     let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).map_err(error)?;

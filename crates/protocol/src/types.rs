@@ -1,4 +1,4 @@
-//! Names for the numbers and strings that travel everywhere.
+//! Basic Kafka types shared by all crates: offsets, epochs, IDs and topic names.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -6,47 +6,60 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A position in a partition's log.
+/// The position of a record in a partition's log.
 pub type Offset = i64;
-/// Raised at each change of a partition's leader; -1 = unknown.
+/// A partition's leader epoch, which increases at every leader change. -1 means unknown.
 pub type LeaderEpoch = i32;
 /// A broker's `node.id`.
 pub type BrokerId = i32;
-/// Kafka's `DEBUGGING_CONSUMER_ID`, in place of a broker in a fetch: wanted is what the replica has that is asked, whoever leads.
+/// Kafka's `DEBUGGING_CONSUMER_ID`. A Fetch with this replica ID reads from the replica that receives it, even if that
+/// replica is not the leader.
 pub const DEBUGGING_CONSUMER: BrokerId = -2;
-/// A partition's index within its topic, from 0.
+/// The zero-based index of a partition within its topic.
 pub type PartitionId = i32;
-/// A topic's random id (KIP-516): a recreated topic has a new one.
+/// The unique ID of a topic (KIP-516). A topic that is deleted and recreated gets a new ID.
 pub type TopicId = uuid::Uuid;
 
-/// Which partition of which incarnation of a topic.
+/// A partition identified by topic ID, which distinguishes it from a partition of an earlier topic with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
+    /// The ID of the topic.
     pub topic_id: TopicId,
+    /// The index of the partition within the topic.
     pub index: PartitionId,
 }
 
-/// Kafka's limit on a topic name's length, in bytes.
+/// The maximum length of a topic name in bytes, as in Kafka.
 pub const MAX_TOPIC_NAME: usize = 249;
 
-/// A topic name that Kafka would accept: 1 to 249 of `[a-zA-Z0-9._-]`, not `.` or `..`. Safe as a part of a path.
+/// A valid Kafka topic name: 1 to 249 characters from `[a-zA-Z0-9._-]`, other than `.` and `..`. It is safe to use as a
+/// path component.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
-/// Why a string is not a topic name.
+/// The reason why a string is not a valid topic name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum InvalidTopicName {
+    /// The name is empty.
     #[error("the empty string is not allowed")]
     Empty,
+    /// The name is longer than [`MAX_TOPIC_NAME`] bytes. The field holds at most its first 300 characters.
     #[error("the length of '{0}' is longer than the max allowed length {MAX_TOPIC_NAME}")]
     TooLong(String),
+    /// The name is `.` or `..`.
     #[error("'.' or '..' is not allowed")]
     Dots,
+    /// The name contains an illegal character.
     #[error("'{0}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")]
     Character(String),
 }
 
 impl TopicName {
+    /// Validates `name` against Kafka's rules for topic names.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`InvalidTopicName`] variant for the first rule that `name` violates.
     pub fn new(name: &str) -> Result<Self, InvalidTopicName> {
         if name.is_empty() {
             Err(InvalidTopicName::Empty)
@@ -61,11 +74,13 @@ impl TopicName {
         }
     }
 
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Names that differ only in `.` and `_` collide in Kafka's metric names; a new topic may not do so.
+    /// Returns the name with every `.` replaced by `_`. Topics with equal keys would collide in Kafka's metric names,
+    /// so a new topic must not share its key with an existing topic.
     pub fn collision_key(&self) -> String {
         self.0.replace('.', "_")
     }
@@ -94,9 +109,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_names_are_kafkas() {
-        for good in ["a", "A.b_c-9", &"x".repeat(249), "...", "__meta"] {
-            assert!(TopicName::new(good).is_ok(), "{good}");
+    fn topic_name_validation_matches_kafka() {
+        for valid in ["a", "A.b_c-9", &"x".repeat(249), "...", "__meta"] {
+            assert!(TopicName::new(valid).is_ok(), "{valid}");
         }
         for bad in ["", ".", "..", "/", "a/b", "a b", "ä", "a\0", &"x".repeat(250), &"x".repeat(300)] {
             assert!(TopicName::new(bad).is_err(), "{bad}");

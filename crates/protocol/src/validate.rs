@@ -1,10 +1,17 @@
-//! The rules for the `records` of one produced partition: what a broker checks before it gives a batch its offsets.
+//! Validates the records that a Produce request sends to one partition, before the broker assigns their offsets.
 //!
-//! The order of the checks and the answers are those of Apache Kafka 4.x (observed on 4.3.1). Stricter than it in these, which no
-//! known client sends: bytes after the batch or after its compressed data, lz4 content that its checksum does not match, offset
-//! deltas with gaps in an uncompressed batch, attribute bits that are a broker's to set or nobody's, a negative epoch beside a
-//! producer id, lengths below -1. And where Kafka says UNKNOWN_SERVER_ERROR, as of data that does not decompress, the answer here is
-//! INVALID_RECORD.
+//! The order of the checks and the error codes match Apache Kafka 4.x (as observed on 4.3.1). Chronik also rejects the
+//! following, which Kafka accepts but no known client sends:
+//!
+//! - bytes after the batch or after its compressed data
+//! - LZ4 content that does not match its checksum
+//! - gaps in the offset deltas of an uncompressed batch
+//! - attribute bits that are unused or that only a broker may set
+//! - a producer ID with a negative producer epoch
+//! - lengths less than -1
+//!
+//! In cases for which Kafka returns `UNKNOWN_SERVER_ERROR`, such as data that cannot be decompressed, Chronik returns
+//! `INVALID_RECORD`.
 
 mod error;
 
@@ -17,60 +24,71 @@ use crate::compression::{self, Limits};
 use crate::records::{self, RecordMeta};
 pub use error::{InvalidBatch, RecordError};
 
-/// The most entries of a record-error list. A client fails the records not listed with a general message.
+/// The maximum number of per-record errors reported for one batch. The client fails any unlisted records with a generic
+/// message.
 pub const MAX_RECORD_ERRORS: usize = 1000;
 
-/// `message.timestamp.type`.
+/// The value of a topic's `message.timestamp.type` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
+    /// Records keep the timestamps that the producer set.
     CreateTime,
+    /// Records get the broker's time when they are appended.
     LogAppendTime,
 }
 
-/// `compression.type` of a topic.
+/// The value of a topic's `compression.type` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicCompression {
-    /// `producer`: batches are kept as they came.
+    /// `producer`: batches keep the codec that the producer used.
     Producer,
-    /// Batches in any other codec are recompressed. `level` as in [`compression::compress`].
-    Codec { codec: Compression, level: Option<i32> },
+    /// A fixed codec. Batches that use a different codec are recompressed.
+    Codec {
+        /// The codec in which batches are stored.
+        codec: Compression,
+        /// The compression level, as in [`compression::compress`].
+        level: Option<i32>,
+    },
 }
 
-/// What a topic and a request allow.
+/// The topic settings and request properties that a produced batch is validated against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceRules {
-    /// Of the Produce request: zstd needs 7.
+    /// The version of the Produce request. zstd requires version 7 or later.
     pub request_version: i16,
-    /// `max.message.bytes`: of a whole batch, header included, as stored.
+    /// `max.message.bytes`: the maximum size of a batch including its header, both as received and after any
+    /// recompression.
     pub max_message_bytes: usize,
-    /// `segment.bytes`.
+    /// `segment.bytes`: a batch must fit in one segment.
     pub segment_bytes: usize,
-    /// Bytes the records of one batch may have decompressed. More is answered like a batch over `max.message.bytes`, upon which
-    /// clients split the batch.
+    /// The maximum decompressed size of a batch's records, in bytes. A larger batch is rejected with
+    /// `MESSAGE_TOO_LARGE`, which makes clients split it.
     pub max_decompressed_bytes: usize,
+    /// The topic's `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`.
+    /// `message.timestamp.before.max.ms`: how far a `CreateTime` timestamp may be behind the broker's clock.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`.
+    /// `message.timestamp.after.max.ms`: how far a `CreateTime` timestamp may be ahead of the broker's clock.
     pub timestamp_after_max_ms: i64,
-    /// `cleanup.policy` has `compact`: every record needs a key.
+    /// Whether `cleanup.policy` includes `compact`, in which case every record must have a key.
     pub compacted: bool,
+    /// The topic's `compression.type`.
     pub compression: TopicCompression,
 }
 
-/// Times `max.message.bytes` that a batch may have decompressed.
+/// The maximum decompressed size of a batch, as a multiple of `max.message.bytes`.
 const MAX_EXPANSION: usize = 32;
 
 impl ProduceRules {
-    /// For [`ProduceRules::max_decompressed_bytes`]: 32 times `max_message_bytes`, but no more than `most` unless
-    /// `max_message_bytes` itself is more.
-    pub fn decompressed_limit(max_message_bytes: usize, most: usize) -> usize {
-        max_message_bytes.saturating_mul(MAX_EXPANSION).min(most.max(max_message_bytes))
+    /// Computes [`ProduceRules::max_decompressed_bytes`]: 32 times `max_message_bytes`, limited to `cap`, but never
+    /// less than `max_message_bytes`.
+    pub fn decompressed_limit(max_message_bytes: usize, cap: usize) -> usize {
+        max_message_bytes.saturating_mul(MAX_EXPANSION).min(cap.max(max_message_bytes))
     }
 }
 
 impl Default for ProduceRules {
-    /// Kafka's defaults for a topic, and the newest request.
+    /// Returns Kafka's default topic settings, with no restriction from the request version.
     fn default() -> Self {
         const MAX_MESSAGE_BYTES: usize = 1_048_588;
         ProduceRules {
@@ -87,41 +105,51 @@ impl Default for ProduceRules {
     }
 }
 
-/// A batch that may be appended.
+/// A batch that passed validation and is ready to be appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Validated {
-    /// Base offset and leader epoch are the caller's to set: they lie outside the CRC, which is right.
+pub struct ValidatedBatch {
+    /// The header, with a correct CRC. The caller sets the base offset and the leader epoch, which the CRC does not
+    /// cover.
     pub header: BatchHeader,
-    /// The records as they are to be stored: a view of what came, unless recompressed.
+    /// The encoded records to store. This is a slice of the request unless the batch was recompressed.
     pub body: Bytes,
-    /// The `log_append_time_ms` of the response; -1 for `CreateTime`.
+    /// The `log_append_time_ms` for the Produce response, or -1 if the topic uses `CreateTime`.
     pub log_append_time_ms: i64,
 }
 
 const MAGIC_V2: i8 = 2;
-/// The first request version that may carry zstd (KIP-110).
+/// The first Produce version that allows zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
-/// The shortest length field a message of any format has.
+/// The smallest valid value of the length field in any record format version.
 const MIN_LENGTH: i32 = 14;
-/// Bytes up to and with the magic.
-const UP_TO_MAGIC: usize = 17;
+/// The number of bytes from the start of a batch through its magic byte.
+const MAGIC_END: usize = 17;
 const CODEC_BITS: i16 = 0x07;
 const TIMESTAMP_TYPE_BIT: i16 = 0x08;
-/// Codec, timestamp type, transactional, control: what a producer may set (control is refused by its own rule).
+/// The mask of the codec, timestamp type, transactional and control bits. A producer must not set any other attribute
+/// bit. The control bit is rejected by a separate check.
 const PRODUCER_BITS: i16 = 0x3f;
 const NO_TIMESTAMP: i64 = -1;
 
-/// Checks the bytes one partition was sent and makes them ready for the log. Reads each byte once for the CRC, then walks the
-/// records; copies only to recompress. `now_ms` is the wall clock.
-pub fn validate(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<Validated, InvalidBatch> {
-    let header = only_batch(records, rules)?;
-    check_as_a_whole(&header, records, rules)?;
+/// Validates the records that a Produce request sent to one partition, and prepares them for appending. `now_ms` is the
+/// wall clock time.
+///
+/// It makes one pass over the data for the CRC and one over the records. The data is copied only if it must be
+/// recompressed.
+///
+/// # Errors
+///
+/// Returns an [`InvalidBatch`] for the first check that fails. [`InvalidBatch::error_code`] gives the error code for
+/// the response.
+pub fn validate(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<ValidatedBatch, InvalidBatch> {
+    let header = parse_single_batch(records, rules)?;
+    check_header_and_crc(&header, records, rules)?;
     check_attributes(&header, rules)?;
     let body = records.slice(HEADER_LEN..);
     let codec = header.compression().ok_or(InvalidBatch::Codec(header.attributes & CODEC_BITS))?;
     let (mut stored, body) = match rules.compression {
         TopicCompression::Codec { codec: target, level } if target != codec => {
-            recompressed(header, codec, &body, (target, level), rules, now_ms)?
+            recompress(header, codec, &body, (target, level), rules, now_ms)?
         }
         _ => {
             let max_timestamp = check_records(&header, &body, rules, now_ms)?;
@@ -146,11 +174,11 @@ pub fn validate(records: &Bytes, rules: &ProduceRules, now_ms: i64) -> Result<Va
     if stored != header {
         stored.crc = batch::crc_of_parts(&stored.to_bytes(), &body);
     }
-    Ok(Validated { header: stored, body, log_append_time_ms })
+    Ok(ValidatedBatch { header: stored, body, log_append_time_ms })
 }
 
-/// The batch in the topic's codec, its records checked.
-fn recompressed(
+/// Decompresses the batch, validates its records, and compresses them with the topic's codec.
+fn recompress(
     mut header: BatchHeader,
     codec: Compression,
     body: &[u8],
@@ -177,14 +205,14 @@ fn limits(rules: &ProduceRules) -> Limits {
     Limits { max_output_bytes: rules.max_decompressed_bytes }
 }
 
-/// The framing: one batch of format v2 and nothing more.
-fn only_batch(records: &[u8], rules: &ProduceRules) -> Result<BatchHeader, InvalidBatch> {
-    let size = framed(records)?.ok_or(InvalidBatch::NoBatch)?;
-    let magic = records[UP_TO_MAGIC - 1] as i8;
+/// Verifies that `records` contains exactly one v2 batch, and returns its header.
+fn parse_single_batch(records: &[u8], rules: &ProduceRules) -> Result<BatchHeader, InvalidBatch> {
+    let size = first_batch_size(records)?.ok_or(InvalidBatch::NoBatch)?;
+    let magic = records[MAGIC_END - 1] as i8;
     if magic != MAGIC_V2 {
         return Err(InvalidBatch::OldMagic(magic));
     }
-    // A v2 batch too short for its header has no CRC that could be right.
+    // A v2 batch that is shorter than its header cannot have a valid CRC, so it is reported as corrupt.
     let header =
         BatchHeader::parse(&records[..size]).ok_or(InvalidBatch::ShortLength { length: size - LOG_OVERHEAD })?;
     if header.compression() == Some(Compression::Zstd) && rules.request_version < ZSTD_VERSION {
@@ -192,21 +220,21 @@ fn only_batch(records: &[u8], rules: &ProduceRules) -> Result<BatchHeader, Inval
     }
     match &records[size..] {
         [] => Ok(header),
-        rest => Err(match framed(rest)? {
+        rest => Err(match first_batch_size(rest)? {
             Some(_) => InvalidBatch::MoreThanOneBatch,
             None => InvalidBatch::Trailing { bytes: rest.len() },
         }),
     }
 }
 
-/// The size of the batch that `bytes` begin with; `None` when they end before it does.
-fn framed(bytes: &[u8]) -> Result<Option<usize>, InvalidBatch> {
+/// Returns the size of the batch at the start of `bytes`, or `None` if that batch is incomplete.
+fn first_batch_size(bytes: &[u8]) -> Result<Option<usize>, InvalidBatch> {
     let Some(length) = bytes.get(8..LOG_OVERHEAD) else { return Ok(None) };
     let length = i32::from_be_bytes([length[0], length[1], length[2], length[3]]);
     if length < MIN_LENGTH {
         return Err(InvalidBatch::Length(length));
     }
-    let Some(&magic) = bytes.get(UP_TO_MAGIC - 1) else { return Ok(None) };
+    let Some(&magic) = bytes.get(MAGIC_END - 1) else { return Ok(None) };
     let magic = magic as i8;
     if !(0..=MAGIC_V2).contains(&magic) {
         return Err(InvalidBatch::UnknownMagic(magic));
@@ -222,7 +250,7 @@ fn check_size(size: usize, rules: &ProduceRules) -> Result<(), InvalidBatch> {
     }
 }
 
-fn check_as_a_whole(header: &BatchHeader, records: &[u8], rules: &ProduceRules) -> Result<(), InvalidBatch> {
+fn check_header_and_crc(header: &BatchHeader, records: &[u8], rules: &ProduceRules) -> Result<(), InvalidBatch> {
     if header.base_offset != 0 {
         return Err(InvalidBatch::BaseOffset(header.base_offset));
     }
@@ -253,7 +281,7 @@ fn check_attributes(header: &BatchHeader, rules: &ProduceRules) -> Result<(), In
     if header.attributes & !PRODUCER_BITS != 0 {
         return Err(InvalidBatch::Attributes(header.attributes));
     }
-    // In a CreateTime topic the bit is cleared below, as Kafka does.
+    // For a `CreateTime` topic, `validate` clears this bit instead of rejecting the batch, as Kafka does.
     if header.is_log_append_time() && rules.timestamp_type == TimestampType::LogAppendTime {
         return Err(InvalidBatch::TimestampType);
     }
@@ -270,34 +298,34 @@ fn check_attributes(header: &BatchHeader, rules: &ProduceRules) -> Result<(), In
     Ok(())
 }
 
-/// Walks the records; gives the largest timestamp among them, -1 when none has one.
+/// Validates each record. Returns the largest record timestamp, or -1 if no record has a timestamp.
 fn check_records(header: &BatchHeader, body: &[u8], rules: &ProduceRules, now_ms: i64) -> Result<i64, InvalidBatch> {
-    let mut check = Check {
+    let mut validator = RecordValidator {
         rules,
         base_timestamp: header.base_timestamp,
         earliest: now_ms.saturating_sub(rules.timestamp_before_max_ms),
         latest: now_ms.saturating_add(rules.timestamp_after_max_ms),
         create_time: rules.timestamp_type == TimestampType::CreateTime,
-        next: 0,
+        next_index: 0,
         max_timestamp: NO_TIMESTAMP,
         gap: None,
-        rejected: Rejected::default(),
+        rejected: RejectedRecords::default(),
     };
-    records::walk(header, body, limits(rules), |record| check.visit(&record))?;
-    if let Some((index, delta)) = check.gap {
+    records::walk(header, body, limits(rules), |record| validator.visit(&record))?;
+    if let Some((index, delta)) = validator.gap {
         return Err(InvalidBatch::OffsetDelta { index, delta });
     }
-    check.rejected.into_result().map(|()| check.max_timestamp)
+    validator.rejected.into_result().map(|()| validator.max_timestamp)
 }
 
 #[derive(Default)]
-struct Rejected {
+struct RejectedRecords {
     errors: Vec<RecordError>,
     total: usize,
-    by_timestamp: bool,
+    has_invalid_timestamp: bool,
 }
 
-impl Rejected {
+impl RejectedRecords {
     #[cold]
     fn add(&mut self, batch_index: i32, message: impl FnOnce() -> String) {
         self.total += 1;
@@ -307,7 +335,7 @@ impl Rejected {
     }
 
     fn into_result(self) -> Result<(), InvalidBatch> {
-        match (self.total, self.by_timestamp) {
+        match (self.total, self.has_invalid_timestamp) {
             (0, _) => Ok(()),
             (total, true) => Err(InvalidBatch::Timestamps { total, errors: self.errors }),
             (total, false) => Err(InvalidBatch::Records { total, errors: self.errors }),
@@ -315,35 +343,35 @@ impl Rejected {
     }
 }
 
-struct Check<'r> {
+struct RecordValidator<'r> {
     rules: &'r ProduceRules,
     base_timestamp: i64,
-    /// The range of `CreateTime` timestamps, both ends allowed.
+    /// The inclusive bounds for `CreateTime` timestamps.
     earliest: i64,
     latest: i64,
     create_time: bool,
-    next: i32,
+    next_index: i32,
     max_timestamp: i64,
-    /// The first record whose offset delta is not its index, and that delta.
+    /// The index and offset delta of the first record whose offset delta differs from its index.
     gap: Option<(i32, i32)>,
-    rejected: Rejected,
+    rejected: RejectedRecords,
 }
 
-impl Check<'_> {
+impl RecordValidator<'_> {
     #[inline]
     fn visit(&mut self, record: &RecordMeta) -> ControlFlow<()> {
-        let index = self.next;
+        let index = self.next_index;
         if record.offset_delta != index {
             self.gap = Some((index, record.offset_delta));
             return ControlFlow::Break(());
         }
-        self.next += 1;
+        self.next_index += 1;
         let timestamp = self.base_timestamp.wrapping_add(record.timestamp_delta);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         if self.rules.compacted && record.key_len.is_none() {
             self.rejected.add(index, || "Compacted topic cannot accept message without key.".to_owned());
         } else if self.create_time && timestamp != NO_TIMESTAMP && !(self.earliest..=self.latest).contains(&timestamp) {
-            self.rejected.by_timestamp = true;
+            self.rejected.has_invalid_timestamp = true;
             let (earliest, latest) = (self.earliest, self.latest);
             self.rejected.add(index, || {
                 format!(

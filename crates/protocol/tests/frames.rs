@@ -1,4 +1,4 @@
-//! Which requests are taken, by how much they hold.
+//! Tests for request parsing: the field limit, invalid UTF-8 and memory retention.
 
 use bytes::Bytes;
 use chronik_protocol::StrBytes;
@@ -11,7 +11,7 @@ use chronik_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, 
 use chronik_protocol::request::{Request, encode};
 
 fn parse<R: Request>(request: &R, version: i16) -> Result<(RequestHeader, RequestBody), FrameError> {
-    let frame = encode(request, version, 1, "client").expect("a request");
+    let frame = encode(request, version, 1, "client").expect("the request should encode");
     match parse_request(frame.slice(4..)) {
         Ok(Frame::Request(request)) => Ok(*request),
         Ok(other) => panic!("{other:?}"),
@@ -24,56 +24,58 @@ fn name(name: String) -> TopicName {
 }
 
 #[test]
-fn a_fetch_of_a_hundred_thousand_topics_is_taken() {
+fn fetch_of_100_000_topics_is_accepted() {
     let topic =
         |n| FetchTopic::default().with_topic(name(format!("t{n}"))).with_partitions(vec![FetchPartition::default()]);
     let request = FetchRequest::default().with_topics((0..100_000).map(topic).collect());
-    let (_, body) = parse(&request, 12).expect("a request");
+    let (_, body) = parse(&request, 12).expect("the request should parse");
     assert_eq!(body, RequestBody::Fetch(request));
 }
 
 #[test]
-fn long_names_count_for_no_more_than_short_ones() {
+fn string_length_does_not_count_toward_the_field_limit() {
     let topic = |n| MetadataRequestTopic::default().with_name(Some(name(format!("{n:0>249}"))));
     let request = MetadataRequest::default().with_topics(Some((0..50_000).map(topic).collect()));
-    let (_, body) = parse(&request, 12).expect("a request");
+    let (_, body) = parse(&request, 12).expect("the request should parse");
     assert_eq!(body, RequestBody::Metadata(request));
 }
 
 #[test]
-fn a_request_that_would_take_many_times_its_size_is_refused() {
+fn request_with_too_many_fields_is_rejected() {
     let topics = vec![TopicProduceData::default(); 1_000_000];
-    let error = parse(&ProduceRequest::default().with_topic_data(topics), 9).expect_err("too many topics");
+    let error = parse(&ProduceRequest::default().with_topic_data(topics), 9)
+        .expect_err("a request with a million topics should exceed the field limit");
     assert!(error.to_string().contains("more than 1200000 fields"), "{error}");
 }
 
-/// A Metadata of version 0 by a client `c\xff`.
-fn ask_for(topics: &[&[u8]]) -> Result<Vec<String>, FrameError> {
+/// Parses a Metadata v0 request for `topics` from the client ID `c\xff`, and returns the decoded topic names.
+fn parse_topic_names(topics: &[&[u8]]) -> Result<Vec<String>, FrameError> {
     let mut frame = vec![0, 3, 0, 0, 0, 0, 0, 1, 0, 2, b'c', 0xff, 0, 0, 0, topics.len() as u8];
     for topic in topics {
         frame.extend_from_slice(&(topic.len() as u16).to_be_bytes());
         frame.extend_from_slice(topic);
     }
-    let Frame::Request(request) = parse_request(frame.into())? else { panic!("another frame") };
+    let Frame::Request(request) = parse_request(frame.into())? else { panic!("expected `Frame::Request`") };
     assert_eq!(request.0.client_id.as_deref(), Some("c\u{fffd}"));
-    let RequestBody::Metadata(metadata) = request.1 else { panic!("another request") };
+    let RequestBody::Metadata(metadata) = request.1 else { panic!("expected a Metadata request") };
     let names = metadata.topics.unwrap_or_default().into_iter().filter_map(|topic| topic.name);
     Ok(names.map(|name| name.to_string()).collect())
 }
 
 #[test]
-fn strings_that_are_not_utf8_are_taken_with_replacement_characters() {
-    assert_eq!(ask_for(&[b"caf\xe9", b"tea"]).expect("a request"), ["caf\u{fffd}", "tea"]);
-    // But not for many times the bytes that came.
+fn invalid_utf8_is_decoded_with_replacement_characters() {
+    assert_eq!(parse_topic_names(&[b"caf\xe9", b"tea"]).expect("the request should parse"), ["caf\u{fffd}", "tea"]);
+    // The total size of invalid strings is limited, because replacement can triple their size.
     let long = [0xff; 30_000].as_slice();
-    assert!(ask_for(&[long, long]).is_ok());
-    assert!(matches!(ask_for(&[long, long, long]), Err(FrameError::MalformedBody { .. })));
+    assert!(parse_topic_names(&[long, long]).is_ok());
+    assert!(matches!(parse_topic_names(&[long, long, long]), Err(FrameError::MalformedBody { .. })));
 }
 
 #[test]
-fn a_header_does_not_keep_its_frame() {
-    let frame = Bytes::from(encode(&MetadataRequest::default(), 12, 1, "client").expect("a request").to_vec());
-    let Ok(Frame::Request(request)) = parse_request(frame.slice(4..)) else { panic!("a request") };
+fn parsed_header_does_not_retain_the_frame_buffer() {
+    let frame =
+        Bytes::from(encode(&MetadataRequest::default(), 12, 1, "client").expect("the request should encode").to_vec());
+    let Ok(Frame::Request(request)) = parse_request(frame.slice(4..)) else { panic!("expected `Frame::Request`") };
     let (header, body) = *request;
     drop(body);
     assert_eq!(header.client_id.as_deref(), Some("client"));

@@ -1,4 +1,5 @@
-//! The messages that are written here rather than by the codec: as Apache Kafka 4.3.1 writes them, and as the codec does where it can.
+//! Tests for the messages that Chronik defines itself. The newest versions are compared with bytes from Apache Kafka
+//! 4.3.1, and older versions with the `kafka-protocol` crate.
 
 use std::fmt::Debug;
 
@@ -15,53 +16,59 @@ fn text(text: &'static str) -> StrBytes {
     StrBytes::from_static_str(text)
 }
 
-fn written(message: &impl Encodable, version: i16) -> Bytes {
+fn to_bytes(message: &impl Encodable, version: i16) -> Bytes {
     let mut bytes = BytesMut::new();
-    message.encode(&mut bytes, version).expect("it can be written");
-    assert_eq!(message.compute_size(version).expect("it can be written"), bytes.len());
+    message.encode(&mut bytes, version).expect("the message should encode");
+    assert_eq!(message.compute_size(version).expect("the message size should be computable"), bytes.len());
     bytes.freeze()
 }
 
-fn read<M: Decodable>(bytes: &Bytes, version: i16) -> M {
+fn from_bytes<M: Decodable>(bytes: &Bytes, version: i16) -> M {
     let mut rest = bytes.clone();
-    let message = M::decode(&mut rest, version).expect("it can be read");
-    assert!(rest.is_empty(), "{} bytes are left", rest.len());
+    let message = M::decode(&mut rest, version).expect("the message should decode");
+    assert!(rest.is_empty(), "{} bytes remain after decoding", rest.len());
     message
 }
 
-/// `pinned` is what Kafka's own classes write of this message, in hexadecimal.
-fn is_pinned<M: Encodable + Decodable + Debug + PartialEq>(message: M, version: i16, pinned: &str) {
-    let bytes = written(&message, version);
+/// Asserts that `message` encodes to `pinned`, the hexadecimal output of Kafka's own classes, that it round-trips, and
+/// that no truncated encoding decodes.
+fn assert_pinned<M: Encodable + Decodable + Debug + PartialEq>(message: M, version: i16, pinned: &str) {
+    let bytes = to_bytes(&message, version);
     assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), pinned);
-    assert_eq!(read::<M>(&bytes, version), message);
+    assert_eq!(from_bytes::<M>(&bytes, version), message);
     for end in 0..bytes.len() {
-        assert!(M::decode(&mut bytes.slice(..end), version).is_err(), "{end} of {} bytes are no message", bytes.len());
+        assert!(
+            M::decode(&mut bytes.slice(..end), version).is_err(),
+            "a message truncated to {end} of {} bytes must not decode",
+            bytes.len()
+        );
     }
 }
 
-/// Makes a message once of the codec's types and once of ours, in every version that the codec knows, and compares the bytes.
-macro_rules! is_as_the_codecs {
+/// Builds a message with both the `kafka-protocol` types and Chronik's types, in each of the given versions, and
+/// asserts that the encodings are equal.
+macro_rules! assert_matches_library {
     ($module:ident, $message:ident, $versions:expr, $make:expr) => {
         for version in $versions {
-            let codecs = {
+            let expected = {
                 use kafka_protocol::messages::$module::*;
                 let make: fn(i16) -> $message = $make;
-                written(&make(version), version)
+                to_bytes(&make(version), version)
             };
             use chronik_protocol::messages::$module::*;
             let make: fn(i16) -> $message = $make;
-            assert_eq!(written(&make(version), version), codecs, "version {version}");
-            assert_eq!(written(&read::<$message>(&codecs, version), version), codecs, "version {version}");
-            assert_eq!(written(&$message::default(), version), {
+            assert_eq!(to_bytes(&make(version), version), expected, "version {version}");
+            assert_eq!(to_bytes(&from_bytes::<$message>(&expected, version), version), expected, "version {version}");
+            assert_eq!(to_bytes(&$message::default(), version), {
                 use kafka_protocol::messages::$message;
-                written(&$message::default(), version)
+                to_bytes(&$message::default(), version)
             });
         }
     };
 }
 
 #[test]
-fn list_offsets() {
+fn list_offsets_v11_matches_kafka() {
     use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
     use chronik_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
     let partition =
@@ -72,7 +79,7 @@ fn list_offsets() {
         .with_isolation_level(1)
         .with_topics(vec![topic])
         .with_timeout_ms(1000);
-    is_pinned(request, 11, "ffffffff01020274020000000100000003fffffffffffffffa0000000003e800");
+    assert_pinned(request, 11, "ffffffff01020274020000000100000003fffffffffffffffa0000000003e800");
     let partition = ListOffsetsPartitionResponse::default()
         .with_partition_index(1)
         .with_error_code(3)
@@ -81,12 +88,12 @@ fn list_offsets() {
         .with_leader_epoch(3);
     let topic = ListOffsetsTopicResponse::default().with_name(text("t").into()).with_partitions(vec![partition]);
     let response = ListOffsetsResponse::default().with_throttle_time_ms(5).with_topics(vec![topic]);
-    is_pinned(response, 11, "00000005020274020000000100030000000000000009000000000000002a00000003000000");
+    assert_pinned(response, 11, "00000005020274020000000100030000000000000009000000000000002a00000003000000");
 }
 
 #[test]
-fn list_offsets_in_older_versions() {
-    is_as_the_codecs!(list_offsets_request, ListOffsetsRequest, 1..=10, |version| {
+fn list_offsets_older_versions_match_the_library() {
+    assert_matches_library!(list_offsets_request, ListOffsetsRequest, 1..=10, |version| {
         let partition = |index| {
             let partition = ListOffsetsPartition::default().with_partition_index(index).with_timestamp(-2);
             if version >= 4 { partition.with_current_leader_epoch(7) } else { partition }
@@ -99,7 +106,7 @@ fn list_offsets_in_older_versions() {
             .with_timeout_ms(if version >= 10 { 9 } else { 0 })
             .with_topics(vec![topic])
     });
-    is_as_the_codecs!(list_offsets_response, ListOffsetsResponse, 1..=10, |version| {
+    assert_matches_library!(list_offsets_response, ListOffsetsResponse, 1..=10, |version| {
         let partition = ListOffsetsPartitionResponse::default()
             .with_partition_index(1)
             .with_error_code(2)
@@ -112,7 +119,7 @@ fn list_offsets_in_older_versions() {
 }
 
 #[test]
-fn offset_commit() {
+fn offset_commit_v10_matches_kafka() {
     use chronik_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
     let partition = |index, offset, leader_epoch, metadata| {
         OffsetCommitRequestPartition::default()
@@ -132,12 +139,12 @@ fn offset_commit() {
     let pinned = "026700000007026d0269020102030405060708090a0b0c0d0e0f1003\
                   00000001000000000000002a000000030277000000000200000000\
                   0000002bffffffff00000000";
-    is_pinned(request, 10, pinned);
+    assert_pinned(request, 10, pinned);
 }
 
 #[test]
-fn offset_commit_in_older_versions() {
-    is_as_the_codecs!(offset_commit_request, OffsetCommitRequest, 2..=9, |version| {
+fn offset_commit_older_versions_match_the_library() {
+    assert_matches_library!(offset_commit_request, OffsetCommitRequest, 2..=9, |version| {
         let partition = |index, metadata| {
             OffsetCommitRequestPartition::default()
                 .with_partition_index(index)
@@ -158,7 +165,7 @@ fn offset_commit_in_older_versions() {
 }
 
 #[test]
-fn offset_fetch() {
+fn offset_fetch_v10_matches_kafka() {
     use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
     let topic = OffsetFetchRequestTopics::default().with_topic_id(TOPIC_ID).with_partition_indexes(vec![1, 2]);
     let some = OffsetFetchRequestGroup::default()
@@ -170,19 +177,19 @@ fn offset_fetch() {
     let request = OffsetFetchRequest::default().with_groups(vec![some, all]).with_require_stable(true);
     let pinned = "030267026d00000007020102030405060708090a0b0c0d0e0f10030000000100000002\
                   0000026800ffffffff00000100";
-    is_pinned(request, 10, pinned);
+    assert_pinned(request, 10, pinned);
 }
 
 #[test]
-fn offset_fetch_in_older_versions() {
-    is_as_the_codecs!(offset_fetch_request, OffsetFetchRequest, 1..=7, |version| {
+fn offset_fetch_older_versions_match_the_library() {
+    assert_matches_library!(offset_fetch_request, OffsetFetchRequest, 1..=7, |version| {
         let topic = OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes(vec![1, 2]);
         OffsetFetchRequest::default()
             .with_group_id(text("group").into())
             .with_topics((version < 2 || version % 2 == 0).then(|| vec![topic]))
             .with_require_stable(version >= 7)
     });
-    is_as_the_codecs!(offset_fetch_request, OffsetFetchRequest, 8..=9, |version| {
+    assert_matches_library!(offset_fetch_request, OffsetFetchRequest, 8..=9, |version| {
         let topic = OffsetFetchRequestTopics::default().with_name(text("t").into()).with_partition_indexes(vec![1, 2]);
         let group = OffsetFetchRequestGroup::default().with_group_id(text("group").into());
         let member = OffsetFetchRequestGroup::default()
@@ -195,15 +202,15 @@ fn offset_fetch_in_older_versions() {
 }
 
 #[test]
-fn describe_log_dirs() {
+fn describe_log_dirs_v5_matches_kafka() {
     use chronik_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
     use chronik_protocol::messages::describe_log_dirs_response::{
         DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
     };
     let topic = DescribableLogDirTopic::default().with_topic(text("t").into()).with_partitions(vec![1, 2]);
     let request = DescribeLogDirsRequest::default();
-    is_pinned(request.clone().with_topics(Some(vec![topic])), 5, "0202740300000001000000020000");
-    is_pinned(request.with_topics(None), 5, "0000");
+    assert_pinned(request.clone().with_topics(Some(vec![topic])), 5, "0202740300000001000000020000");
+    assert_pinned(request.with_topics(None), 5, "0000");
     let partition = DescribeLogDirsPartition::default()
         .with_partition_index(1)
         .with_partition_size(42)
@@ -219,16 +226,16 @@ fn describe_log_dirs() {
     let response = DescribeLogDirsResponse::default().with_throttle_time_ms(5).with_results(vec![result]);
     let pinned = "000000050000020000032f640202740200000001000000000000002a0000000000000002010000\
                   00000000000000640000000000000032010000";
-    is_pinned(response, 5, pinned);
+    assert_pinned(response, 5, pinned);
 }
 
 #[test]
-fn describe_log_dirs_in_older_versions() {
-    is_as_the_codecs!(describe_log_dirs_request, DescribeLogDirsRequest, 1..=4, |version| {
+fn describe_log_dirs_older_versions_match_the_library() {
+    assert_matches_library!(describe_log_dirs_request, DescribeLogDirsRequest, 1..=4, |version| {
         let topic = DescribableLogDirTopic::default().with_topic(text("t").into()).with_partitions(vec![1, 2]);
         DescribeLogDirsRequest::default().with_topics((version % 2 == 0).then(|| vec![topic]))
     });
-    is_as_the_codecs!(describe_log_dirs_response, DescribeLogDirsResponse, 1..=4, |version| {
+    assert_matches_library!(describe_log_dirs_response, DescribeLogDirsResponse, 1..=4, |version| {
         let partition = DescribeLogDirsPartition::default()
             .with_partition_index(1)
             .with_partition_size(2)
@@ -249,19 +256,21 @@ fn describe_log_dirs_in_older_versions() {
 }
 
 #[test]
-fn what_is_no_message_is_refused() {
-    let refused = |bytes: &'static [u8], version| {
-        OffsetCommitRequest::decode(&mut Bytes::from_static(bytes), version).expect_err("no message").to_string()
+fn malformed_messages_are_rejected() {
+    let decode_error = |bytes: &'static [u8], version| {
+        OffsetCommitRequest::decode(&mut Bytes::from_static(bytes), version)
+            .expect_err("decoding should fail")
+            .to_string()
     };
-    assert_eq!(refused(b"", 11), "specified version 11 not supported by OffsetCommitRequest");
-    assert_eq!(refused(&[0], 10), "unexpected negative string length: -1");
-    assert_eq!(refused(&[0xff, 0xfe], 2), "unexpected negative string length: -2");
-    assert_eq!(refused(&[0x82, 0x80, 0x02], 10), "string length too long (32769 bytes, max 32767)");
-    assert_eq!(refused(&[0xff; 6], 10), "varint is too long");
-    assert!(refused(&[2, 0xff], 10).starts_with("invalid UTF-8"));
-    // Four billion topics are announced and none comes: that takes no memory.
+    assert_eq!(decode_error(b"", 11), "specified version 11 not supported by OffsetCommitRequest");
+    assert_eq!(decode_error(&[0], 10), "unexpected negative string length: -1");
+    assert_eq!(decode_error(&[0xff, 0xfe], 2), "unexpected negative string length: -2");
+    assert_eq!(decode_error(&[0x82, 0x80, 0x02], 10), "string length too long (32769 bytes, max 32767)");
+    assert_eq!(decode_error(&[0xff; 6], 10), "varint is too long");
+    assert!(decode_error(&[2, 0xff], 10).starts_with("invalid UTF-8"));
+    // The array declares four billion topics but contains none. The decoder must not allocate memory for them.
     assert_eq!(
-        refused(&[1, 0, 0, 0, 0, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f], 10),
+        decode_error(&[1, 0, 0, 0, 0, 1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f], 10),
         "not enough bytes remaining in buffer"
     );
     let long = OffsetCommitRequest::default().with_member_id(StrBytes::from_string("x".repeat(32_768)));

@@ -1,4 +1,4 @@
-//! Records out of batches: the pinned ones, random ones, malformed ones.
+//! Tests for reading records from pinned, random and malformed batches.
 
 mod records_support;
 
@@ -9,8 +9,8 @@ use chronik_protocol::batch::{BatchHeader, Compression, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::records::{self, Limits, Record, RecordFault, RecordHeader, RecordMeta, RecordsError};
 use kafka_protocol::protocol::StrBytes;
-use kafka_protocol::records as other;
-use records_support::{CODECS, Numbers, batch_of, long_value, read, vector};
+use kafka_protocol::records as reference;
+use records_support::{CODECS, Rng, batch_of, long_value, read, vector};
 
 const LIMITS: Limits = Limits { max_output_bytes: 4 << 20 };
 
@@ -28,8 +28,8 @@ fn small() -> Vec<Record> {
     vec![first, record(1, 1005, None, Some(b"")), record(2, 999, Some(b""), None)]
 }
 
-fn shapes(batch: &Bytes) -> Result<Vec<RecordMeta>, RecordsError> {
-    let header = BatchHeader::parse(batch).expect("a whole header");
+fn walk_metadata(batch: &Bytes) -> Result<Vec<RecordMeta>, RecordsError> {
+    let header = BatchHeader::parse(batch).expect("the batch header should be complete");
     let mut seen = Vec::new();
     records::walk(&header, &batch[HEADER_LEN..], LIMITS, |meta| {
         seen.push(meta);
@@ -38,8 +38,8 @@ fn shapes(batch: &Bytes) -> Result<Vec<RecordMeta>, RecordsError> {
     Ok(seen)
 }
 
-/// What `walk` ought to have said of `records`.
-fn shape_of(record: &Record, header: &BatchHeader) -> RecordMeta {
+/// Returns the metadata that `walk` is expected to report for `record`.
+fn expected_metadata(record: &Record, header: &BatchHeader) -> RecordMeta {
     RecordMeta {
         offset_delta: (record.offset - header.base_offset) as i32,
         timestamp_delta: record.timestamp - header.base_timestamp,
@@ -51,7 +51,7 @@ fn shape_of(record: &Record, header: &BatchHeader) -> RecordMeta {
 }
 
 #[test]
-fn batches_of_apache_kafka_are_read() {
+fn batches_written_by_apache_kafka_are_decoded() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         assert_eq!(read(&vector(&format!("small.{codec}")), LIMITS), Ok(small()), "{codec}");
     }
@@ -59,21 +59,21 @@ fn batches_of_apache_kafka_are_read() {
         let batch = vector(&format!("big.{codec}"));
         let expected = vec![record(0, 77, None, Some(&long_value())), record(1, 78, Some(b"t"), Some(b"tail"))];
         assert_eq!(read(&batch, LIMITS), Ok(expected.clone()), "{codec}");
-        let header = BatchHeader::parse(&batch).expect("a whole header");
-        let expected: Vec<_> = expected.iter().map(|r| shape_of(r, &header)).collect();
-        assert_eq!(shapes(&batch), Ok(expected), "{codec}");
+        let header = BatchHeader::parse(&batch).expect("the batch header should be complete");
+        let expected: Vec<_> = expected.iter().map(|r| expected_metadata(r, &header)).collect();
+        assert_eq!(walk_metadata(&batch), Ok(expected), "{codec}");
     }
 }
 
 #[test]
-fn append_time_is_every_records_time_and_offsets_count_from_the_base() {
-    let records = read(&vector("append-time.transactional"), LIMITS).expect("sound");
+fn records_use_the_batch_append_time_and_base_offset() {
+    let records = read(&vector("append-time.transactional"), LIMITS).expect("the records should be readable");
     let seen: Vec<_> = records.iter().map(|r| (r.offset, r.timestamp)).collect();
     assert_eq!(seen, [(500, 123_456_789), (501, 123_456_789), (502, 123_456_789)]);
 }
 
 #[test]
-fn the_builder_writes_apache_kafkas_bytes() {
+fn builder_output_matches_apache_kafka() {
     assert_eq!(records_support::small_batch(Compression::None), vector("small.none"));
 
     let mut builder = BatchBuilder::new()
@@ -83,32 +83,35 @@ fn the_builder_writes_apache_kafkas_bytes() {
         .transactional()
         .log_append_time(123_456_789);
     for r in small() {
-        let headers: Vec<_> =
-            r.headers.iter().map(|h| (std::str::from_utf8(&h.key).expect("ascii"), h.value.as_deref())).collect();
+        let headers: Vec<_> = r
+            .headers
+            .iter()
+            .map(|h| (std::str::from_utf8(&h.key).expect("header keys should be UTF-8"), h.value.as_deref()))
+            .collect();
         builder.push(r.timestamp, r.key.as_deref(), r.value.as_deref(), &headers);
     }
-    assert_eq!(builder.build().expect("small"), vector("append-time.transactional"));
+    assert_eq!(builder.build().expect("the batch should build"), vector("append-time.transactional"));
 
     let mut marker = BatchBuilder::new().base_offset(42).leader_epoch(5).producer(9, 1, -1).transactional().control();
     marker.push(1234, Some(&[0, 0, 0, 1]), Some(&[0, 0, 0, 0, 0, 3]), &[]);
-    assert_eq!(marker.build().expect("small"), vector("marker.commit"));
+    assert_eq!(marker.build().expect("the batch should build"), vector("marker.commit"));
 }
 
-fn random_records(numbers: &mut Numbers) -> Vec<Record> {
+fn random_records(rng: &mut Rng) -> Vec<Record> {
     let mut offset = 0;
-    (0..1 + numbers.below(40))
+    (0..1 + rng.below(40))
         .map(|i| {
-            let field = |numbers: &mut Numbers| -> Option<Bytes> {
-                let longest = if numbers.below(200) == 0 { 100_000 } else { 200 };
-                let len = numbers.below(longest);
-                (numbers.below(5) > 0).then(|| numbers.bytes(len).into())
+            let field = |rng: &mut Rng| -> Option<Bytes> {
+                let longest = if rng.below(200) == 0 { 100_000 } else { 200 };
+                let len = rng.below(longest);
+                (rng.below(5) > 0).then(|| rng.bytes(len).into())
             };
-            offset += if i == 0 { 0 } else { 1 + numbers.below(3) as i64 };
-            let headers = (0..numbers.below(4))
-                .map(|h| RecordHeader { key: format!("h{}", h / 2).into(), value: field(numbers) })
+            offset += if i == 0 { 0 } else { 1 + rng.below(3) as i64 };
+            let headers = (0..rng.below(4))
+                .map(|h| RecordHeader { key: format!("h{}", h / 2).into(), value: field(rng) })
                 .collect();
-            let timestamp = 1_700_000_000_000 + numbers.below(1 << 30) as i64 - (1 << 29);
-            let (key, value) = (field(numbers), field(numbers));
+            let timestamp = 1_700_000_000_000 + rng.below(1 << 30) as i64 - (1 << 29);
+            let (key, value) = (field(rng), field(rng));
             Record { offset, timestamp, attributes: 0, key, value, headers }
         })
         .collect()
@@ -117,41 +120,44 @@ fn random_records(numbers: &mut Numbers) -> Vec<Record> {
 fn build(records: &[Record], codec: Compression) -> Bytes {
     let mut builder = BatchBuilder::new().compression(codec, None);
     for r in records {
-        let headers: Vec<_> =
-            r.headers.iter().map(|h| (std::str::from_utf8(&h.key).expect("ascii"), h.value.as_deref())).collect();
+        let headers: Vec<_> = r
+            .headers
+            .iter()
+            .map(|h| (std::str::from_utf8(&h.key).expect("header keys should be UTF-8"), h.value.as_deref()))
+            .collect();
         builder.push_at(r.offset as i32, r.timestamp, r.key.as_deref(), r.value.as_deref(), &headers);
     }
-    builder.build().expect("small")
+    builder.build().expect("the batch should build")
 }
 
 #[test]
-fn what_is_built_is_read() {
-    let mut numbers = Numbers(11);
+fn random_batches_round_trip() {
+    let mut rng = Rng(11);
     for _ in 0..300 {
-        let records = random_records(&mut numbers);
+        let records = random_records(&mut rng);
         for codec in CODECS {
             let batch = build(&records, codec);
-            let header = BatchHeader::parse(&batch).expect("a whole header");
+            let header = BatchHeader::parse(&batch).expect("the batch header should be complete");
             assert_eq!(header.size(), Some(batch.len()));
             assert_eq!(header.crc, chronik_protocol::batch::crc_of(&batch));
-            assert_eq!(header.last_offset(), records.last().expect("some").offset);
+            assert_eq!(header.last_offset(), records.last().expect("there should be at least one record").offset);
             assert_eq!(Some(header.max_timestamp), records.iter().map(|r| r.timestamp).max());
             assert_eq!(read(&batch, LIMITS), Ok(records.clone()), "{codec:?}");
-            let expected: Vec<_> = records.iter().map(|r| shape_of(r, &header)).collect();
-            assert_eq!(shapes(&batch), Ok(expected), "{codec:?}");
+            let expected: Vec<_> = records.iter().map(|r| expected_metadata(r, &header)).collect();
+            assert_eq!(walk_metadata(&batch), Ok(expected), "{codec:?}");
         }
     }
 }
 
-fn to_other(record: &Record) -> other::Record {
-    other::Record {
+fn to_library_record(record: &Record) -> reference::Record {
+    reference::Record {
         transactional: false,
         control: false,
         delete_horizon_ms: None,
         partition_leader_epoch: -1,
         producer_id: -1,
         producer_epoch: -1,
-        timestamp_type: other::TimestampType::Creation,
+        timestamp_type: reference::TimestampType::Creation,
         offset: record.offset,
         sequence: -1,
         timestamp: record.timestamp,
@@ -160,12 +166,12 @@ fn to_other(record: &Record) -> other::Record {
         headers: record
             .headers
             .iter()
-            .map(|h| (StrBytes::from_utf8(h.key.clone()).expect("ascii"), h.value.clone()))
+            .map(|h| (StrBytes::from_utf8(h.key.clone()).expect("header keys should be UTF-8"), h.value.clone()))
             .collect(),
     }
 }
 
-fn from_other(record: other::Record) -> Record {
+fn from_library_record(record: reference::Record) -> Record {
     Record {
         offset: record.offset,
         timestamp: record.timestamp,
@@ -176,32 +182,33 @@ fn from_other(record: other::Record) -> Record {
     }
 }
 
-/// The codec crate has its own writer and reader of batches, by another author.
+/// The `kafka-protocol` crate has an independent implementation of the record batch format.
 #[test]
-fn another_writer_and_reader_agree() {
-    let mut numbers = Numbers(12);
-    let options = other::RecordEncodeOptions { version: 2, compression: other::Compression::None };
+fn batches_interoperate_with_the_kafka_protocol_crate() {
+    let mut rng = Rng(12);
+    let options = reference::RecordEncodeOptions { version: 2, compression: reference::Compression::None };
     for _ in 0..300 {
-        let mut records = random_records(&mut numbers);
-        // Dense, for the other encoder starts a new batch at a gap.
+        let mut records = random_records(&mut rng);
+        // The offsets must be consecutive, because the library's encoder starts a new batch at a gap.
         records.iter_mut().enumerate().for_each(|(i, r)| r.offset = i as i64);
-        let theirs: Vec<_> = records.iter().map(to_other).collect();
+        let library_records: Vec<_> = records.iter().map(to_library_record).collect();
         let mut encoded = BytesMut::new();
-        other::RecordBatchEncoder::encode(&mut encoded, theirs.iter(), &options).expect("encodes");
+        reference::RecordBatchEncoder::encode(&mut encoded, library_records.iter(), &options)
+            .expect("the library should encode the records");
         assert_eq!(read(&encoded.freeze(), LIMITS), Ok(records.clone()));
 
         let mut ours = build(&records, Compression::None);
-        let decoded = other::RecordBatchDecoder::decode(&mut ours).expect("decodes");
-        assert_eq!(decoded.records.into_iter().map(from_other).collect::<Vec<_>>(), records);
+        let decoded = reference::RecordBatchDecoder::decode(&mut ours).expect("the library should decode the batch");
+        assert_eq!(decoded.records.into_iter().map(from_library_record).collect::<Vec<_>>(), records);
     }
 }
 
 #[test]
-fn a_visitor_may_stop() {
+fn visitor_can_stop_the_walk_early() {
     let mut batch = vector("small.gzip").to_vec();
     for codec in ["none", "zstd"] {
         let whole = vector(&format!("small.{codec}"));
-        let header = BatchHeader::parse(&whole).expect("a whole header");
+        let header = BatchHeader::parse(&whole).expect("the batch header should be complete");
         let mut seen = 0;
         let result = records::walk(&header, &whole[HEADER_LEN..], LIMITS, |_| {
             seen += 1;
@@ -210,17 +217,17 @@ fn a_visitor_may_stop() {
         assert_eq!((result, seen), (Ok(()), 2));
     }
     batch.truncate(HEADER_LEN);
-    let header = BatchHeader::parse(&batch).expect("a whole header");
+    let header = BatchHeader::parse(&batch).expect("the batch header should be complete");
     assert!(records::walk(&header, &batch[HEADER_LEN..], LIMITS, |_| ControlFlow::Continue(())).is_err());
 }
 
-/// A record of the fields given, its length put before them.
+/// Returns the encoded record `fields` with a length prefix.
 fn framed(fields: &[u8]) -> Vec<u8> {
     [&[(fields.len() as u8) << 1][..], fields].concat()
 }
 
 #[test]
-fn each_malformed_record_is_refused_for_its_own_fault() {
+fn each_malformed_record_reports_its_specific_error() {
     use RecordFault::*;
     const GOOD: [u8; 6] = [0, 0, 0, 1, 1, 0];
     let malformed = |fault| RecordsError::Malformed { index: 0, fault };
@@ -229,11 +236,11 @@ fn each_malformed_record_is_refused_for_its_own_fault() {
         ("overlong length", vec![0x80, 0x80, 0x80, 0x80, 0x80, 0], malformed(Varint)),
         ("length of 33 bits", vec![0xff, 0xff, 0xff, 0xff, 0x10], malformed(Varint)),
         ("length past the batch", vec![20, 0, 0, 0, 1, 1, 0], RecordsError::Truncated { index: 0, count: 1 }),
-        ("nothing", vec![], RecordsError::Truncated { index: 0, count: 1 }),
-        ("half a length", vec![0x80], RecordsError::Truncated { index: 0, count: 1 }),
+        ("empty body", vec![], RecordsError::Truncated { index: 0, count: 1 }),
+        ("truncated length", vec![0x80], RecordsError::Truncated { index: 0, count: 1 }),
         ("no fields", framed(&[]), malformed(FieldPastEnd)),
         ("headers missing", framed(&GOOD[..5]), malformed(FieldPastEnd)),
-        ("left over", framed(&[0, 0, 0, 1, 1, 0, 0]), malformed(LeftOver)),
+        ("bytes after the last field", framed(&[0, 0, 0, 1, 1, 0, 0]), malformed(TrailingBytes)),
         (
             "overlong timestamp",
             framed(&[0, 255, 255, 255, 255, 255, 255, 255, 255, 255, 2, 0, 1, 1, 0]),
@@ -254,39 +261,44 @@ fn each_malformed_record_is_refused_for_its_own_fault() {
         ("trailing byte", [framed(&GOOD), vec![0]].concat(), RecordsError::Trailing { count: 1 }),
     ];
     for codec in CODECS {
-        for (what, body, expected) in &cases {
-            let packed = chronik_protocol::compression::compress(codec, None, body);
-            let batch = batch_of(codec, 1, &packed);
-            assert_eq!(shapes(&batch).as_ref(), Err(expected), "{what} in {codec:?}");
-            assert_eq!(read(&batch, LIMITS).as_ref(), Err(expected), "{what} in {codec:?}");
+        for (case, body, expected) in &cases {
+            let compressed_body = chronik_protocol::compression::compress(codec, None, body);
+            let batch = batch_of(codec, 1, &compressed_body);
+            assert_eq!(walk_metadata(&batch).as_ref(), Err(expected), "{case} in {codec:?}");
+            assert_eq!(read(&batch, LIMITS).as_ref(), Err(expected), "{case} in {codec:?}");
         }
     }
-    assert!(shapes(&batch_of(Compression::None, 1, &framed(&GOOD))).is_ok());
+    assert!(walk_metadata(&batch_of(Compression::None, 1, &framed(&GOOD))).is_ok());
 }
 
 #[test]
-fn a_record_that_claims_2_gib_is_refused() {
+fn record_declaring_2_gib_is_rejected() {
     let body = [0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 1, 1, 0];
-    assert_eq!(shapes(&batch_of(Compression::None, 1, &body)), Err(RecordsError::Truncated { index: 0, count: 1 }));
-    // Off a stream its end is not in sight, but the fields are.
-    let packed = chronik_protocol::compression::compress(Compression::Zstd, None, &body);
     assert_eq!(
-        shapes(&batch_of(Compression::Zstd, 1, &packed)),
-        Err(RecordsError::Malformed { index: 0, fault: RecordFault::LeftOver })
+        walk_metadata(&batch_of(Compression::None, 1, &body)),
+        Err(RecordsError::Truncated { index: 0, count: 1 })
+    );
+    // The streaming parser does not know how much data remains, so it reports that the fields end before the declared
+    // length.
+    let compressed_body = chronik_protocol::compression::compress(Compression::Zstd, None, &body);
+    assert_eq!(
+        walk_metadata(&batch_of(Compression::Zstd, 1, &compressed_body)),
+        Err(RecordsError::Malformed { index: 0, fault: RecordFault::TrailingBytes })
     );
 }
 
-/// A record longer than the window of a compressed walk is read another way; its faults are the same.
+/// A compressed record that is larger than the streaming buffer uses a separate code path, which must report the same
+/// errors.
 #[test]
-fn long_malformed_records_are_refused() {
+fn large_malformed_records_are_rejected() {
     let value = vec![7; 200_000];
     let mut builder = BatchBuilder::new();
     builder.push(1000, Some(b"key"), Some(&value), &[("a", Some(&value)), ("b", None)]);
-    let good = builder.build().expect("small").slice(HEADER_LEN..);
+    let good = builder.build().expect("the batch should build").slice(HEADER_LEN..);
     let fault = |body: &[u8]| {
-        let packed = chronik_protocol::compression::compress(Compression::Zstd, None, body);
-        let compressed = shapes(&batch_of(Compression::Zstd, 1, &packed));
-        assert_eq!(compressed, shapes(&batch_of(Compression::None, 1, body)));
+        let compressed_body = chronik_protocol::compression::compress(Compression::Zstd, None, body);
+        let compressed = walk_metadata(&batch_of(Compression::Zstd, 1, &compressed_body));
+        assert_eq!(compressed, walk_metadata(&batch_of(Compression::None, 1, body)));
         compressed
     };
     assert!(fault(&good).is_ok());
@@ -298,5 +310,5 @@ fn long_malformed_records_are_refused() {
     let mut long = good.to_vec();
     long[0] += 2;
     long.push(0);
-    assert_eq!(fault(&long), Err(RecordsError::Malformed { index: 0, fault: RecordFault::LeftOver }));
+    assert_eq!(fault(&long), Err(RecordsError::Malformed { index: 0, fault: RecordFault::TrailingBytes }));
 }

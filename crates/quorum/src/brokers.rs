@@ -1,4 +1,4 @@
-//! Says which brokers the controller fences, which serve again, and which are replaced.
+//! Logs and counts the controller's decisions to fence, unfence and replace brokers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,9 +8,11 @@ use chronik_protocol::types::BrokerId;
 
 use crate::metrics::QuorumMetrics;
 
-/// `records` are what follows from the time, and `image` is what was committed before. `silence_ms` knows how long a broker
-/// has been silent, where that is why it is fenced.
-pub(crate) fn tell(
+/// Logs the broker state changes in `records`, the output of a controller tick, and updates the metrics.
+///
+/// `image` is the committed metadata before those records. `silence_ms` returns the time since a broker's last
+/// heartbeat if missed heartbeats are the reason for fencing it.
+pub(crate) fn report_changes(
     records: &[Record],
     image: &Image,
     silence_ms: impl Fn(BrokerId) -> Option<u64>,
@@ -20,27 +22,32 @@ pub(crate) fn tell(
     for record in records {
         let broker = match record {
             Record::RegisterBroker(broker) => broker,
-            // Time takes replicas away from nobody but those who stay away.
+            // A tick only removes replicas from brokers that have been offline for too long.
             Record::PartitionChange(change) => {
                 let removing = change.removing.iter().flat_map(|removing| &removing.ids);
-                let is_away = |node: &&BrokerId| image.broker(**node).is_some_and(|broker| broker.fenced);
-                removing.filter(is_away).for_each(|node| *replaced.entry(*node).or_default() += 1);
+                let is_fenced = |node: &&BrokerId| image.broker(**node).is_some_and(|broker| broker.fenced);
+                removing.filter(is_fenced).for_each(|node| *replaced.entry(*node).or_default() += 1);
                 continue;
             }
             _ => continue,
         };
         let node = broker.broker_id;
         match silence_ms(node) {
-            _ if !broker.fenced => tracing::info!(node, "the broker serves"),
-            None => tracing::info!(node, "the broker is fenced: its process ends, or its disk takes nothing"),
+            _ if !broker.fenced => tracing::info!(node, "broker unfenced"),
+            None => tracing::info!(node, "broker fenced because it is shutting down or its disk cannot accept writes"),
             Some(ms) => {
-                tracing::warn!(node, "the broker is fenced: no heartbeat for {ms} ms");
-                metrics.silent_brokers.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(node, "broker fenced: no heartbeat for {ms} ms");
+                metrics.timed_out_brokers.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
     for (node, partitions) in replaced {
-        tracing::warn!(node, partitions, "the broker stays away: others are to hold what it holds");
+        tracing::warn!(
+            node,
+            partitions,
+            "broker has been offline longer than broker.replacement.timeout.ms; reassigning its replicas to other \
+             brokers"
+        );
         metrics.replaced_replicas.fetch_add(partitions, Ordering::Relaxed);
     }
 }

@@ -1,5 +1,7 @@
-//! The controller's task. While this node leads the metadata log there is a controller, made for that epoch and gone
-//! with it; at other times requests are told to go elsewhere, or that the log has failed.
+//! The controller task.
+//!
+//! While this node leads the metadata log, the task runs an active controller that lasts for that one epoch. At other
+//! times it forwards requests to the active controller, queues them during an election, or rejects them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,18 +15,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::StartError;
-use crate::forward::{self, Asked, Forward};
-use crate::handle::{Asker, ControllerHandle, ControllerOptions, Heartbeat, Message, SubmitError};
-use crate::log::{Leader, MetadataLog};
-use crate::term::{PAUSE, Term};
+use crate::forward::{self, Forward, ForwardedRequest};
+use crate::handle::{ControllerHandle, ControllerMessage, ControllerOptions, Heartbeat, RequestOrigin, SubmitError};
+use crate::log::{LeaderInfo, MetadataLog};
+use crate::term::{ActiveController, PROPOSAL_RETRY_BACKOFF};
 
-/// Heartbeats that may wait. A broker sends one at a time.
-const MAX_HEARTBEATS: usize = 1024;
-/// How long requests wait for an election, which takes half of it at the very most where the others can be reached.
-const ELECTION: Duration = Duration::from_secs(5);
+/// The capacity of the heartbeat queue. Each broker has at most one heartbeat in flight.
+const MAX_QUEUED_HEARTBEATS: usize = 1024;
+/// The maximum time for which requests are queued during an election. An election takes at most half this long if the
+/// voters are reachable.
+const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts the controller of a metadata log on the control plane. The receiver is told how the first leadership of this
-/// node began; `activate` says which node it is.
+/// Spawns the controller task for `log` on the control plane thread. `activate` identifies this node.
+///
+/// The returned receiver yields the result of this node's first attempt to become the active controller.
 pub fn run_controller(
     env: &Env,
     log: Arc<dyn MetadataLog>,
@@ -34,38 +38,47 @@ pub fn run_controller(
 ) -> (ControllerHandle, oneshot::Receiver<Result<(), StartError>>) {
     let limit = options.queue_limit.max(1);
     let (messages, inbox) = mpsc::channel(limit);
-    let inbox = Inbox { messages: inbox, held: VecDeque::new(), released: VecDeque::new(), limit };
-    let (beats, heartbeats) = mpsc::channel(MAX_HEARTBEATS);
-    let (began, first) = oneshot::channel();
+    let inbox = Inbox { messages: inbox, deferred: VecDeque::new(), released: VecDeque::new(), limit };
+    let (heartbeat_sender, heartbeats) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
+    let (activation_sender, first_activation) = oneshot::channel();
     let leader = log.subscribe_leader();
-    let (env, log_of_loop) = (env.clone(), Arc::clone(&log));
+    let (env, loop_log) = (env.clone(), Arc::clone(&log));
     let tasks = Arc::clone(&env.tasks);
-    let controller =
-        Loop { env, log: log_of_loop, leader, activate, options, inbox, heartbeats, forward, began: Some(began) };
+    let controller = ControllerLoop {
+        env,
+        log: loop_log,
+        leader,
+        activate,
+        options,
+        inbox,
+        heartbeats,
+        forward,
+        first_activation: Some(activation_sender),
+    };
     tasks.spawn_control(Box::pin(controller.run()));
-    (ControllerHandle::new(messages, beats, log), first)
+    (ControllerHandle::new(messages, heartbeat_sender, log), first_activation)
 }
 
-/// Why a controller ended, or the time without one.
-enum Ended {
-    /// Another node leads, or this one does now, or may try once more.
-    LookAgain,
-    /// The node stops; somebody may wait for that.
+/// The reason that the task left its active or standby state.
+enum StateExit {
+    /// Leadership has changed, or it is time to retry a failed activation.
+    RecheckLeader,
+    /// The node is shutting down. The sender, if any, is notified when the shutdown is complete.
     Stopping(Option<oneshot::Sender<()>>),
 }
 
-/// What is to be decided, in order. During an election some of it is held.
+/// The controller's request queue. Requests that arrive during an election are deferred without losing their order.
 struct Inbox {
-    messages: mpsc::Receiver<Message>,
-    held: VecDeque<Message>,
-    /// Those that were held, and come before all others.
-    released: VecDeque<Message>,
+    messages: mpsc::Receiver<ControllerMessage>,
+    deferred: VecDeque<ControllerMessage>,
+    /// Previously deferred messages, which are delivered before any new ones.
+    released: VecDeque<ControllerMessage>,
     limit: usize,
 }
 
 impl Inbox {
-    /// Cancel safe.
-    async fn recv(&mut self) -> Option<Message> {
+    /// Returns the next message, or `None` if all senders have been dropped. This method is cancel safe.
+    async fn recv(&mut self) -> Option<ControllerMessage> {
         match self.released.pop_front() {
             Some(message) => Some(message),
             None => self.messages.recv().await,
@@ -76,181 +89,184 @@ impl Inbox {
         self.released.is_empty() && self.messages.is_empty()
     }
 
-    fn has_room(&self) -> bool {
-        self.held.len() < self.limit
+    fn can_defer(&self) -> bool {
+        self.deferred.len() < self.limit
     }
 
-    fn hold(&mut self, message: Message) {
-        self.held.push_back(message);
+    fn defer(&mut self, message: ControllerMessage) {
+        self.deferred.push_back(message);
     }
 
     fn release(&mut self) {
-        self.held.append(&mut self.released);
-        std::mem::swap(&mut self.held, &mut self.released);
+        self.deferred.append(&mut self.released);
+        std::mem::swap(&mut self.deferred, &mut self.released);
     }
 
-    /// Takes no more. What is there already.
-    fn close(&mut self) -> impl Iterator<Item = Message> {
+    /// Closes the queue and returns the messages that remain in it.
+    fn close(&mut self) -> impl Iterator<Item = ControllerMessage> {
         self.messages.close();
         self.release();
         self.released.drain(..).chain(std::iter::from_fn(|| self.messages.try_recv().ok()))
     }
 }
 
-struct Loop {
+struct ControllerLoop {
     env: Env,
     log: Arc<dyn MetadataLog>,
-    leader: watch::Receiver<Leader>,
+    leader: watch::Receiver<LeaderInfo>,
     activate: Activate,
     options: ControllerOptions,
     inbox: Inbox,
     heartbeats: mpsc::Receiver<Heartbeat>,
-    /// The way to controllers elsewhere; there are none for a node alone.
+    /// The transport for requests to a controller on another node, or `None` if requests are never forwarded.
     forward: Option<Arc<dyn Forward>>,
-    /// Who wants to know how the first leadership began.
-    began: Option<oneshot::Sender<Result<(), StartError>>>,
+    /// The channel for the result of the first activation attempt.
+    first_activation: Option<oneshot::Sender<Result<(), StartError>>>,
 }
 
-impl Loop {
+impl ControllerLoop {
     async fn run(mut self) {
         let done = loop {
             let leader = *self.leader.borrow_and_update();
             self.inbox.release();
-            let ended = if leader.is_here { self.lead(leader).await } else { self.stand_by(leader, None).await };
-            if let Ended::Stopping(done) = ended {
+            let exit =
+                if leader.is_active_leader { self.run_active(leader).await } else { self.stand_by(leader, None).await };
+            if let StateExit::Stopping(done) = exit {
                 break done;
             }
         };
         for message in self.inbox.close() {
-            if let Message::Submit { reply, .. } = message {
+            if let ControllerMessage::Submit { reply, .. } = message {
                 let _ = reply.send(Err(SubmitError::Stopping));
             }
         }
         self.log.close().await;
-        // Nobody may be waiting any more.
+        // The caller may have stopped waiting.
         if let Some(done) = done {
             let _ = done.send(());
         }
     }
 
-    /// There is no controller here, until the leadership changes or the pause is over.
-    async fn stand_by(&mut self, leader: Leader, pause: Option<Duration>) -> Ended {
-        let pause = sleep(pause);
-        // Whoever leads next takes them, in their order.
-        let is_election = self.forward.is_some() && !self.log.has_failed() && self.elsewhere(leader).is_none();
-        let election = sleep(Some(if is_election { ELECTION } else { Duration::ZERO }));
-        tokio::pin!(pause, election);
-        let mut waits = is_election;
+    /// Runs as a standby until leadership changes or `retry_after` elapses.
+    async fn stand_by(&mut self, leader: LeaderInfo, retry_after: Option<Duration>) -> StateExit {
+        let retry_after = sleep(retry_after);
+        // Requests that arrive during an election are queued in order for the next leader.
+        let is_election = self.forward.is_some() && !self.log.has_failed() && self.remote_controller(leader).is_none();
+        let election = sleep(Some(if is_election { ELECTION_WAIT_TIMEOUT } else { Duration::ZERO }));
+        tokio::pin!(retry_after, election);
+        let mut is_deferring = is_election;
         loop {
             tokio::select! {
                 biased;
-                () = changed_from(&mut self.leader, leader) => return Ended::LookAgain,
-                () = &mut pause => return Ended::LookAgain,
-                () = &mut election, if waits => {
-                    waits = false;
+                () = leader_changed(&mut self.leader, leader) => return StateExit::RecheckLeader,
+                () = &mut retry_after => return StateExit::RecheckLeader,
+                () = &mut election, if is_deferring => {
+                    is_deferring = false;
                     self.inbox.release();
                 }
                 Some(Heartbeat { heartbeat, reply, is_forwarded }) = self.heartbeats.recv() => {
-                    self.send_on(leader, Asked::Heartbeat(heartbeat), reply, is_forwarded);
+                    self.forward_request(leader, ForwardedRequest::Heartbeat(heartbeat), reply, is_forwarded);
                 }
-                message = self.inbox.recv(), if !waits || self.inbox.has_room() => match message {
-                    Some(message @ Message::Submit { .. }) if waits => self.inbox.hold(message),
-                    Some(Message::Submit { request, reply, asker }) => {
-                        let asked = Asked::Submit { epoch: Some(leader.epoch), request };
-                        self.send_on(leader, asked, reply, asker != Asker::Own);
+                message = self.inbox.recv(), if !is_deferring || self.inbox.can_defer() => match message {
+                    Some(message @ ControllerMessage::Submit { .. }) if is_deferring => self.inbox.defer(message),
+                    Some(ControllerMessage::Submit { request, reply, origin }) => {
+                        let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request };
+                        self.forward_request(leader, forwarded, reply, origin != RequestOrigin::Local);
                     }
-                    Some(Message::Members { reply, is_forwarded }) => {
-                        self.send_on(leader, Asked::Members, reply, is_forwarded);
+                    Some(ControllerMessage::Members { reply, is_forwarded }) => {
+                        self.forward_request(leader, ForwardedRequest::Members, reply, is_forwarded);
                     }
-                    Some(Message::Shutdown { done }) => return Ended::Stopping(Some(done)),
-                    None => return Ended::Stopping(None),
+                    Some(ControllerMessage::Shutdown { done }) => return StateExit::Stopping(Some(done)),
+                    None => return StateExit::Stopping(None),
                 },
             }
         }
     }
 
-    /// Has the controller elsewhere answer, in the order in which this is called.
-    fn send_on<T: DeserializeOwned + Send + 'static>(
+    /// Forwards a request to the active controller, preserving the order of calls. Rejects the request if no remote
+    /// controller is known or if another node has already forwarded it.
+    fn forward_request<T: DeserializeOwned + Send + 'static>(
         &self,
-        leader: Leader,
-        asked: Asked,
+        leader: LeaderInfo,
+        forwarded: ForwardedRequest,
         reply: oneshot::Sender<Result<T, SubmitError>>,
         is_forwarded: bool,
     ) {
-        let to = self.forward.as_ref().filter(|_| !is_forwarded).zip(self.elsewhere(leader));
+        let to = self.forward.as_ref().filter(|_| !is_forwarded).zip(self.remote_controller(leader));
         let Some((forward, controller)) = to else {
-            return drop(reply.send(Err(SubmitError::not_led(&*self.log))));
+            return drop(reply.send(Err(SubmitError::not_active(&*self.log))));
         };
-        let (lane, began) = (asked.lane(), Instant::now());
-        let (answer, log) = (forward.forward(controller, lane, asked.encode()), Arc::clone(&self.log));
+        let (lane, started_at) = (forwarded.lane(), Instant::now());
+        let (response, log) = (forward.forward(controller, lane, forwarded.encode()), Arc::clone(&self.log));
         self.env.tasks.spawn_control(Box::pin(async move {
-            let outcome = forward::ask(answer, leader, Arc::clone(&log)).await;
-            log.metrics().forwarded(lane, began.elapsed(), outcome.as_ref().err());
-            // Nobody may be waiting any more.
-            let _ = reply.send(outcome);
+            let result = forward::await_response(response, leader, Arc::clone(&log)).await;
+            log.metrics().record_forwarded(lane, started_at.elapsed(), result.as_ref().err());
+            // The caller may have stopped waiting.
+            let _ = reply.send(result);
         }));
     }
 
-    /// The controller, where it is another node's.
-    fn elsewhere(&self, leader: Leader) -> Option<BrokerId> {
+    /// Returns the active controller's node ID if the controller is on another node.
+    fn remote_controller(&self, leader: LeaderInfo) -> Option<BrokerId> {
         leader.controller.filter(|id| *id != self.activate.node_id)
     }
 
-    /// There is a controller here, for one epoch.
-    async fn lead(&mut self, leader: Leader) -> Ended {
-        let mut term = Term::new(self.env.clone(), Arc::clone(&self.log), leader.epoch, &self.options);
-        let began = term.activate(self.activate.clone()).await;
-        let is_active = began.is_ok();
-        // What the metadata refuses stays refused. The log may take the first entry later, and nobody else leads.
-        let pause = matches!(began, Err(StartError::FirstEntry(_))).then_some(PAUSE);
-        if let Err(error) = &began {
-            tracing::error!(%error, epoch = leader.epoch, "this node cannot be the controller");
+    /// Runs the active controller for the leader's epoch.
+    async fn run_active(&mut self, leader: LeaderInfo) -> StateExit {
+        let mut term = ActiveController::new(self.env.clone(), Arc::clone(&self.log), leader.epoch, &self.options);
+        let activation = term.activate(self.activate.clone()).await;
+        let is_active = activation.is_ok();
+        // An activation that the metadata rejects would be rejected again. A failed write can succeed later, and must
+        // be retried because no other node will take over.
+        let retry_after = matches!(activation, Err(StartError::FirstEntry(_))).then_some(PROPOSAL_RETRY_BACKOFF);
+        if let Err(error) = &activation {
+            tracing::error!(%error, epoch = leader.epoch, "this node leads the metadata log but failed to become the active controller");
         }
-        if let Some(first) = self.began.take() {
-            // Nobody may want to know.
-            let _ = first.send(began);
+        if let Some(first) = self.first_activation.take() {
+            // The receiver may have been dropped.
+            let _ = first.send(activation);
         }
         if !is_active {
-            return self.stand_by(leader, pause).await;
+            return self.stand_by(leader, retry_after).await;
         }
-        let ended = loop {
-            let due_in = term.due_in();
+        let exit = loop {
+            let due_in = term.next_tick_in();
             tokio::select! {
                 biased;
-                Some(outcome) = term.outcome() => {
-                    term.settle(outcome);
+                Some(result) = term.wait_for_commit() => {
+                    term.complete_proposal(result);
                     term.propose();
                 }
-                () = changed_from(&mut self.leader, leader) => break Ended::LookAgain,
+                () = leader_changed(&mut self.leader, leader) => break StateExit::RecheckLeader,
                 Some(Heartbeat { heartbeat, reply, .. }) = self.heartbeats.recv() => term.heartbeat(heartbeat, reply),
                 () = sleep(due_in) => term.tick(),
-                message = self.inbox.recv(), if term.has_room() => match message {
-                    Some(Message::Submit { reply, asker, .. }) if !asker.means(leader.epoch) => {
-                        // Nobody may be waiting any more.
+                message = self.inbox.recv(), if term.has_capacity() => match message {
+                    Some(ControllerMessage::Submit { reply, origin, .. }) if !origin.accepts_epoch(leader.epoch) => {
+                        // The caller may have stopped waiting.
                         let _ = reply.send(Err(SubmitError::NotController));
                     }
-                    Some(Message::Submit { request, reply, .. }) => term.decide(request, reply),
-                    Some(Message::Members { reply, .. }) => drop(reply.send(Ok(term.members()))),
-                    Some(Message::Shutdown { done }) => break Ended::Stopping(Some(done)),
-                    None => break Ended::Stopping(None),
+                    Some(ControllerMessage::Submit { request, reply, .. }) => term.handle_request(request, reply),
+                    Some(ControllerMessage::Members { reply, .. }) => drop(reply.send(Ok(term.members()))),
+                    Some(ControllerMessage::Shutdown { done }) => break StateExit::Stopping(Some(done)),
+                    None => break StateExit::Stopping(None),
                 },
             }
-            // What arrives together is written together.
-            if self.inbox.is_empty() || !term.has_room() {
+            // Proposing only when the queue is empty or the batch is full lets concurrent requests share one write.
+            if self.inbox.is_empty() || !term.has_capacity() {
                 term.propose();
             }
         };
-        match &ended {
-            Ended::LookAgain => term.resign().await,
-            Ended::Stopping(_) => term.finish().await,
+        match &exit {
+            StateExit::RecheckLeader => term.resign().await,
+            StateExit::Stopping(_) => term.finish().await,
         }
-        ended
+        exit
     }
 }
 
-async fn changed_from(leader: &mut watch::Receiver<Leader>, known: Leader) {
-    // The log has the other end, and is there as long as the loop.
-    let _ = leader.wait_for(|leader| *leader != known).await;
+async fn leader_changed(leader: &mut watch::Receiver<LeaderInfo>, current: LeaderInfo) {
+    // The wait cannot fail, because the log owns the sender and outlives this loop.
+    let _ = leader.wait_for(|leader| *leader != current).await;
 }
 
 async fn sleep(duration: Option<Duration>) {

@@ -1,7 +1,8 @@
-//! How several nodes come to share one metadata log: each greets all that it was told of, and decides from their answers.
+//! Cluster formation. A starting node sends a discovery request to each configured peer and uses the responses to
+//! decide whether to bootstrap a cluster, join one or wait.
 //!
-//! A node without metadata begins a cluster only where all are without, and see each other: whoever has lost its disk, or does not
-//! reach the others, must not make a second one.
+//! A node without metadata bootstraps a cluster only if all peers respond, none has metadata, and all report the same
+//! set of nodes. This prevents a node that has lost its disk or is isolated from creating a second cluster.
 
 use std::collections::BTreeSet;
 
@@ -15,211 +16,257 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::SubmitError;
-use crate::forward::{Answered, Asked, decode, encode};
+use crate::forward::{ForwardedRequest, ForwardedResponse, decode, encode};
 
-/// What a node says of itself.
+/// The identity and cluster state that a node reports during discovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Greeting {
-    /// -1 until a cluster has given it one.
+pub struct DiscoveryInfo {
+    /// The node's ID, or -1 if none has been assigned yet.
     pub node_id: BrokerId,
-    /// Of its data directory.
+    /// The ID of the node's data directory.
     pub directory_id: Uuid,
-    /// Random, of its process.
+    /// A random ID that identifies the node's current process.
     pub incarnation_id: Uuid,
-    /// Where it is reached.
+    /// The host and port at which other nodes can reach the node.
     pub address: (String, u16),
-    /// `None` while it has no metadata.
+    /// The ID of the node's cluster, or `None` if the node has no metadata yet.
     pub cluster_id: Option<String>,
-    /// Where the controller is, as far as it knows.
+    /// The host and port of the active controller, if the node knows of one.
     pub controller: Option<(String, u16)>,
-    /// The nodes without metadata that it sees, itself among them, by their directories.
-    pub sees: BTreeSet<Uuid>,
-    /// Who keeps the metadata with it. `None` where it is alone, or does not know yet.
+    /// The directory IDs of the nodes without metadata that this node can reach, including its own.
+    #[serde(rename = "sees")]
+    pub visible_nodes: BTreeSet<Uuid>,
+    /// The node's view of the metadata quorum. `None` if the node is standalone or does not know the membership yet.
     #[serde(default)]
-    pub quorum: Option<Quorum>,
+    pub quorum: Option<QuorumView>,
 }
 
-/// A quorum as one of its members knows it.
+/// The quorum membership according to one member's metadata image. Of two views, the one with the greater (`epoch`,
+/// `offset`) is newer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quorum {
-    /// Of the last entry that is committed as far as it knows, and where that is: a member that knows of a later one knows more.
+pub struct QuorumView {
+    /// The leader epoch of the last committed entry that the member has applied.
     pub epoch: LeaderEpoch,
+    /// The offset of the last committed entry that the member has applied.
     pub offset: Offset,
+    /// The IDs of all voters and observers.
     pub members: BTreeSet<MemberId>,
 }
 
-impl Quorum {
-    /// `None` where there is none.
-    pub fn of(image: &Image) -> Option<Self> {
+impl QuorumView {
+    /// Returns the membership recorded in `image`, or `None` if the image has no quorum members.
+    pub fn from_image(image: &Image) -> Option<Self> {
         let members: BTreeSet<_> = image.quorum().map(|member| member.member_id).collect();
-        (!members.is_empty()).then(|| Quorum { epoch: image.epoch(), offset: image.offset(), members })
+        (!members.is_empty()).then(|| QuorumView { epoch: image.epoch(), offset: image.offset(), members })
     }
 }
 
-impl Greeting {
+impl DiscoveryInfo {
+    /// Serializes this value as MessagePack.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
 
-    /// Who comes first is to begin a cluster: the lowest id, before all who have none yet.
+    /// Returns the sort key that selects the bootstrapping node. The lowest node ID comes first, and nodes without an
+    /// ID come last.
     fn rank(&self) -> (bool, BrokerId, Uuid) {
         (self.node_id == -1, self.node_id, self.directory_id)
     }
 
-    /// `None`: they are no greeting.
+    /// Deserializes the output of [`DiscoveryInfo::encode`]. Returns `None` if `bytes` is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         decode(bytes).ok()
     }
 }
 
-/// What a node is to do that belongs to no quorum.
+/// The next action for a node that is not a member of any quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
-    /// It greets the others again. The text says what is missing.
+pub enum FormationAction {
+    /// Repeat discovery later. The string describes what the node is waiting for.
     Wait(String),
-    /// It is the first member of a quorum.
-    Begin,
-    /// It asks the controller of this cluster to be admitted.
+    /// Become the first member of the quorum.
+    Bootstrap,
+    /// Send a join request to the controller of the cluster with this ID.
     Join(String),
-    /// It must not start.
+    /// Refuse to start. The string gives the reason.
     Refuse(String),
 }
 
-/// Why a node must not take part, whether or not it is a member: another one has a copy of its data directory.
-pub fn copied(own: &Greeting, answers: &[(String, Option<Greeting>)]) -> Option<String> {
-    let is_copy =
-        |answer: &Greeting| answer.directory_id == own.directory_id && answer.incarnation_id != own.incarnation_id;
-    let (address, _) = answers.iter().find(|(_, answer)| answer.as_ref().is_some_and(is_copy))?;
-    Some(format!("{address} runs on a copy of this node's data directory; begin one of them with an empty one"))
+/// Returns an error message if another running node uses a copy of this node's data directory. In that case this node
+/// must not start, even if it is a quorum member.
+pub fn detect_copied_directory(own: &DiscoveryInfo, responses: &[(String, Option<DiscoveryInfo>)]) -> Option<String> {
+    let is_copy = |response: &DiscoveryInfo| {
+        response.directory_id == own.directory_id && response.incarnation_id != own.incarnation_id
+    };
+    let (address, _) = responses.iter().find(|(_, response)| response.as_ref().is_some_and(is_copy))?;
+    Some(format!(
+        "the node at {address} is running on a copy of this node's data directory (both have the same directory ID); \
+         start one of the two nodes with an empty data directory"
+    ))
 }
 
-/// Why a node must not go on as the member that it is by its own image: the others have gone on without it. So they have where it was
-/// removed while it was away, and where another one has become the only member after the loss of a majority.
-pub fn given_up(member: MemberId, image: &Image, answers: &[(String, Option<Greeting>)]) -> Option<String> {
-    let goes_on = |answer: &Greeting| {
-        let is_later = |other: &&Quorum| (other.epoch, other.offset) > (image.epoch(), image.offset());
-        let later = answer.quorum.as_ref().filter(is_later);
-        answer.cluster_id.as_deref() == image.cluster_id()
+/// Returns an error message if a peer in the same cluster reports a newer quorum membership that excludes `member`. In
+/// that case this node must stop.
+///
+/// This happens if the node was removed while it was offline, or if another node was forced to become the only voter
+/// after a majority was lost.
+pub fn detect_removal(
+    member: MemberId,
+    image: &Image,
+    responses: &[(String, Option<DiscoveryInfo>)],
+) -> Option<String> {
+    let excludes_member = |response: &DiscoveryInfo| {
+        let is_newer = |other: &&QuorumView| (other.epoch, other.offset) > (image.epoch(), image.offset());
+        let later = response.quorum.as_ref().filter(is_newer);
+        response.cluster_id.as_deref() == image.cluster_id()
             && later.is_some_and(|other| !other.members.contains(&member))
     };
-    let (address, _) = answers.iter().find(|(_, answer)| answer.as_ref().is_some_and(goes_on))?;
-    Some(format!("the cluster of {address} has given this node up while it was away"))
+    let (address, _) = responses.iter().find(|(_, response)| response.as_ref().is_some_and(excludes_member))?;
+    Some(format!(
+        "this node was removed from the metadata quorum while it was offline or unreachable, according to the node \
+         at {address}"
+    ))
 }
 
-/// Whether somebody of a quorum of this cluster knows of a controller.
-pub fn has_controller(cluster_id: &str, answers: &[(String, Option<Greeting>)]) -> bool {
-    of_cluster(Some(cluster_id), answers).any(|answer| answer.controller.is_some() && answer.quorum.is_some())
+/// Returns whether any responding quorum member of the cluster `cluster_id` knows of an active controller.
+pub fn has_controller(cluster_id: &str, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
+    responses_from_cluster(Some(cluster_id), responses)
+        .any(|response| response.controller.is_some() && response.quorum.is_some())
 }
 
-/// Whether others may lead in the place of a member that has heard of no controller for long: somebody knows of one, or it does not reach
-/// most nodes. `answers` are of all members.
-pub fn is_cut_off(image: &Image, answers: &[(String, Option<Greeting>)]) -> bool {
-    let reached = || of_cluster(image.cluster_id(), answers);
-    2 * reached().count() <= answers.len() || reached().any(|answer| answer.controller.is_some())
+/// Returns whether this node should consider itself isolated after a long time without contact with a controller,
+/// meaning that other brokers may have taken over its partitions.
+///
+/// This is the case if it cannot reach a majority of the members, or if any member knows of a controller. `responses`
+/// must have an entry for every member.
+pub fn is_isolated(image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
+    let reached = || responses_from_cluster(image.cluster_id(), responses);
+    2 * reached().count() <= responses.len() || reached().any(|response| response.controller.is_some())
 }
 
-fn of_cluster<'a>(
+fn responses_from_cluster<'a>(
     id: Option<&'a str>,
-    answers: &'a [(String, Option<Greeting>)],
-) -> impl Iterator<Item = &'a Greeting> {
-    answers.iter().filter_map(|(_, answer)| answer.as_ref()).filter(move |answer| answer.cluster_id.as_deref() == id)
+    responses: &'a [(String, Option<DiscoveryInfo>)],
+) -> impl Iterator<Item = &'a DiscoveryInfo> {
+    responses
+        .iter()
+        .filter_map(|(_, response)| response.as_ref())
+        .filter(move |response| response.cluster_id.as_deref() == id)
 }
 
-/// What a member was told to join that is of another cluster.
+/// A finding that one of a member's configured peers belongs to a different cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Foreign {
-    /// Names both clusters.
+pub struct ClusterMismatch {
+    /// A description that includes both cluster IDs.
     pub reason: String,
-    /// Nothing of what it was told is known to be of its own cluster, or may be: whoever wrote that means another one.
-    pub is_all: bool,
+    /// Whether none of the configured peers can belong to this node's cluster. If so, the configuration as a whole
+    /// refers to a different cluster.
+    pub affects_all_peers: bool,
 }
 
-/// Looks at the answers of those that a member was told to join. One that is silent may be of its own cluster where a member `is_known` to be.
-pub fn foreign(
-    own: &Greeting,
-    answers: &[(String, Option<Greeting>)],
-    is_known: impl Fn(&str) -> bool,
-) -> Option<Foreign> {
-    let cluster_of = |answer: &Option<Greeting>| answer.as_ref().and_then(|answer| answer.cluster_id.clone());
+/// Checks whether any of a member's configured peers belongs to a different cluster.
+///
+/// A peer that did not respond is assumed to belong to this node's cluster if `is_member_address` returns `true` for
+/// its address.
+pub fn detect_cluster_mismatch(
+    own: &DiscoveryInfo,
+    responses: &[(String, Option<DiscoveryInfo>)],
+    is_member_address: impl Fn(&str) -> bool,
+) -> Option<ClusterMismatch> {
+    let cluster_of =
+        |response: &Option<DiscoveryInfo>| response.as_ref().and_then(|response| response.cluster_id.clone());
     let is_other = |id: &String| Some(id) != own.cluster_id.as_ref();
     let (address, other) =
-        answers.iter().find_map(|(address, answer)| Some((address, cluster_of(answer).filter(is_other)?)))?;
-    let may_be_own = |(address, answer): &(String, Option<Greeting>)| match answer {
-        Some(answer) if answer.directory_id == own.directory_id => false,
-        Some(answer) => !answer.cluster_id.as_ref().is_some_and(is_other),
-        None => is_known(address),
+        responses.iter().find_map(|(address, response)| Some((address, cluster_of(response).filter(is_other)?)))?;
+    let may_be_own = |(address, response): &(String, Option<DiscoveryInfo>)| match response {
+        Some(response) if response.directory_id == own.directory_id => false,
+        Some(response) => !response.cluster_id.as_ref().is_some_and(is_other),
+        None => is_member_address(address),
     };
     let cluster = own.cluster_id.as_deref().unwrap_or_default();
-    Some(Foreign {
-        reason: format!("this node belongs to cluster {cluster}, but {address} to cluster {other}"),
-        is_all: !answers.iter().any(may_be_own),
+    Some(ClusterMismatch {
+        reason: format!("this node belongs to cluster {cluster}, but {address} belongs to cluster {other}"),
+        affects_all_peers: !responses.iter().any(may_be_own),
     })
 }
 
-/// Decides from the answers of the others; each has the address that was greeted. A node that greets itself is passed over. `had_quorum`:
-/// it has been a member of one, and is none now.
-pub fn decide(own: &Greeting, had_quorum: bool, answers: &[(String, Option<Greeting>)]) -> Next {
-    if let Some(reason) = copied(own, answers) {
-        return Next::Refuse(reason);
+/// Decides how a node that is not a quorum member should proceed.
+///
+/// `responses` has each peer's address and its discovery response, or `None` if the peer did not respond. A response
+/// from this node itself is ignored. `had_quorum` is `true` if the node was a quorum member in the past.
+pub fn decide(own: &DiscoveryInfo, had_quorum: bool, responses: &[(String, Option<DiscoveryInfo>)]) -> FormationAction {
+    if let Some(reason) = detect_copied_directory(own, responses) {
+        return FormationAction::Refuse(reason);
     }
-    let others: Vec<_> = answers
+    let peers: Vec<_> = responses
         .iter()
-        .filter(|(_, answer)| answer.as_ref().is_none_or(|answer| answer.directory_id != own.directory_id))
+        .filter(|(_, response)| response.as_ref().is_none_or(|response| response.directory_id != own.directory_id))
         .collect();
-    let answered = || others.iter().filter_map(|(address, answer)| Some((address, answer.as_ref()?)));
-    let mut known: Option<(&str, &str)> = own.cluster_id.as_deref().map(|id| ("this node", id));
-    for (address, answer) in answered() {
-        match (known, answer.cluster_id.as_deref()) {
+    let responding = || peers.iter().filter_map(|(address, response)| Some((address, response.as_ref()?)));
+    let mut known_cluster: Option<(&str, &str)> = own.cluster_id.as_deref().map(|id| ("this node", id));
+    for (address, response) in responding() {
+        match (known_cluster, response.cluster_id.as_deref()) {
             (Some((first, cluster)), Some(other)) if cluster != other => {
-                return Next::Refuse(format!(
-                    "{first} belongs to cluster {cluster}, but {address} to cluster {other}: name others, or begin with an empty data directory"
+                return FormationAction::Refuse(format!(
+                    "{first} belongs to cluster {cluster}, but {address} belongs to cluster {other}; configure only \
+                     peers from one cluster, or start with an empty data directory"
                 ));
             }
-            (None, Some(cluster)) => known = Some((address, cluster)),
+            (None, Some(cluster)) => known_cluster = Some((address, cluster)),
             _ => {}
         }
     }
-    if let Some((address, _)) = answered().find(|(_, answer)| answer.node_id != -1 && answer.node_id == own.node_id) {
-        return Next::Refuse(format!("{address} has node.id={} as well", own.node_id));
+    if let Some((address, _)) =
+        responding().find(|(_, response)| response.node_id != -1 && response.node_id == own.node_id)
+    {
+        return FormationAction::Refuse(format!(
+            "duplicate node ID: the node at {address} also has node.id={}",
+            own.node_id
+        ));
     }
-    if let Some((_, cluster)) = known {
-        let member = answered().find(|(_, answer)| answer.cluster_id.is_some());
+    if let Some((_, cluster)) = known_cluster {
+        let member = responding().find(|(_, response)| response.cluster_id.is_some());
         return match member {
-            Some((address, _)) if own.cluster_id.is_some() && !had_quorum => Next::Refuse(format!(
-                "this node and {address} have each metadata of their own for cluster {cluster}; only one of them can begin it"
+            Some((address, _)) if own.cluster_id.is_some() && !had_quorum => FormationAction::Refuse(format!(
+                "this node and {address} each have their own metadata log for cluster {cluster}; the logs cannot be \
+                 merged, so only one of the two nodes can bootstrap the cluster"
             )),
-            Some(_) => Next::Join(cluster.to_owned()),
-            None if had_quorum => {
-                Next::Wait(format!("none of those who keep the metadata of cluster {cluster} answers"))
-            }
-            None => Next::Begin,
+            Some(_) => FormationAction::Join(cluster.to_owned()),
+            None if had_quorum => FormationAction::Wait(format!("no quorum member of cluster {cluster} is responding")),
+            None => FormationAction::Bootstrap,
         };
     }
     if had_quorum {
-        return Next::Wait("the cluster that has admitted this node does not answer".to_owned());
+        return FormationAction::Wait(
+            "no node of the cluster that this node previously joined is responding".to_owned(),
+        );
     }
-    let silent: Vec<_> = others.iter().filter(|(_, answer)| answer.is_none()).map(|(address, _)| &**address).collect();
-    if !silent.is_empty() {
-        return Next::Wait(format!("no answer from {}", silent.join(", ")));
+    let unresponsive: Vec<_> =
+        peers.iter().filter(|(_, response)| response.is_none()).map(|(address, _)| &**address).collect();
+    if !unresponsive.is_empty() {
+        return FormationAction::Wait(format!("no response from {}", unresponsive.join(", ")));
     }
-    if let Some((address, _)) = answered().find(|(_, answer)| answer.rank() < own.rank()) {
-        return Next::Wait(format!("{address} is to begin"));
+    if let Some((address, _)) = responding().find(|(_, response)| response.rank() < own.rank()) {
+        return FormationAction::Wait(format!("{address} is expected to bootstrap the cluster"));
     }
-    match answered().find(|(_, answer)| answer.sees != own.sees) {
-        Some((address, _)) => Next::Wait(format!("{address} does not see the same nodes")),
-        None => Next::Begin,
+    match responding().find(|(_, response)| response.visible_nodes != own.visible_nodes) {
+        Some((address, _)) => {
+            FormationAction::Wait(format!("{address} and this node have not discovered the same set of nodes"))
+        }
+        None => FormationAction::Bootstrap,
     }
 }
 
-/// A request to be admitted, for the controller on another node.
+/// Encodes a request to join the quorum, for sending to the controller on another node.
 pub fn encode_join(request: JoinQuorum) -> Bytes {
-    Asked::Submit { epoch: None, request: Request::JoinQuorum(request) }.encode()
+    ForwardedRequest::Submit { epoch: None, request: Request::JoinQuorum(request) }.encode()
 }
 
-/// What became of it. `None`: the answer cannot be read.
-pub fn decode_joined(answer: &[u8]) -> Option<Result<Result<JoinedQuorum, JoinQuorumError>, SubmitError>> {
-    let answered: Answered<Response> = decode(answer).ok()?;
-    Some(match answered.outcome {
+/// Decodes the controller's response to [`encode_join`]. Returns `None` if the response is malformed or of the wrong
+/// type.
+pub fn decode_join_response(response: &[u8]) -> Option<Result<Result<JoinedQuorum, JoinQuorumError>, SubmitError>> {
+    let decoded: ForwardedResponse<Response> = decode(response).ok()?;
+    Some(match decoded.result {
         Ok(Response::JoinQuorum(joined)) => Ok(joined),
         Ok(_) => return None,
         Err(error) => Err(error),
@@ -233,127 +280,142 @@ mod tests {
 
     use super::*;
 
-    /// Node `id`, which sees those with the ids `sees`.
-    fn node(id: u8, cluster: Option<&str>, sees: &[u8]) -> Greeting {
+    /// Returns the discovery information of node `id`, which can reach the nodes in `visible_nodes`.
+    fn node(id: u8, cluster: Option<&str>, visible_nodes: &[u8]) -> DiscoveryInfo {
         let directory = |id: u8| Uuid::from_u128(id.into());
-        Greeting {
+        DiscoveryInfo {
             node_id: id.into(),
             directory_id: directory(id),
             incarnation_id: directory(id),
             address: (format!("h{id}"), 9092),
             cluster_id: cluster.map(str::to_owned),
             controller: None,
-            sees: sees.iter().copied().map(directory).collect(),
+            visible_nodes: visible_nodes.iter().copied().map(directory).collect(),
             quorum: None,
         }
     }
 
-    fn next(own: Greeting, answers: &[Option<Greeting>]) -> Next {
-        let answers: Vec<_> =
-            answers.iter().cloned().enumerate().map(|(i, answer)| (format!("n{i}"), answer)).collect();
-        decide(&own, false, &answers)
+    fn action_for(own: DiscoveryInfo, responses: &[Option<DiscoveryInfo>]) -> FormationAction {
+        let responses: Vec<_> =
+            responses.iter().cloned().enumerate().map(|(i, response)| (format!("n{i}"), response)).collect();
+        decide(&own, false, &responses)
     }
 
-    fn waits(next: &Next) -> bool {
-        matches!(next, Next::Wait(_))
+    fn is_wait(action: &FormationAction) -> bool {
+        matches!(action, FormationAction::Wait(_))
     }
 
     #[test]
-    fn only_the_first_of_nodes_that_all_see_each_other_begins() {
-        let new = |id, sees: &[u8]| node(id, None, sees);
+    fn lowest_id_bootstraps_once_all_nodes_see_each_other() {
+        let new = |id, visible_nodes: &[u8]| node(id, None, visible_nodes);
         let all = [1, 2, 3];
-        assert_eq!(next(new(1, &all), &[Some(new(1, &all)), Some(new(2, &all)), Some(new(3, &all))]), Next::Begin);
-        assert!(waits(&next(new(2, &all), &[Some(new(1, &all)), Some(new(2, &all)), Some(new(3, &all))])));
-        // One that does not answer may have the metadata, and so may one that only another sees.
-        assert!(waits(&next(new(1, &[1, 2]), &[Some(new(2, &[1, 2])), None])));
-        assert!(waits(&next(new(1, &[1, 2]), &[Some(new(2, &all))])));
+        assert_eq!(
+            action_for(new(1, &all), &[Some(new(1, &all)), Some(new(2, &all)), Some(new(3, &all))]),
+            FormationAction::Bootstrap
+        );
+        assert!(is_wait(&action_for(new(2, &all), &[Some(new(1, &all)), Some(new(2, &all)), Some(new(3, &all))])));
+        // An unresponsive node may have metadata, and so may a node that only a peer can reach.
+        assert!(is_wait(&action_for(new(1, &[1, 2]), &[Some(new(2, &[1, 2])), None])));
+        assert!(is_wait(&action_for(new(1, &[1, 2]), &[Some(new(2, &all))])));
         assert!(matches!(
-            next(new(1, &all), &[Some(Greeting { directory_id: Uuid::from_u128(9), ..new(1, &all) })]),
-            Next::Refuse(_)
+            action_for(new(1, &all), &[Some(DiscoveryInfo { directory_id: Uuid::from_u128(9), ..new(1, &all) })]),
+            FormationAction::Refuse(_)
         ));
     }
 
     #[test]
-    fn a_cluster_that_is_there_is_joined_and_never_made_anew() {
+    fn existing_cluster_is_joined_and_never_recreated() {
         let new = node(1, None, &[1, 2]);
-        assert_eq!(next(new.clone(), &[Some(node(2, Some("c"), &[])), None]), Next::Join("c".to_owned()));
-        assert!(waits(&next(new.clone(), &[None, None])));
-        let Next::Refuse(why) = next(new, &[Some(node(2, Some("c"), &[])), Some(node(3, Some("d"), &[]))]) else {
-            panic!("two clusters are no choice")
+        assert_eq!(
+            action_for(new.clone(), &[Some(node(2, Some("c"), &[])), None]),
+            FormationAction::Join("c".to_owned())
+        );
+        assert!(is_wait(&action_for(new.clone(), &[None, None])));
+        let FormationAction::Refuse(reason) =
+            action_for(new, &[Some(node(2, Some("c"), &[])), Some(node(3, Some("d"), &[]))])
+        else {
+            panic!("peers from two clusters must prevent startup")
         };
-        assert!(why.starts_with("n0 belongs to cluster c, but n1 to cluster d"), "{why}");
+        assert!(reason.starts_with("n0 belongs to cluster c, but n1 belongs to cluster d"), "{reason}");
     }
 
-    /// Its metadata is the cluster's, whoever else is new.
+    /// The standalone node's metadata becomes the cluster's metadata, even if a new node has a lower ID.
     #[test]
-    fn a_node_that_was_alone_begins_with_what_it_has() {
+    fn standalone_node_bootstraps_with_its_existing_metadata() {
         let old = node(2, Some("c"), &[]);
-        assert_eq!(next(old.clone(), &[Some(node(1, None, &[1])), None]), Next::Begin);
-        assert!(matches!(next(old.clone(), &[Some(node(1, Some("d"), &[]))]), Next::Refuse(_)));
-        // Two that were alone under the same id have nothing in common.
-        assert!(matches!(next(old, &[Some(node(1, Some("c"), &[]))]), Next::Refuse(_)));
+        assert_eq!(action_for(old.clone(), &[Some(node(1, None, &[1])), None]), FormationAction::Bootstrap);
+        assert!(matches!(action_for(old.clone(), &[Some(node(1, Some("d"), &[]))]), FormationAction::Refuse(_)));
+        // Two standalone nodes with the same cluster ID have unrelated metadata logs.
+        assert!(matches!(action_for(old, &[Some(node(1, Some("c"), &[]))]), FormationAction::Refuse(_)));
     }
 
     #[test]
-    fn a_former_member_joins_again_and_never_begins() {
+    fn former_member_rejoins_and_never_bootstraps() {
         let old = node(2, Some("c"), &[]);
-        assert!(waits(&decide(&old, true, &[("n1".to_owned(), None)])));
-        let others = [("n1".to_owned(), Some(node(1, Some("c"), &[])))];
-        assert_eq!(decide(&old, true, &others), Next::Join("c".to_owned()));
-        // Admitted, and gone before it had any metadata.
-        assert!(waits(&decide(&node(2, None, &[2]), true, &[])));
+        assert!(is_wait(&decide(&old, true, &[("n1".to_owned(), None)])));
+        let responses = [("n1".to_owned(), Some(node(1, Some("c"), &[])))];
+        assert_eq!(decide(&old, true, &responses), FormationAction::Join("c".to_owned()));
+        // This node joined a cluster but stopped before it received any metadata.
+        assert!(is_wait(&decide(&node(2, None, &[2]), true, &[])));
     }
 
     #[test]
-    fn a_member_that_others_have_gone_on_without_is_none() {
+    fn member_detects_its_removal_from_newer_quorum_view() {
         let member =
             |member_id, role| Record::QuorumMember(QuorumMember { member_id, role, ..QuorumMember::default() });
         let mut image = Image::default();
         image.apply(0, 1, &[Record::ClusterCreated(ClusterCreated { cluster_id: "c".to_owned(), created_ms: 0 })]);
         image.apply(9, 4, &[member(1, 2), member(2, 2), member(3, 2)]);
-        let given_up_by = |cluster, quorum| {
-            let answer = Greeting { quorum, ..node(1, Some(cluster), &[]) };
-            given_up(2, &image, &[("n0".to_owned(), None), ("n1".to_owned(), Some(answer))])
+        let removal_reported_by = |cluster, quorum| {
+            let response = DiscoveryInfo { quorum, ..node(1, Some(cluster), &[]) };
+            detect_removal(2, &image, &[("n0".to_owned(), None), ("n1".to_owned(), Some(response))])
         };
-        let quorum =
-            |epoch, offset, members: &[u64]| Some(Quorum { epoch, offset, members: members.iter().copied().collect() });
-        // After the loss of a majority, and after a removal.
+        let quorum = |epoch, offset, members: &[u64]| {
+            Some(QuorumView { epoch, offset, members: members.iter().copied().collect() })
+        };
+        // The first view follows a forced recovery from a lost majority, and the second follows a normal removal.
         for later in [quorum(1_004, 8, &[11]), quorum(4, 10, &[1, 3])] {
-            let why = given_up_by("c", later.clone()).expect("it is no member any more");
-            assert!(why.contains("n1"), "{why}");
-            assert_eq!(given_up_by("d", later), None, "another cluster says nothing of this one");
+            let reason = removal_reported_by("c", later.clone()).expect("the member was removed");
+            assert!(reason.contains("n1"), "{reason}");
+            assert_eq!(removal_reported_by("d", later), None, "a view from another cluster must be ignored");
         }
-        // One that does not know of its admission yet, one that knows it, and one that is alone.
-        for others in [quorum(4, 8, &[1]), quorum(3, 12, &[1]), quorum(5, 12, &[1, 2]), None] {
-            assert_eq!(given_up_by("c", others), None);
+        // These peers have not yet seen the member join (two cases), still list the member, or are standalone.
+        for view in [quorum(4, 8, &[1]), quorum(3, 12, &[1]), quorum(5, 12, &[1, 2]), None] {
+            assert_eq!(removal_reported_by("c", view), None);
         }
     }
 
     #[test]
-    fn a_member_that_is_told_to_join_another_cluster_is_refused() {
+    fn member_detects_peers_from_a_different_cluster() {
         let own = node(1, Some("c"), &[]);
-        let found = |answers: &[Option<Greeting>], known: &str| {
-            let answers: Vec<_> = (0..).zip(answers.iter().cloned()).map(|(i, said)| (format!("n{i}"), said)).collect();
-            foreign(&own, &answers, |address| address == known)
+        let mismatch_for = |responses: &[Option<DiscoveryInfo>], member_address: &str| {
+            let responses: Vec<_> =
+                (0..).zip(responses.iter().cloned()).map(|(i, response)| (format!("n{i}"), response)).collect();
+            detect_cluster_mismatch(&own, &responses, |address| address == member_address)
         };
         let (ours, theirs) = (|| Some(node(2, Some("c"), &[])), || Some(node(3, Some("d"), &[])));
-        assert_eq!(found(&[ours(), None], ""), None);
-        assert_eq!(found(&[None, None], ""), None, "nobody answers, as after a power cut");
-        let refused = found(&[theirs(), None, Some(own.clone())], "").expect("another cluster");
-        assert!(refused.is_all && refused.reason.contains("cluster c, but n0 to cluster d"), "{refused:?}");
-        // One wrong address among right ones keeps nobody from starting, also while those are silent.
-        for (answers, known) in
+        assert_eq!(mismatch_for(&[ours(), None], ""), None);
+        assert_eq!(mismatch_for(&[None, None], ""), None, "no peer responds, as after a power outage");
+        let mismatch = mismatch_for(&[theirs(), None, Some(own.clone())], "").expect("a cluster mismatch is detected");
+        assert!(
+            mismatch.affects_all_peers && mismatch.reason.contains("cluster c, but n0 belongs to cluster d"),
+            "{mismatch:?}"
+        );
+        // One wrong address among valid ones must not prevent startup, even if the valid peers do not respond.
+        for (responses, member_address) in
             [([ours(), theirs()], ""), ([None, theirs()], "n0"), ([Some(node(4, None, &[])), theirs()], "")]
         {
-            assert!(!found(&answers, known).expect("another cluster").is_all);
+            assert!(
+                !mismatch_for(&responses, member_address).expect("a cluster mismatch is detected").affects_all_peers
+            );
         }
     }
 
     #[test]
-    fn a_copied_data_directory_is_refused() {
+    fn copied_data_directory_prevents_startup() {
         let own = node(1, None, &[1]);
-        let copy = Greeting { incarnation_id: Uuid::from_u128(99), ..own.clone() };
-        assert!(matches!(next(own.clone(), &[Some(own.clone()), Some(copy)]), Next::Refuse(_)));
-        assert_eq!(next(own.clone(), &[Some(own)]), Next::Begin);
+        let copy = DiscoveryInfo { incarnation_id: Uuid::from_u128(99), ..own.clone() };
+        assert!(matches!(action_for(own.clone(), &[Some(own.clone()), Some(copy)]), FormationAction::Refuse(_)));
+        assert_eq!(action_for(own.clone(), &[Some(own)]), FormationAction::Bootstrap);
     }
 }

@@ -1,6 +1,7 @@
-//! Requests that another node decides, because the controller is there: as bytes, in the order in which they were made.
+//! Forwards requests, in order, to the active controller on another node.
 //!
-//! MessagePack with the names of fields, so that nodes of neighbouring versions understand each other.
+//! Requests and responses are encoded as MessagePack with field names, so that nodes running adjacent versions are
+//! compatible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,54 +15,63 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::handle::{Asker, ControllerHandle, SubmitError};
-use crate::log::{Leader, MetadataLog};
+use crate::handle::{ControllerHandle, RequestOrigin, SubmitError};
+use crate::log::{LeaderInfo, MetadataLog};
 
-/// How long an answer is waited for, or this node's image to have what it tells of.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The maximum time to wait for the controller's response, and then again for the local metadata image to catch up with
+/// it.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Requests of one kind do not wait for those of the other.
+/// A class of forwarded requests with its own ordering. A request in one lane never waits behind a request in the
+/// other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Answered once they are committed.
-    Decisions,
-    /// Answered at once.
+    /// Requests that can change metadata. The controller responds after the change is committed.
+    Writes,
+    /// Broker heartbeats and quorum status queries, which do not wait for a commit.
     Heartbeats,
 }
 
-/// The way to the controllers of other nodes.
+/// The transport for sending requests to the controller on another node.
 pub trait Forward: Send + Sync + 'static {
-    /// Sends a request now, when called: it arrives after all that were sent there before in its lane, or is lost with them. The future
-    /// has the answer, or [`SubmitError::NotController`] where the request was certainly not sent, and else
-    /// [`SubmitError::OutcomeUnknown`].
+    /// Sends a request to node `to` at the time of the call, not when the future is first polled. Requests to the same
+    /// node in the same lane arrive in order, or are lost together.
+    ///
+    /// The future resolves to the encoded response. It fails with [`SubmitError::NotController`] if the request was
+    /// definitely not sent, and otherwise with [`SubmitError::OutcomeUnknown`].
     fn forward(&self, to: BrokerId, lane: Lane, request: Bytes) -> BoxFuture<'static, Result<Bytes, SubmitError>>;
 }
 
+/// A request from another node to the active controller.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Asked {
+pub(crate) enum ForwardedRequest {
     Submit {
-        /// Of the controller that is asked; `None` by a node that is no member yet, and knows none.
+        /// The epoch of the controller that the request is intended for. `None` if the sender is a joining node, which
+        /// does not know the epoch.
         epoch: Option<LeaderEpoch>,
         request: Request,
     },
     Heartbeat(BrokerHeartbeat),
-    /// See [`ControllerHandle::members`].
+    /// A query for the quorum members' progress. See [`ControllerHandle::members`].
     Members,
 }
 
-/// What the controller answers.
+/// The controller's response to a forwarded request.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Answered<T> {
-    /// Of the controller's image then: whoever asked answers once its own has as much.
+pub(crate) struct ForwardedResponse<T> {
+    /// The offset of the controller's metadata image at the time of the response, or -1 if it is irrelevant. The
+    /// forwarding node waits for its own image to reach this offset before it responds.
     offset: Offset,
-    pub outcome: Result<T, SubmitError>,
+    #[serde(rename = "outcome")]
+    pub result: Result<T, SubmitError>,
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(value).expect("everything here can be written").into()
+    rmp_serde::to_vec_named(value).expect("forwarded types are always serializable").into()
 }
 
-/// Values within values that are taken from another node. Requests have a third of it; what goes deeper would use up the stack.
+/// The maximum nesting depth of a message from another node, which prevents stack overflow during decoding. Valid
+/// requests use about a third of it.
 const MAX_DEPTH: usize = 64;
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
@@ -70,77 +80,82 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::
     T::deserialize(&mut decoder)
 }
 
-/// Asks the controller on another node. `T` is what it answers to such a request. Once `asked` leads no longer nobody waits for it.
-pub(crate) async fn ask<T: DeserializeOwned>(
-    answer: BoxFuture<'static, Result<Bytes, SubmitError>>,
-    asked: Leader,
+/// Waits for the response to a forwarded request, and then for the local metadata image to reflect it.
+///
+/// Returns [`SubmitError::OutcomeUnknown`] if either wait times out, or if the leader epoch changes from that of
+/// `target` before the response arrives.
+pub(crate) async fn await_response<T: DeserializeOwned>(
+    response: BoxFuture<'static, Result<Bytes, SubmitError>>,
+    target: LeaderInfo,
     log: Arc<dyn MetadataLog>,
 ) -> Result<T, SubmitError> {
     let mut leader = log.subscribe_leader();
-    let answer = tokio::select! {
+    let response = tokio::select! {
         biased;
-        answer = answer => answer?,
-        _ = leader.wait_for(|leader| leader.epoch != asked.epoch) => return Err(SubmitError::OutcomeUnknown),
-        () = sleep(PATIENCE) => return Err(SubmitError::OutcomeUnknown),
+        response = response => response?,
+        _ = leader.wait_for(|leader| leader.epoch != target.epoch) => return Err(SubmitError::OutcomeUnknown),
+        () = sleep(FORWARD_TIMEOUT) => return Err(SubmitError::OutcomeUnknown),
     };
-    let Answered { offset, outcome } = decode(&answer).map_err(|error| {
-        tracing::warn!(%error, "the controller's answer cannot be read");
+    let ForwardedResponse { offset, result } = decode(&response).map_err(|error| {
+        tracing::warn!(%error, "cannot decode the controller's response to a forwarded request; the outcome of the request is unknown");
         SubmitError::OutcomeUnknown
     })?;
-    // An error means that the log is gone: nobody reads from it any more.
-    match timeout(PATIENCE, log.subscribe().wait_for(|image| image.offset() >= offset)).await {
-        Ok(_) => outcome,
+    // The inner wait only fails if the log has been dropped, in which case its image is no longer read.
+    match timeout(FORWARD_TIMEOUT, log.subscribe().wait_for(|image| image.offset() >= offset)).await {
+        Ok(_) => result,
         Err(_) => Err(SubmitError::OutcomeUnknown),
     }
 }
 
-impl Asked {
+impl ForwardedRequest {
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
 
     pub fn lane(&self) -> Lane {
         match self {
-            Asked::Submit { .. } => Lane::Decisions,
-            Asked::Heartbeat(_) | Asked::Members => Lane::Heartbeats,
+            ForwardedRequest::Submit { .. } => Lane::Writes,
+            ForwardedRequest::Heartbeat(_) | ForwardedRequest::Members => Lane::Heartbeats,
         }
     }
 }
 
 impl ControllerHandle {
-    /// Takes a request of another node, after all that were taken before, and answers it as [`Forward::forward`] has it. `None`: it makes
-    /// no sense here.
+    /// Handles a request forwarded by another node, in the order of calls. The future resolves to the encoded response
+    /// that [`Forward::forward`] returns to the sender.
+    ///
+    /// Returns `None` if the request is malformed or is not allowed from another node.
     pub fn serve(&self, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
-        let asked = decode(request).inspect_err(|error| {
-            tracing::warn!(%error, "a request of another node cannot be read");
+        let decoded = decode(request).inspect_err(|error| {
+            tracing::warn!(%error, "cannot decode a request forwarded by another node; rejecting it");
         });
         let log = Arc::clone(self.log());
-        match asked.ok()? {
-            // A node becomes the controller by leading the log, not by saying so.
-            Asked::Submit { request: Request::Activate(_), .. } => None,
-            Asked::Submit { epoch, request } => {
-                let queued = self.send(request, Asker::Other { epoch });
+        match decoded.ok()? {
+            // Only winning an election makes a node the controller, so a remote activation request is rejected.
+            ForwardedRequest::Submit { request: Request::Activate(_), .. } => None,
+            ForwardedRequest::Submit { epoch, request } => {
+                let queued = self.send(request, RequestOrigin::Remote { epoch });
                 Some(Box::pin(async move {
-                    let outcome: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
-                        // That is the end of this node, and not of the one that asks.
+                    let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
+                        // The failure is local to this node, so the sender should retry with the next controller.
                         SubmitError::Failed { .. } if log.has_failed() => SubmitError::NotController,
                         error => error,
                     });
-                    encode(&Answered { offset: log.image().offset(), outcome })
+                    encode(&ForwardedResponse { offset: log.image().offset(), result })
                 }))
             }
-            Asked::Members => {
-                let controller = self.clone();
-                Some(Box::pin(
-                    async move { encode(&Answered { offset: -1, outcome: controller.members_here().await }) },
-                ))
-            }
-            Asked::Heartbeat(heartbeat) => {
+            ForwardedRequest::Members => {
                 let controller = self.clone();
                 Some(Box::pin(async move {
-                    let outcome: Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError> =
-                        controller.heartbeat_here(heartbeat).await;
-                    encode(&Answered { offset: -1, outcome })
+                    encode(&ForwardedResponse { offset: -1, result: controller.members_forwarded().await })
+                }))
+            }
+            ForwardedRequest::Heartbeat(heartbeat) => {
+                let controller = self.clone();
+                Some(Box::pin(async move {
+                    let result: Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError> =
+                        controller.heartbeat_forwarded(heartbeat).await;
+                    encode(&ForwardedResponse { offset: -1, result })
                 }))
             }
         }
@@ -149,7 +164,7 @@ impl ControllerHandle {
 
 #[cfg(test)]
 mod tests {
-    use chronik_metadata::request::{AsCoordinator, RemoveGroups};
+    use chronik_metadata::request::{CoordinatorWrite, RemoveGroups};
 
     use super::*;
 
@@ -157,15 +172,20 @@ mod tests {
         let innermost = RemoveGroups { group_ids: vec!["g".to_owned()], only_without_offsets: false };
         let wrap = |request, _| {
             let request = Box::new(request);
-            Request::AsCoordinator(AsCoordinator { broker_id: 1, since: 0, is_answered_early: false, request })
+            Request::CoordinatorWrite(CoordinatorWrite {
+                broker_id: 1,
+                since_offset: 0,
+                responds_before_commit: false,
+                request,
+            })
         };
         let request = (0..depth).fold(Request::RemoveGroups(innermost), wrap);
-        Asked::Submit { epoch: Some(1), request }.encode()
+        ForwardedRequest::Submit { epoch: Some(1), request }.encode()
     }
 
     #[test]
-    fn a_request_within_many_others_is_refused_before_it_uses_up_the_stack() {
-        assert!(decode::<Asked>(&nested(1)).is_ok());
-        assert!(decode::<Asked>(&nested(100)).is_err());
+    fn deeply_nested_request_is_rejected_without_stack_overflow() {
+        assert!(decode::<ForwardedRequest>(&nested(1)).is_ok());
+        assert!(decode::<ForwardedRequest>(&nested(100)).is_err());
     }
 }

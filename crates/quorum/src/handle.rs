@@ -1,11 +1,11 @@
-//! The way to the controller: requests, their answers, and the image.
+//! The client side of the controller task: submits requests, returns their responses and exposes the metadata image.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_metadata::Image;
-use chronik_metadata::controller::Rules;
+use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::{
     AclError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError, ChangeLogStartError,
     DelegationTokenError, GroupError, HeartbeatError, JoinQuorumError, LimitError, ReassignmentError,
@@ -30,73 +30,89 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::log::{BarrierError, MetadataLog, ProposeError};
 
-/// How long an administrative request waits for a controller: several times what an election takes.
-const ELECTION: Duration = Duration::from_secs(5);
-/// Between two tries to reach it. Until a node is taken for dead, nothing tells that it does not answer.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long a majority has to say what is committed.
-const CATCH_UP: Duration = Duration::from_secs(5);
+/// The maximum time that an administrative request waits for an active controller. It is several times the duration of
+/// an election.
+const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between attempts to reach the controller. Polling is needed because a failed controller is not reported
+/// until it times out.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The maximum time to wait for a majority to confirm the commit offset and for the local image to reach it.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Settings of the controller.
+/// The configuration of the controller task.
 #[derive(Clone, Debug)]
 pub struct ControllerOptions {
-    /// Requests that may wait to be decided, and decisions that may wait to be committed; more are answered
-    /// [`SubmitError::Busy`].
+    /// The maximum number of queued requests, and also of processed requests that are waiting for a commit. Requests
+    /// that do not fit in the queue fail with [`SubmitError::Busy`].
     pub queue_limit: usize,
-    pub rules: Rules,
+    /// The limits and timeouts that the controller applies.
+    pub rules: ControllerConfig,
 }
 
 impl Default for ControllerOptions {
     fn default() -> Self {
-        ControllerOptions { queue_limit: 4096, rules: Rules::default() }
+        ControllerOptions { queue_limit: 4096, rules: ControllerConfig::default() }
     }
 }
 
-/// Why a request has no response.
+/// The reason that a request to the controller produced no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum SubmitError {
-    /// Not decided; may be tried again.
-    #[error("the controller has too many requests waiting")]
+    /// The request was not processed because a queue is full. It can be retried.
+    #[error("the controller's request queue is full")]
     Busy,
-    /// Not committed; may be tried again, at the controller.
-    #[error("this node is not the controller")]
+    /// The request was not committed. It can be retried on the active controller.
+    #[error("this node is not the active controller")]
     NotController,
-    /// Committed or not; may be tried again.
-    #[error("the outcome of the request is not known")]
+    /// The request may or may not have been committed. It can be retried.
+    #[error("the outcome of the request is unknown: it may or may not have been committed")]
     OutcomeUnknown,
-    /// Not committed; may be tried again once there is room.
-    #[error("the metadata log finds no room: {reason}")]
-    NoRoom { reason: String },
-    /// Not committed, and this node commits nothing more.
-    #[error("the metadata log has failed: {reason}")]
-    Failed { reason: String },
-    /// Not committed: the node is stopping.
-    #[error("the controller is stopping")]
+    /// The request was not committed because disk space or file descriptors ran out. It can be retried once they are
+    /// available.
+    #[error("the metadata log is out of disk space or file descriptors: {reason}")]
+    #[serde(rename = "NoRoom")]
+    OutOfResources {
+        /// The underlying error message.
+        reason: String,
+    },
+    /// The request was not committed, either because the metadata log has failed permanently or because the entry is
+    /// too large.
+    #[error("cannot write to the metadata log: {reason}")]
+    Failed {
+        /// A description of the failure.
+        reason: String,
+    },
+    /// The request was not committed because the node is shutting down.
+    #[error("the controller is shutting down")]
     Stopping,
 }
 
 impl SubmitError {
-    /// What becomes of a request that no controller here commits any more. Where the log has failed there is no use in
-    /// looking for another one.
-    pub(crate) fn not_led(log: &dyn MetadataLog) -> Self {
+    /// Returns the error for a request that this node cannot commit because it is not the active controller. If the
+    /// local log has failed, the error is not retriable, since this node can no longer follow any controller.
+    pub(crate) fn not_active(log: &dyn MetadataLog) -> Self {
         if log.has_failed() {
-            SubmitError::Failed { reason: "this node has logged why, and takes nothing more".to_owned() }
+            SubmitError::Failed {
+                reason:
+                    "the log has failed and accepts no more writes; see this node's earlier log messages for the cause"
+                        .to_owned(),
+            }
         } else {
             SubmitError::NotController
         }
     }
 
-    /// Whether another try may succeed, here or at another controller.
-    pub fn may_be_tried_again(&self) -> bool {
-        !matches!(self, SubmitError::Failed { .. } | SubmitError::NoRoom { .. })
+    /// Returns whether an immediate retry may succeed, on this node or on another controller.
+    pub fn is_retriable(&self) -> bool {
+        !matches!(self, SubmitError::Failed { .. } | SubmitError::OutOfResources { .. })
     }
 
-    /// Kafka's error code, retriable for clients.
+    /// Returns the corresponding Kafka error code, which clients treat as retriable.
     pub fn code(&self) -> ErrorCode {
         match self {
             SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::RequestTimedOut,
             SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotController,
-            SubmitError::NoRoom { .. } | SubmitError::Failed { .. } => ErrorCode::KafkaStorageError,
+            SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::KafkaStorageError,
         }
     }
 }
@@ -108,24 +124,29 @@ impl From<ProposeError> for SubmitError {
             ProposeError::Busy => SubmitError::Busy,
             ProposeError::OutcomeUnknown => SubmitError::OutcomeUnknown,
             ProposeError::Closed => SubmitError::Stopping,
-            ProposeError::NoRoom { reason } => SubmitError::NoRoom { reason },
+            ProposeError::OutOfResources { reason } => SubmitError::OutOfResources { reason },
             ProposeError::Failed { reason } => SubmitError::Failed { reason },
             ProposeError::TooLarge { .. } => SubmitError::Failed { reason: error.to_string() },
         }
     }
 }
 
-/// How far a member of the quorum is.
+/// The replication status of a quorum member, as seen by the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberState {
+    /// The member's ID in the quorum.
     pub member_id: u64,
+    /// The member's broker ID.
     pub node_id: BrokerId,
-    /// One past the last entry that it is known to have on its disk.
+    /// The log end offset that the member is known to have flushed.
     pub log_end: Offset,
-    /// See [`crate::MemberProgress::caught_up_ms`]; -1 = not known.
+    /// The time at which the member was last caught up, in milliseconds since the Unix epoch, or -1 if unknown. See
+    /// [`crate::MemberProgress::caught_up_ms`].
     pub caught_up_ms: i64,
-    /// Up to where it has acted upon the metadata, where it has said so to this controller.
+    /// The metadata offset that the member's broker reported as applied in its last heartbeat. `None` if this
+    /// controller has received no heartbeat from it.
     pub applied: Option<Offset>,
+    /// The metadata image fingerprint from the broker's last heartbeat, if any.
     pub fingerprint: Option<Fingerprint>,
 }
 
@@ -136,183 +157,211 @@ pub(crate) type HeartbeatReply = oneshot::Sender<HeartbeatResult>;
 pub(crate) struct Heartbeat {
     pub heartbeat: BrokerHeartbeat,
     pub reply: HeartbeatReply,
-    /// Another node has asked.
+    /// Whether the heartbeat came from another node.
     pub is_forwarded: bool,
 }
 
-/// Whose request it is.
+/// The node that a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
-    /// This node's: it is decided by whoever is the controller by then.
-    Own,
-    /// That of another node, which takes this one for the controller of `epoch`. No other one decides it: whoever asked has given up by
-    /// then, and may have asked for something else since.
-    Other { epoch: Option<LeaderEpoch> },
+pub(crate) enum RequestOrigin {
+    /// This node. Any controller that is active by the time the request is dequeued may process it.
+    Local,
+    /// Another node, which addressed the controller of `epoch`. A later controller must not process the request,
+    /// because the sender has abandoned it by then and may have sent newer requests.
+    Remote { epoch: Option<LeaderEpoch> },
 }
 
-impl Asker {
-    /// Whether the controller of `epoch` is the one that was asked.
-    pub fn means(self, epoch: LeaderEpoch) -> bool {
+impl RequestOrigin {
+    /// Returns whether the controller of `epoch` may process the request.
+    pub fn accepts_epoch(self, epoch: LeaderEpoch) -> bool {
         match self {
-            Asker::Own | Asker::Other { epoch: None } => true,
-            Asker::Other { epoch: Some(asked) } => asked == epoch,
+            RequestOrigin::Local | RequestOrigin::Remote { epoch: None } => true,
+            RequestOrigin::Remote { epoch: Some(target_epoch) } => target_epoch == epoch,
         }
     }
 }
 
-pub(crate) enum Message {
-    Submit { request: Request, reply: Reply, asker: Asker },
+pub(crate) enum ControllerMessage {
+    Submit { request: Request, reply: Reply, origin: RequestOrigin },
     Members { reply: oneshot::Sender<Result<Vec<MemberState>, SubmitError>>, is_forwarded: bool },
     Shutdown { done: oneshot::Sender<()> },
 }
 
-/// The way to the controller, and the image. Cheap to clone.
+/// A handle for submitting requests to the controller and reading the metadata image. It is cheap to clone.
 #[derive(Clone)]
 pub struct ControllerHandle {
-    messages: mpsc::Sender<Message>,
-    /// A way of their own: they are answered while requests wait for the log.
+    messages: mpsc::Sender<ControllerMessage>,
+    /// A separate queue for heartbeats, so that they are not delayed by requests that wait for the log.
     heartbeats: mpsc::Sender<Heartbeat>,
     log: Arc<dyn MetadataLog>,
 }
 
 impl ControllerHandle {
     pub(crate) fn new(
-        messages: mpsc::Sender<Message>,
+        messages: mpsc::Sender<ControllerMessage>,
         heartbeats: mpsc::Sender<Heartbeat>,
         log: Arc<dyn MetadataLog>,
     ) -> Self {
         ControllerHandle { messages, heartbeats, log }
     }
 
-    /// How far each member of the quorum is, as the controller knows it. Nobody, where a node is alone.
+    /// Returns the replication status of each quorum member from the active controller. The list is empty on a
+    /// standalone node.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
     pub async fn members(&self) -> Result<Vec<MemberState>, SubmitError> {
-        self.ask_members(false).await
+        self.request_members(false).await
     }
 
-    /// As [`ControllerHandle::members`], for a node that takes this one for the controller.
-    pub(crate) async fn members_here(&self) -> Result<Vec<MemberState>, SubmitError> {
-        self.ask_members(true).await
+    /// Handles a [`ControllerHandle::members`] request from another node, without forwarding it again.
+    pub(crate) async fn members_forwarded(&self) -> Result<Vec<MemberState>, SubmitError> {
+        self.request_members(true).await
     }
 
-    async fn ask_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
-        let (reply, answer) = oneshot::channel();
-        self.messages.try_send(Message::Members { reply, is_forwarded }).map_err(refused)?;
-        answer.await.unwrap_or(Err(SubmitError::Stopping))
+    async fn request_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
+        let (reply, response) = oneshot::channel();
+        self.messages.try_send(ControllerMessage::Members { reply, is_forwarded }).map_err(queue_error)?;
+        response.await.unwrap_or(Err(SubmitError::Stopping))
     }
 
-    /// Queues a request to be decided, after all that were queued before it when this returns. The future waits until
-    /// its records are committed and published; dropping it does not undo anything.
+    /// Enqueues a request at the time of the call, behind all earlier requests. The future resolves when the request's
+    /// records are committed and published. Dropping the future does not cancel the request.
     pub fn queue(&self, request: Request) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        self.send(request, Asker::Own)
+        self.send(request, RequestOrigin::Local)
     }
 
     pub(crate) fn send(
         &self,
         request: Request,
-        asker: Asker,
+        origin: RequestOrigin,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        let (reply, answer) = oneshot::channel();
-        let queued = self.messages.try_send(Message::Submit { request, reply, asker }).map_err(refused);
+        let (reply, response) = oneshot::channel();
+        let queued = self.messages.try_send(ControllerMessage::Submit { request, reply, origin }).map_err(queue_error);
         async move {
             queued?;
-            answer.await.unwrap_or(Err(SubmitError::OutcomeUnknown))
+            response.await.unwrap_or(Err(SubmitError::OutcomeUnknown))
         }
     }
 
-    /// Decides a request and waits until its records are committed and published. Dropping the future does not undo it. An
-    /// [administrative](Request::is_administrative) one waits for a controller where there is none.
+    /// Submits a request and waits until its records are committed and published. Dropping the future does not cancel
+    /// the request.
+    ///
+    /// If there is no active controller, an [administrative](Request::is_administrative) request is retried for up to 5
+    /// seconds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the request was not committed or its outcome is unknown.
     pub async fn submit(&self, request: Request) -> Result<Response, SubmitError> {
         if !request.is_administrative() {
             return self.queue(request).await;
         }
-        let give_up_at = Instant::now() + ELECTION;
+        let deadline = Instant::now() + CONTROLLER_WAIT_TIMEOUT;
         loop {
             match self.queue(request.clone()).await {
-                // It was certainly not committed.
-                Err(SubmitError::NotController) if Instant::now() < give_up_at => sleep(PAUSE).await,
-                answer => return answer,
+                // Retrying is safe because the request was definitely not committed.
+                Err(SubmitError::NotController) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+                response => return response,
             }
         }
     }
 
-    /// Tells the controller that a broker lives; see [`BrokerHeartbeat`]. The answer waits for the log only while a
-    /// controller begins or ends.
+    /// Sends a [`BrokerHeartbeat`] to the active controller. The response waits for the metadata log only while a
+    /// controller is activating or resigning.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds. The
+    /// inner error means that the controller rejected the heartbeat.
     pub async fn heartbeat(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
-        self.beat(heartbeat, false).await
+        self.send_heartbeat(heartbeat, false).await
     }
 
-    /// As [`ControllerHandle::heartbeat`], for a node that takes this one for the controller.
-    pub(crate) async fn heartbeat_here(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
-        self.beat(heartbeat, true).await
+    /// Handles a heartbeat from another node, without forwarding it again.
+    pub(crate) async fn heartbeat_forwarded(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
+        self.send_heartbeat(heartbeat, true).await
     }
 
-    async fn beat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
-        let (reply, answer) = oneshot::channel();
-        self.heartbeats.try_send(Heartbeat { heartbeat, reply, is_forwarded }).map_err(refused)?;
-        answer.await.unwrap_or(Err(SubmitError::Stopping))
+    async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
+        let (reply, response) = oneshot::channel();
+        self.heartbeats.try_send(Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
+        response.await.unwrap_or(Err(SubmitError::Stopping))
     }
 
-    /// The committed image. Neither locks nor waits.
+    /// Returns the latest committed metadata image without locking or waiting.
     pub fn image(&self) -> Arc<Image> {
         self.log.image()
     }
 
-    /// The committed image as it changes.
+    /// Returns a receiver that is updated whenever a new metadata image is published.
     pub fn subscribe(&self) -> watch::Receiver<Arc<Image>> {
         self.log.subscribe()
     }
 
-    /// The controller, as far as this node knows.
+    /// Returns the node ID of the active controller, or `None` if this node knows of none.
     pub fn controller(&self) -> Option<BrokerId> {
         self.log.leader().controller
     }
 
-    /// Waits until the image here holds all that was acknowledged anywhere before this call.
+    /// Waits until the local metadata image contains every change that was acknowledged on any node before this call.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BarrierError::NoController`] if no controller is known, and [`BarrierError::TimedOut`] after 5
+    /// seconds.
     pub async fn catch_up(&self) -> Result<(), BarrierError> {
-        timeout(CATCH_UP, self.log.read_barrier()).await.unwrap_or(Err(BarrierError::TimedOut)).map(drop)
+        timeout(READ_BARRIER_TIMEOUT, self.log.read_barrier()).await.unwrap_or(Err(BarrierError::TimedOut)).map(drop)
     }
 
-    /// The log behind the controller.
+    /// Returns the metadata log.
     pub fn log(&self) -> &Arc<dyn MetadataLog> {
         &self.log
     }
 
-    /// The log's bytes, to be served as the read-only topic `__meta`, below [`ControllerHandle::end_offset`].
+    /// Returns a reader that serves the metadata log as the read-only topic `__meta`. Only offsets below
+    /// [`ControllerHandle::end_offset`] may be read.
     pub fn reader(&self) -> LogReader {
         self.log.reader()
     }
 
-    /// One past the last committed entry: the high watermark of `__meta`. All below is durable.
+    /// Returns the high watermark of `__meta`, which is the last committed offset plus one. All entries below it are
+    /// durable.
     pub fn end_offset(&self) -> Offset {
         self.log.image().offset() + 1
     }
 
-    /// Answers what is waiting, closes the log, and stops. Returns when that is done.
+    /// Completes the pending requests, closes the metadata log and waits for the controller task to stop.
     pub async fn shutdown(&self) {
         let (done, finished) = oneshot::channel();
-        if self.messages.send(Message::Shutdown { done }).await.is_ok() {
-            // An error means that the loop is gone already.
+        if self.messages.send(ControllerMessage::Shutdown { done }).await.is_ok() {
+            // An error means that the task has already stopped.
             let _ = finished.await;
         }
     }
 }
 
-fn refused<T>(error: mpsc::error::TrySendError<T>) -> SubmitError {
+fn queue_error<T>(error: mpsc::error::TrySendError<T>) -> SubmitError {
     match error {
         mpsc::error::TrySendError::Full(_) => SubmitError::Busy,
         mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
     }
 }
 
-/// A method for each request of one kind: the response is unwrapped.
+/// Generates one method per request type, which submits the request and returns the matching response type.
 macro_rules! typed {
     ($($(#[$doc:meta])* $method:ident($kind:ident) -> $response:ty;)*) => {
         impl ControllerHandle {
             $($(#[$doc])*
+            ///
+            /// # Errors
+            ///
+            /// Returns [`SubmitError`] if the request was not committed or its outcome is unknown.
             pub async fn $method(&self, request: $kind) -> Result<$response, SubmitError> {
                 match self.submit(Request::$kind(request)).await? {
                     Response::$kind(response) => Ok(response),
-                    other => unreachable!("a request is answered in kind, not by {other:?}"),
+                    other => unreachable!("the response type does not match the request: {other:?}"),
                 }
             })*
         }
@@ -322,51 +371,51 @@ macro_rules! typed {
 typed! {
     /// Creates topics; see [`CreateTopics`].
     create_topics(CreateTopics) -> Vec<CreateTopicResult>;
-    /// Deletes topics with all that hangs on them; see [`DeleteTopics`].
+    /// Deletes topics and their associated metadata; see [`DeleteTopics`].
     delete_topics(DeleteTopics) -> Vec<DeleteTopicResult>;
     /// Adds partitions; see [`CreatePartitions`].
     create_partitions(CreatePartitions) -> Vec<CreatePartitionsResult>;
-    /// Sets and unsets configs; see [`SetConfigs`].
+    /// Sets or deletes dynamic configs; see [`SetConfigs`].
     set_configs(SetConfigs) -> Vec<SetConfigsResult>;
     /// Registers a broker; see [`RegisterBroker`].
     register_broker(RegisterBroker) -> Result<RegisteredBroker, RegisterBrokerError>;
-    /// Removes a broker; see [`UnregisterBroker`].
+    /// Unregisters a broker; see [`UnregisterBroker`].
     unregister_broker(UnregisterBroker) -> Result<(), UnregisterBrokerError>;
-    /// Gives out producer ids; see [`AllocateProducerIds`].
+    /// Allocates a block of producer IDs; see [`AllocateProducerIds`].
     allocate_producer_ids(AllocateProducerIds) -> Result<ProducerIdBlock, AllocateProducerIdsError>;
-    /// Moves a log start offset up; see [`ChangeLogStart`].
+    /// Advances a partition's log start offset; see [`ChangeLogStart`].
     change_log_start(ChangeLogStart) -> Result<Offset, ChangeLogStartError>;
-    /// Raises leader epochs after a crash; see [`RaiseLeaderEpochs`].
+    /// Bumps partition leader epochs after a crash; see [`RaiseLeaderEpochs`].
     raise_leader_epochs(RaiseLeaderEpochs) -> Result<u32, LimitError>;
-    /// Stores a generation of a group; see [`StoreGroup`].
+    /// Persists a generation of a classic group; see [`StoreGroup`].
     store_group(StoreGroup) -> Result<(), GroupError>;
-    /// Stores what has changed of a consumer group; see [`StoreConsumerGroup`].
+    /// Persists changes to a consumer group (KIP-848); see [`StoreConsumerGroup`].
     store_consumer_group(StoreConsumerGroup) -> Result<(), GroupError>;
-    /// Commits offsets of a group; see [`CommitOffsets`].
+    /// Commits a group's offsets; see [`CommitOffsets`].
     commit_offsets(CommitOffsets) -> Result<(), GroupError>;
-    /// Removes groups with their offsets; see [`RemoveGroups`].
+    /// Deletes groups and their committed offsets; see [`RemoveGroups`].
     remove_groups(RemoveGroups) -> Result<(), GroupError>;
-    /// Removes offsets of a group; see [`DeleteOffsets`].
+    /// Deletes committed offsets from a group; see [`DeleteOffsets`].
     delete_offsets(DeleteOffsets) -> Result<(), GroupError>;
-    /// Sets client quotas and takes them away; see [`AlterQuotas`].
+    /// Sets or removes client quotas; see [`AlterQuotas`].
     alter_quotas(AlterQuotas) -> Vec<Result<(), AlterQuotasError>>;
-    /// Sets users' passwords and takes them away; see [`AlterScramCredentials`].
+    /// Sets or deletes SCRAM credentials; see [`AlterScramCredentials`].
     alter_scram_credentials(AlterScramCredentials) -> BTreeMap<String, Result<(), AlterScramError>>;
-    /// Makes a delegation token; see [`CreateDelegationToken`].
+    /// Creates a delegation token; see [`CreateDelegationToken`].
     create_delegation_token(CreateDelegationToken) -> Result<DelegationTokenRecord, DelegationTokenError>;
     /// Renews or expires a delegation token; see [`ChangeDelegationToken`].
     change_delegation_token(ChangeDelegationToken) -> Result<i64, DelegationTokenError>;
-    /// Makes ACLs; see [`CreateAcls`].
+    /// Creates ACLs; see [`CreateAcls`].
     create_acls(CreateAcls) -> Vec<Result<(), AclError>>;
     /// Deletes ACLs; see [`DeleteAcls`].
     delete_acls(DeleteAcls) -> Vec<Result<Vec<AclRecord>, AclError>>;
-    /// Changes the levels of features; see [`UpdateFeatures`].
+    /// Updates feature levels; see [`UpdateFeatures`].
     update_features(UpdateFeatures) -> Result<(), UpdateFeaturesError>;
-    /// Has a node keep the metadata log with others; see [`JoinQuorum`].
+    /// Adds a node to the metadata quorum or updates its membership; see [`JoinQuorum`].
     join_quorum(JoinQuorum) -> Result<JoinedQuorum, JoinQuorumError>;
-    /// Has partitions led by others; see [`ElectLeaders`].
+    /// Elects partition leaders; see [`ElectLeaders`].
     elect_leaders(ElectLeaders) -> Vec<ElectedLeader>;
-    /// Has other brokers hold partitions; see [`AlterPartitionReassignments`].
+    /// Starts or cancels partition reassignments; see [`AlterPartitionReassignments`].
     alter_partition_reassignments(AlterPartitionReassignments) -> Vec<Result<(), ReassignmentError>>;
     /// Changes the ISR of a partition; see [`AlterPartition`].
     alter_partition(AlterPartition) -> Result<(), AlterPartitionError>;

@@ -1,8 +1,38 @@
-//! The metadata log, which a node has to itself or shares with others, and the loop that writes it: the controller, which
-//! turns requests into records, waits for them to commit, and publishes the image.
+//! The metadata log and the controller task that writes to it.
 //!
-//! Knows nothing of Kafka requests; what is decided is decided by `chronik_metadata`. Readers of the image take no lock
-//! and never wait.
+//! The log runs either standalone or replicated across a Raft quorum. On the log's leader, the controller turns
+//! requests into metadata records, waits for them to commit and publishes the new metadata image. Other nodes forward
+//! their requests to it. Reading the image never locks or waits.
+//!
+//! This crate does not handle Kafka protocol requests, and it leaves the controller's decisions to `chronik_metadata`.
+//!
+//! - [`OpenedLog`] recovers the log from disk and starts it as a [`LocalLog`], which implements [`MetadataLog`].
+//! - [`run_controller`] and [`start`] start the controller task and return a [`ControllerHandle`].
+//! - [`formation`] decides whether a starting node bootstraps a cluster or joins one.
+//!
+//! # Examples
+//!
+//! A node without metadata joins the cluster that a peer belongs to, and waits if the peer does not respond:
+//!
+//! ```
+//! use chronik_quorum::formation::{DiscoveryInfo, FormationAction, decide};
+//! use uuid::Uuid;
+//!
+//! let node = |id: u8, cluster_id: Option<&str>| DiscoveryInfo {
+//!     node_id: id.into(),
+//!     directory_id: Uuid::from_u128(id.into()),
+//!     incarnation_id: Uuid::from_u128(id.into()),
+//!     address: (format!("broker-{id}"), 9092),
+//!     cluster_id: cluster_id.map(str::to_owned),
+//!     controller: None,
+//!     visible_nodes: Default::default(),
+//!     quorum: None,
+//! };
+//! let action = |response| decide(&node(1, None), false, &[("broker-2:9092".to_owned(), response)]);
+//!
+//! assert_eq!(action(Some(node(2, Some("prod")))), FormationAction::Join("prod".to_owned()));
+//! assert!(matches!(action(None), FormationAction::Wait(_)));
+//! ```
 
 mod brokers;
 mod controller_loop;
@@ -20,8 +50,10 @@ pub use controller_loop::run_controller;
 pub use forward::{Forward, Lane};
 pub use handle::{ControllerHandle, ControllerOptions, MemberState, SubmitError};
 pub use local::{LocalLog, LocalOptions, OpenError, OpenedLog};
-pub use log::{BarrierError, Leader, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError};
-pub use metrics::{Elections, Forwarded, Latency, QuorumMetrics};
+pub use log::{
+    BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
+};
+pub use metrics::{ElectionCounts, ForwardStats, Latency, QuorumMetrics};
 
 use std::sync::Arc;
 
@@ -29,17 +61,26 @@ use chronik_env::Env;
 use chronik_metadata::error::ActivateError;
 use chronik_metadata::request::Activate;
 
-/// Why the metadata of this node cannot be used.
+/// The reason that this node could not become the active controller.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// The existing metadata does not allow this node to activate, for example because the cluster ID differs.
     #[error(transparent)]
     Activate(#[from] ActivateError),
-    #[error("the first metadata entry could not be written: {0}")]
+    /// The entry that starts the controller's epoch was not committed.
+    #[error("cannot commit the controller's first metadata entry: {0}")]
     FirstEntry(#[from] SubmitError),
 }
 
-/// Starts the controller of a node that leads its metadata log. When this returns the cluster exists and this node is its
-/// controller under an epoch of its own, durably. `forward` is the way to those who may lead later.
+/// Starts the controller on a node that leads its metadata log, and waits for it to become active.
+///
+/// On success, the log durably records both the cluster and this node as the controller of a new epoch. `forward`
+/// carries requests to the active controller if leadership later moves to another node.
+///
+/// # Errors
+///
+/// Returns [`StartError`] if activation is rejected or its entry cannot be committed. The controller is then shut down
+/// and the log is closed.
 pub async fn start(
     env: &Env,
     log: Arc<dyn MetadataLog>,
@@ -47,8 +88,8 @@ pub async fn start(
     options: ControllerOptions,
     forward: Option<Arc<dyn Forward>>,
 ) -> Result<ControllerHandle, StartError> {
-    let (handle, began) = run_controller(env, log, activate, options, forward);
-    if let Err(error) = began.await.unwrap_or(Err(SubmitError::Stopping.into())) {
+    let (handle, activation) = run_controller(env, log, activate, options, forward);
+    if let Err(error) = activation.await.unwrap_or(Err(SubmitError::Stopping.into())) {
         handle.shutdown().await;
         return Err(error);
     }

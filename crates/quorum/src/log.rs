@@ -1,4 +1,4 @@
-//! What a metadata log promises, whatever stands behind it.
+//! The [`MetadataLog`] trait and the guarantees that every implementation provides.
 
 use std::sync::Arc;
 
@@ -13,78 +13,104 @@ use tokio::sync::watch;
 
 use crate::metrics::QuorumMetrics;
 
-/// Entries that were decided one after the other, and what they add up to.
+/// Consecutive entries to append to the metadata log, and the metadata image that results from them.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// The controller epoch under which they were decided.
+    /// The epoch of the controller that created the entries.
     pub epoch: LeaderEpoch,
-    /// The metadata records of each entry, applied together. None: the entry only has its place in the log.
+    /// The metadata records of each entry, which are applied atomically. An entry without records only occupies an
+    /// offset.
     pub entries: Vec<Vec<Record>>,
-    /// The image that they were decided upon with all of them applied. It is what is published once they are committed,
-    /// so that the controller applies nothing twice.
+    /// The metadata image with all entries applied. It is published when they commit, so that the controller's node
+    /// does not apply them a second time.
     pub image: Arc<Image>,
 }
 
 impl Proposal {
-    /// The offset that the first entry must get.
+    /// Returns the offset at which the first entry must be appended.
     pub fn base_offset(&self) -> Offset {
         self.image.offset() + 1 - self.entries.len() as Offset
     }
 }
 
-/// The entries of a proposal did not all commit: the first ones did, the others did not, as far as is known.
+/// The error for a proposal that is not known to have committed in full. A prefix of its entries may have been
+/// committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotCommitted {
-    /// How many did. They are durable and published.
+    /// The number of leading entries that are committed, durable and published.
     pub committed: usize,
-    /// What became of the others.
+    /// The error for the remaining entries.
     pub error: ProposeError,
 }
 
-/// Why entries did not commit.
+/// The reason that proposed entries were not committed, or are not known to be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Certainly not appended.
-    #[error("this node is not the controller under epoch {epoch}")]
-    NotController { epoch: LeaderEpoch },
-    /// Certainly not appended: decided upon entries that are not in the log.
-    #[error("the entries were decided for offset {offset}, but the log goes on at {log_end_offset}")]
-    Stale { offset: Offset, log_end_offset: Offset },
-    /// Certainly not appended.
-    #[error("a metadata entry of {bytes} bytes is larger than the log takes")]
-    TooLarge { bytes: usize },
-    /// Certainly not appended; may be tried again.
-    #[error("too many metadata entries are waiting")]
+    /// The entries were not appended because this node is not the controller of their epoch.
+    #[error("this node is not the active controller for epoch {epoch}")]
+    NotController {
+        /// The proposal's epoch.
+        epoch: LeaderEpoch,
+    },
+    /// The entries were not appended because they are based on a metadata image that does not match the end of the log.
+    #[error("the proposal starts at offset {offset}, but the metadata log end offset is {log_end_offset}")]
+    Stale {
+        /// The proposal's base offset.
+        offset: Offset,
+        /// The actual log end offset.
+        log_end_offset: Offset,
+    },
+    /// The entries were not appended because one of them exceeds the size limit.
+    #[error("a metadata entry of {bytes} bytes exceeds the maximum entry size")]
+    TooLarge {
+        /// The size of the entry or of its batch, in bytes.
+        bytes: usize,
+    },
+    /// The entries were not appended because the queue is full or another membership change is pending. They can be
+    /// retried.
+    #[error("the metadata log is busy: its queue is full or a quorum membership change is in progress")]
     Busy,
-    /// Certainly not appended; may be tried again once there is room on the disk, or a file less open.
-    #[error("the metadata log finds no room: {reason}")]
-    NoRoom { reason: String },
-    /// Written, but not known to be committed: it may be there later, or after a restart.
-    #[error("the outcome of the metadata entry is not known")]
+    /// The entries were not appended because disk space or file descriptors ran out. They can be retried once those are
+    /// available.
+    #[error("the metadata log is out of disk space or file descriptors: {reason}")]
+    OutOfResources {
+        /// The underlying error message.
+        reason: String,
+    },
+    /// The entries may have been written but are not known to be committed. They can still appear later, even after a
+    /// restart.
+    #[error("the outcome of the metadata write is unknown: it may or may not have been committed")]
     OutcomeUnknown,
-    /// Certainly not appended: the log takes nothing more.
+    /// The entries were not appended because the log has failed and accepts no more writes.
     #[error("the metadata log has failed: {reason}")]
-    Failed { reason: String },
-    /// Certainly not appended: the log was closed.
+    Failed {
+        /// A description of the failure.
+        reason: String,
+    },
+    /// The entries were not appended because the log is closed.
     #[error("the metadata log is closed")]
     Closed,
 }
 
-/// Why an image cannot be called current.
+/// The reason that a read barrier could not confirm that the local metadata image is up to date.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
-    #[error("no controller is known")]
+    /// No leader is known, or the local log cannot process the request.
+    #[error("no active controller is known")]
     NoController,
-    #[error("no majority answers in time")]
+    /// The barrier did not complete in time.
+    #[error("timed out waiting for a majority of voters to confirm that this node's metadata is up to date")]
     TimedOut,
 }
 
-/// Why the leadership stays where it is.
+/// The reason that a leadership transfer was not started.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    #[error("this node does not lead the metadata log")]
-    NotLeading,
-    #[error("node {0} has no vote on who leads the metadata log")]
+    /// This node is not the active leader.
+    #[error("this node is not the leader of the metadata log")]
+    NotLeader,
+    /// The target node is not a voter.
+    #[error("node {0} is not a voter in the metadata quorum")]
     NotAVoter(BrokerId),
 }
 
@@ -94,91 +120,101 @@ impl From<ProposeError> for NotCommitted {
     }
 }
 
-/// Who leads the metadata log, as far as this node knows.
+/// This node's view of the metadata log's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leader {
-    /// `None` while there is none.
+pub struct LeaderInfo {
+    /// The leader's node ID, or `None` if no leader is known.
     pub controller: Option<BrokerId>,
-    /// Each has one leader at most, and a node that leads again does so under a later one.
+    /// The current leader epoch. Each epoch has at most one leader, and a re-elected node gets a higher epoch.
     pub epoch: LeaderEpoch,
-    /// Whether this node leads, and its image has all that was committed under earlier epochs. A controller may begin,
-    /// and nothing but its proposals moves the image while this stays true.
-    pub is_here: bool,
+    /// Whether this node is the leader and its image contains all entries committed in earlier epochs. While this is
+    /// `true`, a controller may run on this node and only its proposals change the image.
+    pub is_active_leader: bool,
 }
 
-/// How far a member of the quorum is.
+/// The leader's view of a quorum member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
+    /// The member's ID in the quorum.
     pub member_id: u64,
-    /// One past the last entry that it is known to have.
+    /// The log end offset up to which the member is known to match the leader's log.
     pub log_end: Offset,
-    /// For how long the leader has not heard of it, in milliseconds.
+    /// The time since the leader's last message from the member, in milliseconds.
     pub silent_ms: u64,
-    /// Nobody listens where it was.
-    pub is_gone: bool,
-    /// When it last answered and had all that there was, in milliseconds since the Unix epoch; where it has not since this leader leads,
-    /// when that began.
+    /// Whether the member has missed several heartbeats and its address refuses connections, which indicates that its
+    /// process has exited.
+    pub is_down: bool,
+    /// The last time at which the member was responsive and caught up, in milliseconds since the Unix epoch. If it has
+    /// not caught up with the current leader, this is the time at which that leader first tracked it.
     pub caught_up_ms: i64,
 }
 
-/// An ordered, durable log of metadata entries and the image they add up to.
+/// An ordered, durable log of metadata entries, and the metadata image that results from applying them.
 ///
-/// - An entry is one record of the log: the records of one decision, applied together or not at all.
-/// - Proposals get the order in which [`MetadataLog::propose`] was called.
-/// - What is committed is published in [`MetadataLog::image`] after it is durable and before its proposer is answered.
-/// - What was once published or acknowledged stays, across restarts.
-/// - Who keeps the log is a decision like others: an entry that begins with a record of a [`QuorumMember`] changes it.
-/// - Every proposal has an outcome. When this node stops leading, those that wait have it at once:
-///   [`ProposeError::OutcomeUnknown`] where another leader may still commit them.
+/// - An entry is one log record. It contains the metadata records of one controller decision, which are applied
+///   atomically.
+/// - Proposals are appended in the order of the calls to [`MetadataLog::propose`].
+/// - A committed entry appears in [`MetadataLog::image`] after it is durable and before its proposal completes.
+/// - An entry that has been published or acknowledged survives restarts.
+/// - Membership is stored in the log itself: an entry whose first record is a [`QuorumMember`] changes the quorum.
+/// - Every proposal completes. When this node loses leadership, pending proposals complete immediately, with
+///   [`ProposeError::OutcomeUnknown`] if another leader may still commit them.
 pub trait MetadataLog: Send + Sync + 'static {
-    /// Queues entries now, when called; the future waits for their outcome.
+    /// Enqueues a proposal at the time of the call. The future resolves when the entries have committed or failed.
     fn propose(&self, proposal: Proposal) -> BoxFuture<'static, Result<(), NotCommitted>>;
 
-    /// Waits until the image holds all that was acknowledged anywhere before the call (read index). Returns the offset
-    /// of the last entry known to be so.
+    /// Waits until the image contains every entry that was acknowledged on any node before this call (Raft ReadIndex).
+    /// Returns the offset up to which the image was confirmed.
     fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>>;
 
-    /// The committed image. Neither locks nor waits.
+    /// Returns the latest committed metadata image without locking or waiting.
     fn image(&self) -> Arc<Image>;
 
-    /// The committed image as it changes.
+    /// Returns a receiver that is updated whenever a new metadata image is published.
     fn subscribe(&self) -> watch::Receiver<Arc<Image>>;
 
-    fn leader(&self) -> Leader {
+    /// Returns this node's view of the current leader.
+    fn leader(&self) -> LeaderInfo {
         *self.subscribe_leader().borrow()
     }
 
-    /// Who leads, as it changes.
-    fn subscribe_leader(&self) -> watch::Receiver<Leader>;
+    /// Returns a receiver that is updated whenever this node's view of the leader changes.
+    fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo>;
 
-    /// How far the members are, as far as this node knows. Only the leader does, and nobody needs to where a node is alone.
+    /// Returns each member's replication progress. The list is empty on followers and on a standalone node.
     fn progress(&self) -> Vec<MemberProgress> {
         Vec::new()
     }
 
-    /// Of one of the last images: one that other members compare as well. `None` where there are none.
+    /// Returns the fingerprint of a recent metadata image, for comparison with other members. Returns `None` if none
+    /// has been computed.
     fn fingerprint(&self) -> Option<Fingerprint> {
         None
     }
 
-    /// Takes no part any more, as after a failure of the disk: what is here is not what the others have.
-    fn give_up(&self, reason: String);
+    /// Marks the log as failed, so that this node stops participating in the quorum as it would after a disk failure.
+    /// Used when the local metadata has diverged or the node has been removed.
+    fn mark_failed(&self, reason: String);
 
-    /// What is counted of this log and its controllers.
+    /// Returns the metrics of this log and its controller.
     fn metrics(&self) -> &QuorumMetrics;
 
-    /// Asks another voter to lead instead of this node; [`MetadataLog::subscribe_leader`] tells when it does.
+    /// Starts transferring leadership to the voter `to`. Use [`MetadataLog::subscribe_leader`] to see when the transfer
+    /// completes.
     fn transfer(&self, to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>>;
 
-    /// The log's bytes, to be served as the read-only topic `__meta`; read below one past the image's offset.
+    /// Returns a reader that serves the log as the read-only topic `__meta`. Only offsets up to and including the
+    /// image's offset may be read.
     fn reader(&self) -> LogReader;
 
-    /// Whether a write or a sync failed: nothing more is committed, and what the log holds past its last commit is in doubt.
+    /// Returns whether the log has failed, for example on a write or fsync error. A failed log commits nothing more,
+    /// and its contents after the last commit are unreliable.
     fn has_failed(&self) -> bool;
 
-    /// Where entries were refused because the disk is full, since this was last asked: the fewest bytes that were free then.
-    fn met_full_disk(&self) -> Option<u64>;
+    /// Returns the lowest number of free bytes seen when a write failed on a full disk, and resets the value. Returns
+    /// `None` if no write has failed that way since the previous call.
+    fn take_disk_full_free_bytes(&self) -> Option<u64>;
 
-    /// Finishes what was proposed and closes the log; later proposals are refused.
+    /// Completes the pending proposals and closes the log. Later proposals are rejected.
     fn close(&self) -> BoxFuture<'static, ()>;
 }

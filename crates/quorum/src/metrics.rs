@@ -1,4 +1,4 @@
-//! What a node counts of the quorum, from its start on: elections, commits, and what it has others decide.
+//! Metrics for elections, commits and forwarded requests, collected since this node started.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,132 +10,142 @@ use tokio::time::Instant;
 
 use crate::forward::Lane;
 use crate::handle::SubmitError;
-use crate::log::Leader;
+use crate::log::LeaderInfo;
 
-/// How long a window of [`Latency`] is filled, as in Kafka.
-const WINDOW: Duration = Duration::from_secs(30);
+/// The length of one [`Latency`] sample window, which matches Kafka's default.
+const SAMPLE_WINDOW: Duration = Duration::from_secs(30);
 
+/// The metadata quorum and controller metrics of one node.
 #[derive(Debug, Default)]
 pub struct QuorumMetrics {
-    pub elections: Elections,
-    /// Leaders of the metadata log that this node has seen come, also where it is the one of before.
+    /// The elections that this node triggered, by cause.
+    pub elections: ElectionCounts,
+    /// The number of leader epochs for which this node has seen a leader, including re-elections of the same node.
     pub new_leaders: AtomicU64,
-    /// From when no leader was known here until there was a new one.
+    /// The time from when this node had no known leader until it learned of a newly elected one.
     pub election_latency: Latency,
-    /// Of what this node proposed as the controller.
+    /// The time taken to commit this node's proposals while it is the active controller.
     pub commit_latency: Latency,
-    /// Brokers that this node, as the controller, had fenced because it did not hear from them.
-    pub silent_brokers: AtomicU64,
-    /// Replicas that this node, as the controller, gave to others because their broker stays away.
+    /// The number of times that this node, as the controller, fenced a broker for missing heartbeats.
+    pub timed_out_brokers: AtomicU64,
+    /// The number of replicas that this node, as the controller, reassigned because their broker was offline for too
+    /// long.
     pub replaced_replicas: AtomicU64,
-    /// Heartbeats of this node's broker to which no controller gave an answer.
+    /// The number of this broker's heartbeats that received no response from a controller.
     pub unanswered_heartbeats: AtomicU64,
-    leadership: Mutex<Leadership>,
-    forwarded: Mutex<BTreeMap<(Lane, &'static str), Forwarded>>,
+    leadership: Mutex<LeaderHistory>,
+    forwarded: Mutex<BTreeMap<(Lane, &'static str), ForwardStats>>,
 }
 
-/// Elections that this node began or made necessary, by [`chronik_consensus::Cause`].
+/// Counts of the elections that this node triggered, by [`chronik_consensus::ElectionCause`].
 #[derive(Debug, Default)]
-pub struct Elections {
-    pub silence: AtomicU64,
+pub struct ElectionCounts {
+    /// Elections started because no message arrived from a leader within the election timeout.
+    pub leader_timeout: AtomicU64,
+    /// Elections started because the previous attempt produced no leader.
     pub no_winner: AtomicU64,
-    pub handed_over: AtomicU64,
-    pub alone: AtomicU64,
-    pub lost_voters: AtomicU64,
+    /// Elections started because the leader transferred leadership to this node.
+    pub leadership_transfer: AtomicU64,
+    /// Elections won immediately because this node is the only voter.
+    pub sole_voter: AtomicU64,
+    /// Resignations of this node because it lost contact with a majority of voters.
+    pub lost_majority: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct Leadership {
-    /// Of the last leader that was known here.
+struct LeaderHistory {
+    /// The epoch of the last known leader.
     epoch: Option<LeaderEpoch>,
-    vacant_since: Option<Instant>,
+    leaderless_since: Option<Instant>,
 }
 
-/// Requests that the controller on another node was to answer and that ended alike.
+/// Totals for the requests forwarded to a remote controller with the same lane and outcome.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Forwarded {
+pub struct ForwardStats {
+    /// The number of requests.
     pub count: u64,
-    /// How long they took together.
+    /// The total duration of the requests.
     pub sum: Duration,
 }
 
 impl QuorumMetrics {
-    /// To be told whenever another leader is known here, or none any more.
-    pub(crate) fn led_by(&self, leader: Leader) {
-        let mut known = self.leadership.lock();
+    /// Records a change of leader. Must also be called when the leader becomes unknown.
+    pub(crate) fn record_leader(&self, leader: LeaderInfo) {
+        let mut history = self.leadership.lock();
         if leader.controller.is_none() {
-            known.vacant_since.get_or_insert_with(Instant::now);
+            history.leaderless_since.get_or_insert_with(Instant::now);
             return;
         }
-        let vacant_since = known.vacant_since.take();
-        // One that is heard of again under its epoch was not elected.
-        if known.epoch.replace(leader.epoch) != Some(leader.epoch) {
+        let leaderless_since = history.leaderless_since.take();
+        // Regaining contact with the leader of the same epoch does not count as an election.
+        if history.epoch.replace(leader.epoch) != Some(leader.epoch) {
             self.new_leaders.fetch_add(1, Ordering::Relaxed);
-            vacant_since.iter().for_each(|since| self.election_latency.observe(since.elapsed()));
+            leaderless_since.iter().for_each(|since| self.election_latency.observe(since.elapsed()));
         }
     }
 
-    /// A request that was sent on has ended.
-    pub(crate) fn forwarded(&self, lane: Lane, took: Duration, error: Option<&SubmitError>) {
+    /// Records the duration and outcome of a forwarded request.
+    pub(crate) fn record_forwarded(&self, lane: Lane, elapsed: Duration, error: Option<&SubmitError>) {
         let outcome = match error {
             None => "answered",
             Some(SubmitError::Busy) => "busy",
             Some(SubmitError::NotController) => "not_controller",
             Some(SubmitError::OutcomeUnknown) => "unknown",
-            Some(SubmitError::NoRoom { .. }) => "no_room",
+            Some(SubmitError::OutOfResources { .. }) => "out_of_resources",
             Some(SubmitError::Failed { .. }) => "failed",
             Some(SubmitError::Stopping) => "stopping",
         };
         let mut forwarded = self.forwarded.lock();
-        let row = forwarded.entry((lane, outcome)).or_default();
-        row.count += 1;
-        row.sum += took;
+        let stats = forwarded.entry((lane, outcome)).or_default();
+        stats.count += 1;
+        stats.sum += elapsed;
     }
 
-    /// What became of the requests that were sent on, by what they were and how they ended.
-    pub fn all_forwarded(&self) -> BTreeMap<(Lane, &'static str), Forwarded> {
+    /// Returns the totals for forwarded requests, keyed by lane and outcome label.
+    pub fn forward_stats(&self) -> BTreeMap<(Lane, &'static str), ForwardStats> {
         self.forwarded.lock().clone()
     }
 }
 
-/// How long something took in the last half minute to a minute.
+/// Latency statistics over the last 30 to 60 seconds.
 #[derive(Debug, Default)]
 pub struct Latency {
-    /// The current one, and the one before.
+    /// The current sample window, followed by the previous one.
     windows: Mutex<[Window; 2]>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     count: u32,
     sum: Duration,
     max: Duration,
 }
 
 impl Latency {
-    pub(crate) fn observe(&self, took: Duration) {
+    pub(crate) fn observe(&self, elapsed: Duration) {
         let current = &mut self.windows()[0];
         current.count += 1;
-        current.sum += took;
-        current.max = current.max.max(took);
+        current.sum += elapsed;
+        current.max = current.max.max(elapsed);
     }
 
-    /// On average, and at most. `None` where there was nothing lately.
+    /// Returns the average and maximum latency, or `None` if there are no recent samples.
     pub fn recent(&self) -> Option<(Duration, Duration)> {
-        let [current, before] = *self.windows();
-        let average = (current.sum + before.sum).checked_div(current.count + before.count)?;
-        Some((average, current.max.max(before.max)))
+        let [current, previous] = *self.windows();
+        let average = (current.sum + previous.sum).checked_div(current.count + previous.count)?;
+        Some((average, current.max.max(previous.max)))
     }
 
-    /// Those of now: nobody turns them by the clock.
+    /// Locks the windows and rotates them if the current one has expired. Rotation happens on access because there is
+    /// no timer.
     fn windows(&self) -> MutexGuard<'_, [Window; 2]> {
         let mut windows = self.windows.lock();
         let now = Instant::now();
-        let age = windows[0].began.map_or(Duration::MAX, |began| now - began);
-        if age >= WINDOW {
-            let before = if age < 2 * WINDOW { windows[0] } else { Window::default() };
-            *windows = [Window { began: Some(now), ..Window::default() }, before];
+        let age = windows[0].started_at.map_or(Duration::MAX, |started_at| now - started_at);
+        if age >= SAMPLE_WINDOW {
+            let previous = if age < 2 * SAMPLE_WINDOW { windows[0] } else { Window::default() };
+            *windows = [Window { started_at: Some(now), ..Window::default() }, previous];
         }
         windows
     }
@@ -146,33 +156,34 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn latencies_are_those_of_lately() {
+    async fn latency_covers_only_recent_windows() {
         let latency = Latency::default();
         let ms = Duration::from_millis;
         assert_eq!(latency.recent(), None);
-        [1, 3].into_iter().for_each(|took| latency.observe(ms(took)));
+        [1, 3].into_iter().for_each(|elapsed| latency.observe(ms(elapsed)));
         assert_eq!(latency.recent(), Some((ms(2), ms(3))));
-        tokio::time::advance(WINDOW).await;
+        tokio::time::advance(SAMPLE_WINDOW).await;
         latency.observe(ms(8));
         assert_eq!(latency.recent(), Some((ms(4), ms(8))));
-        tokio::time::advance(WINDOW).await;
+        tokio::time::advance(SAMPLE_WINDOW).await;
         assert_eq!(latency.recent(), Some((ms(8), ms(8))));
-        tokio::time::advance(2 * WINDOW).await;
+        tokio::time::advance(2 * SAMPLE_WINDOW).await;
         assert_eq!(latency.recent(), None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_is_heard_of_again_was_not_elected() {
+    async fn reconnecting_to_same_leader_is_not_an_election() {
         let metrics = QuorumMetrics::default();
-        let led_by = |controller, epoch| metrics.led_by(Leader { controller, epoch, is_here: false });
+        let set_leader =
+            |controller, epoch| metrics.record_leader(LeaderInfo { controller, epoch, is_active_leader: false });
         for (controller, epoch, leaders) in
             [(Some(1), 4, 1), (None, 4, 1), (Some(1), 4, 1), (None, 5, 1), (Some(1), 5, 2)]
         {
-            led_by(controller, epoch);
+            set_leader(controller, epoch);
             assert_eq!(metrics.new_leaders.load(Ordering::Relaxed), leaders);
             tokio::time::advance(Duration::from_millis(700)).await;
         }
-        let took = Duration::from_millis(700);
-        assert_eq!(metrics.election_latency.recent(), Some((took, took)));
+        let elapsed = Duration::from_millis(700);
+        assert_eq!(metrics.election_latency.recent(), Some((elapsed, elapsed)));
     }
 }

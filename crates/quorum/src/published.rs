@@ -1,4 +1,4 @@
-//! What a metadata log shows of itself, whatever stands behind it.
+//! The state that the metadata log task publishes to its readers, in both standalone and quorum mode.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,15 +9,16 @@ use chronik_metadata::image::Fingerprint;
 use chronik_storage::LogReader;
 use tokio::sync::watch;
 
-use crate::local::Place;
-use crate::log::{Leader, MemberProgress};
+use crate::local::LogLocation;
+use crate::log::{LeaderInfo, MemberProgress};
 use crate::metrics::QuorumMetrics;
 
-/// Who was heard of within so many milliseconds is there: heartbeats come more often.
-const HEARD_MS: u64 = 500;
+/// The maximum time in milliseconds since a member's last message for it to count as responsive. It is longer than the
+/// heartbeat interval.
+const RESPONSIVE_WINDOW_MS: u64 = 500;
 
-pub(crate) struct Published {
-    leader: watch::Sender<Leader>,
+pub(crate) struct PublishedState {
+    leader: watch::Sender<LeaderInfo>,
     image: ArcSwap<Image>,
     images: watch::Sender<Arc<Image>>,
     /// See [`crate::MetadataLog::progress`].
@@ -25,24 +26,24 @@ pub(crate) struct Published {
     /// See [`crate::MetadataLog::fingerprint`].
     fingerprint: ArcSwapOption<Fingerprint>,
     failed: AtomicBool,
-    /// See [`crate::MetadataLog::met_full_disk`]; `u64::MAX` = it has not.
-    met_full_disk: AtomicU64,
+    /// The lowest number of free bytes seen when a write failed on a full disk, or `u64::MAX` if no write has.
+    disk_full_free_bytes: AtomicU64,
     reader: LogReader,
     metrics: QuorumMetrics,
 }
 
-impl Published {
-    pub fn new(leader: Leader, image: Arc<Image>, reader: LogReader) -> Self {
+impl PublishedState {
+    pub fn new(leader: LeaderInfo, image: Arc<Image>, reader: LogReader) -> Self {
         let metrics = QuorumMetrics::default();
-        metrics.led_by(leader);
-        Published {
+        metrics.record_leader(leader);
+        PublishedState {
             leader: watch::Sender::new(leader),
             image: ArcSwap::new(Arc::clone(&image)),
             images: watch::Sender::new(image),
             progress: ArcSwap::default(),
             fingerprint: ArcSwapOption::empty(),
             failed: AtomicBool::new(false),
-            met_full_disk: AtomicU64::new(u64::MAX),
+            disk_full_free_bytes: AtomicU64::new(u64::MAX),
             reader,
             metrics,
         }
@@ -56,7 +57,7 @@ impl Published {
         self.images.subscribe()
     }
 
-    pub fn subscribe_leader(&self) -> watch::Receiver<Leader> {
+    pub fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
         self.leader.subscribe()
     }
 
@@ -64,29 +65,29 @@ impl Published {
         self.reader.clone()
     }
 
-    /// The committed image from now on.
+    /// Makes `image` the latest committed metadata image and notifies subscribers.
     pub fn publish(&self, image: Arc<Image>) {
         self.image.store(Arc::clone(&image));
         self.images.send_replace(image);
     }
 
-    /// Returns who led before.
-    pub fn set_leader(&self, leader: Leader) -> Leader {
-        let mut before = leader;
-        self.leader.send_if_modified(|known| {
-            before = std::mem::replace(known, leader);
-            before != leader
+    /// Publishes the current leader and returns the previous one.
+    pub fn set_leader(&self, leader: LeaderInfo) -> LeaderInfo {
+        let mut previous = leader;
+        self.leader.send_if_modified(|current| {
+            previous = std::mem::replace(current, leader);
+            previous != leader
         });
-        if before != leader {
-            self.metrics.led_by(leader);
+        if previous != leader {
+            self.metrics.record_leader(leader);
         }
-        before
+        previous
     }
 
-    /// Nothing more is written, so this node leads no longer, and knows of nobody who does.
+    /// Marks the log as failed and clears the leader, because a failed log can neither lead nor follow.
     pub fn fail(&self) {
         self.failed.store(true, Ordering::Release);
-        self.leader.send_modify(|leader| *leader = Leader { controller: None, is_here: false, ..*leader });
+        self.leader.send_modify(|leader| *leader = LeaderInfo { controller: None, is_active_leader: false, ..*leader });
     }
 
     pub fn has_failed(&self) -> bool {
@@ -97,14 +98,16 @@ impl Published {
         &self.metrics
     }
 
-    /// A look at how far the members are; the last one tells what they should have by now.
+    /// Publishes the members' progress. A member counts as caught up if it is responsive and has reached the highest
+    /// log end offset of the previous update.
     pub fn set_progress(&self, now_ms: i64, members: impl Iterator<Item = MemberProgress>) {
         let last = self.progress.load();
-        let wanted = last.iter().map(|of| of.log_end).max().unwrap_or(0);
-        let progress = members.map(|of| {
-            let is_caught_up = of.silent_ms <= HEARD_MS && of.log_end >= wanted;
-            let known = last.iter().find(|known| known.member_id == of.member_id).filter(|_| !is_caught_up);
-            MemberProgress { caught_up_ms: known.map_or(now_ms, |known| known.caught_up_ms), ..of }
+        let target_offset = last.iter().map(|member| member.log_end).max().unwrap_or(0);
+        let progress = members.map(|member| {
+            let is_caught_up = member.silent_ms <= RESPONSIVE_WINDOW_MS && member.log_end >= target_offset;
+            let previous =
+                last.iter().find(|previous| previous.member_id == member.member_id).filter(|_| !is_caught_up);
+            MemberProgress { caught_up_ms: previous.map_or(now_ms, |previous| previous.caught_up_ms), ..member }
         });
         self.progress.store(Arc::new(progress.collect()));
     }
@@ -121,14 +124,14 @@ impl Published {
         self.fingerprint.load().as_deref().copied()
     }
 
-    /// Right after a write has found it so. Blocks.
-    pub fn note_full_disk(&self, place: &Place) {
-        let free_bytes = place.disk.space(&place.dir).map_or(0, |space| space.free_bytes);
-        self.met_full_disk.fetch_min(free_bytes, Ordering::Relaxed);
+    /// Records the free disk space immediately after a write failed on a full disk. Blocks on disk I/O.
+    pub fn record_disk_full(&self, location: &LogLocation) {
+        let free_bytes = location.disk.space(&location.dir).map_or(0, |space| space.free_bytes);
+        self.disk_full_free_bytes.fetch_min(free_bytes, Ordering::Relaxed);
     }
 
-    /// See [`crate::MetadataLog::met_full_disk`].
-    pub fn met_full_disk(&self) -> Option<u64> {
-        Some(self.met_full_disk.swap(u64::MAX, Ordering::Relaxed)).filter(|free_bytes| *free_bytes != u64::MAX)
+    /// Returns and resets the value described in [`crate::MetadataLog::take_disk_full_free_bytes`].
+    pub fn take_disk_full_free_bytes(&self) -> Option<u64> {
+        Some(self.disk_full_free_bytes.swap(u64::MAX, Ordering::Relaxed)).filter(|free_bytes| *free_bytes != u64::MAX)
     }
 }

@@ -1,8 +1,8 @@
-//! A controller at work, for one epoch: what it has decided goes to the log in groups, one after the other, and is
-//! answered when it is committed.
+//! The active controller for one epoch. It groups its decisions into proposals, keeps one proposal in flight, and
+//! responds to each request when the entries that it depends on have committed.
 //!
-//! While the log writes one proposal, the next one grows. Its image is the controller's own at that moment, so each
-//! record is applied once, and image and answers never show more than what is committed.
+//! The next proposal accumulates while the log writes the current one. Each proposal carries the controller's own
+//! image, so every record is applied only once. The published image never shows uncommitted state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::net::BoxFuture;
-use chronik_metadata::controller::{Controller, Decision, Tick};
+use chronik_metadata::controller::{Controller, Decision, TickResult};
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{Activate, BrokerHeartbeat};
 use chronik_metadata::{Image, Record, Request, Response, entry};
@@ -23,238 +23,251 @@ use crate::brokers;
 use crate::handle::{ControllerOptions, HeartbeatReply, MemberState, Reply, SubmitError};
 use crate::log::{MetadataLog, NotCommitted, Proposal};
 
-/// Bytes of entries that share a proposal, about.
-const PROPOSAL_BYTES: usize = 8 << 20;
-/// How long the log is left alone after a proposal has failed. Where a controller is at work, a request or a heartbeat
-/// ends the pause.
-pub(crate) const PAUSE: Duration = Duration::from_secs(1);
+/// The approximate maximum size of the entries in one proposal, in bytes.
+const MAX_PROPOSAL_BYTES: usize = 8 << 20;
+/// The delay before the controller retries its own writes after a failed proposal. On an active controller, a request
+/// or heartbeat can end the delay early.
+pub(crate) const PROPOSAL_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A broker whose node does not answer to messages about the metadata log for so long, in milliseconds, is taken for gone, long before its
-/// session is over. They come ten times a second.
-const SILENT_MS: u64 = 1_500;
+/// The time in milliseconds without a Raft message from a node after which its broker is considered down, well before
+/// the broker's session would expire. Raft heartbeats are sent every 100 ms by default.
+const UNRESPONSIVE_TIMEOUT_MS: u64 = 1_500;
 
-type Outcome = Result<(), NotCommitted>;
+type CommitResult = Result<(), NotCommitted>;
 
-/// A response that waits for its entry, or only for those before it.
-struct Answer {
-    /// How many entries of the proposal must be committed.
-    rests_on: usize,
+/// A response that is delayed until the request's own entry, if any, and all earlier entries have committed.
+struct PendingResponse {
+    /// The number of the proposal's leading entries that must commit before the response is sent.
+    required_entries: usize,
     response: Response,
     reply: Reply,
 }
 
-/// What the log is writing.
-struct Proposed {
-    outcome: BoxFuture<'static, Outcome>,
-    since: Instant,
+/// The proposal that the log is currently committing.
+struct InFlightProposal {
+    result: BoxFuture<'static, CommitResult>,
+    proposed_at: Instant,
     entries: usize,
-    answers: Vec<Answer>,
+    responses: Vec<PendingResponse>,
 }
 
-pub(crate) struct Term {
+/// The state of this node's controller during one leader epoch.
+pub(crate) struct ActiveController {
     env: Env,
     log: Arc<dyn MetadataLog>,
     epoch: LeaderEpoch,
     controller: Controller,
-    proposed: Option<Proposed>,
-    /// The entries of the next proposal, and what rests on them.
+    in_flight: Option<InFlightProposal>,
+    /// The entries of the next proposal.
     entries: Vec<Vec<Record>>,
-    answers: Vec<Answer>,
+    /// The responses that depend on the next proposal.
+    responses: Vec<PendingResponse>,
     bytes: usize,
-    /// Answers that may wait.
+    /// The maximum number of pending responses.
     limit: usize,
-    /// When the controller is to be told the time.
-    next_ms: Option<u64>,
-    /// Whether the next proposal has an entry that follows from the time. One is enough: requests shall not wait behind
-    /// many.
-    has_ticked: bool,
-    /// Whether the next proposal has an entry that changes the quorum. The log takes one at a time, so that nothing more is decided before
-    /// it is proposed.
-    has_change: bool,
+    /// The monotonic time in milliseconds at which the controller's next tick is due.
+    next_tick_ms: Option<u64>,
+    /// Whether the next proposal already contains an entry produced by a tick. Only one is allowed, so that requests do
+    /// not queue behind many of them.
+    has_tick_entry: bool,
+    /// Whether the next proposal contains a quorum membership change. The log accepts one change at a time, so no
+    /// further requests are processed until this one has been proposed.
+    has_membership_change: bool,
 }
 
-impl Term {
-    /// Begins with the image as it is: the log has this node lead once everything earlier is in it.
+impl ActiveController {
+    /// Creates a controller from the log's current image. The image is complete, because the log reports leadership
+    /// only after applying all earlier entries.
     pub fn new(env: Env, log: Arc<dyn MetadataLog>, epoch: LeaderEpoch, options: &ControllerOptions) -> Self {
         let image = Image::clone(&log.image());
-        Term {
+        ActiveController {
             controller: Controller::new(env.random.next_u64(), epoch, image, options.rules.clone()),
-            next_ms: Some(env.clock.monotonic_ms()),
+            next_tick_ms: Some(env.clock.monotonic_ms()),
             env,
             log,
             epoch,
-            proposed: None,
+            in_flight: None,
             entries: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             bytes: 0,
             limit: options.queue_limit.max(1),
-            has_ticked: false,
-            has_change: false,
+            has_tick_entry: false,
+            has_membership_change: false,
         }
     }
 
-    /// Writes the first entry. When this returns the epoch is used, durably, or the term is over before it began.
+    /// Commits the controller's first entry. On success the epoch is durably recorded. On failure the controller must
+    /// not process requests.
     pub async fn activate(&mut self, activate: Activate) -> Result<(), StartError> {
-        let (reply, answer) = oneshot::channel();
-        self.decide(Request::Activate(activate), reply);
+        let (reply, pending) = oneshot::channel();
+        self.handle_request(Request::Activate(activate), reply);
         self.finish().await;
-        match answer.await.unwrap_or(Err(SubmitError::OutcomeUnknown))? {
+        match pending.await.unwrap_or(Err(SubmitError::OutcomeUnknown))? {
             Response::Activate(activated) => Ok(activated?),
-            other => unreachable!("a request is answered in kind, not by {other:?}"),
+            other => unreachable!("the response type does not match the request: {other:?}"),
         }
     }
 
-    /// Whether more may be decided before something is committed.
-    pub fn has_room(&self) -> bool {
-        let proposed = self.proposed.as_ref().map_or(0, |proposed| proposed.answers.len());
-        proposed + self.answers.len() < self.limit && self.bytes < PROPOSAL_BYTES && !self.has_change
+    /// Returns whether another request can be processed without first waiting for a commit.
+    pub fn has_capacity(&self) -> bool {
+        let in_flight = self.in_flight.as_ref().map_or(0, |in_flight| in_flight.responses.len());
+        in_flight + self.responses.len() < self.limit && self.bytes < MAX_PROPOSAL_BYTES && !self.has_membership_change
     }
 
-    pub fn decide(&mut self, request: Request, reply: Reply) {
-        let is_answered_early = request.is_answered_early();
+    pub fn handle_request(&mut self, request: Request, reply: Reply) {
+        let responds_before_commit = request.responds_before_commit();
         let Decision { records, response } = self.controller.handle(self.env.clock.wall_ms(), request);
-        if self.controller.is_unsettled() {
-            self.next_ms = Some(self.env.clock.monotonic_ms());
+        if self.controller.has_pending_work() {
+            self.next_tick_ms = Some(self.env.clock.monotonic_ms());
         }
         self.push(records);
-        if is_answered_early {
+        if responds_before_commit {
             return drop(reply.send(Ok(response)));
         }
-        match &mut self.proposed {
+        match &mut self.in_flight {
             _ if !self.entries.is_empty() => {
-                self.answers.push(Answer { rests_on: self.entries.len(), response, reply });
+                self.responses.push(PendingResponse { required_entries: self.entries.len(), response, reply });
             }
-            Some(proposed) => proposed.answers.push(Answer { rests_on: proposed.entries, response, reply }),
+            Some(in_flight) => {
+                in_flight.responses.push(PendingResponse { required_entries: in_flight.entries, response, reply })
+            }
             None => drop(reply.send(Ok(response))),
         }
     }
 
     fn push(&mut self, records: Vec<Record>) {
         if !records.is_empty() {
-            self.has_change |= matches!(records[0], Record::QuorumMember(_));
+            self.has_membership_change |= matches!(records[0], Record::QuorumMember(_));
             self.bytes += entry::encoded_len(&records);
             self.entries.push(records);
         }
     }
 
-    /// Answers without waiting for the log. While a term begins or ends nobody calls this, and heartbeats wait.
+    /// Handles a broker heartbeat without waiting for the log. Heartbeats are queued instead while the controller is
+    /// activating or resigning.
     pub fn heartbeat(&mut self, heartbeat: BrokerHeartbeat, reply: HeartbeatReply) {
         let now_ms = self.env.clock.monotonic_ms();
         let _ = reply.send(Ok(self.controller.heartbeat(now_ms, &self.log.image(), heartbeat)));
-        self.next_ms = Some(now_ms);
+        self.next_tick_ms = Some(now_ms);
     }
 
-    /// How far each member of the quorum is.
+    /// Returns the replication status of each quorum member.
     pub fn members(&self) -> Vec<MemberState> {
         let (image, progress) = (self.log.image(), self.log.progress());
         let state = |member: &QuorumMember| {
             let QuorumMember { member_id, node_id, .. } = *member;
-            let said = self.controller.last_heartbeat(node_id);
-            let progress = progress.iter().find(|of| of.member_id == member_id);
-            let applied = said.map(|said| said.metadata_offset);
+            let heartbeat = self.controller.last_heartbeat(node_id);
+            let progress = progress.iter().find(|status| status.member_id == member_id);
+            let applied = heartbeat.map(|heartbeat| heartbeat.metadata_offset);
             MemberState {
                 member_id,
                 node_id,
-                log_end: progress.map_or(0, |of| of.log_end),
-                caught_up_ms: progress.map_or(-1, |of| of.caught_up_ms),
+                log_end: progress.map_or(0, |status| status.log_end),
+                caught_up_ms: progress.map_or(-1, |status| status.caught_up_ms),
                 applied,
-                fingerprint: said.and_then(|said| said.fingerprint),
+                fingerprint: heartbeat.and_then(|heartbeat| heartbeat.fingerprint),
             }
         };
         image.quorum().map(state).collect()
     }
 
-    /// How long until the controller is to be told the time; `None` while nobody has to.
-    pub fn due_in(&self) -> Option<Duration> {
-        let next_ms = self.next_ms.filter(|_| !self.has_ticked && !self.has_change)?;
+    /// Returns the time until the next tick is due, or `None` if no tick is scheduled or ticks must wait for the next
+    /// proposal.
+    pub fn next_tick_in(&self) -> Option<Duration> {
+        let next_ms = self.next_tick_ms.filter(|_| !self.has_tick_entry && !self.has_membership_change)?;
         Some(Duration::from_millis(next_ms.saturating_sub(self.env.clock.monotonic_ms())))
     }
 
     pub fn tick(&mut self) {
         let now_ms = self.env.clock.monotonic_ms();
         let (image, progress) = (self.log.image(), self.log.progress());
-        let silent = progress.iter().filter(|of| of.is_gone || of.silent_ms >= SILENT_MS).map(|of| of.member_id);
-        let silent: BTreeSet<_> = silent.collect();
-        let members = image.quorum().filter(|member| silent.contains(&member.member_id));
-        self.controller.note_silent(members.map(|member| member.node_id).collect());
-        let Tick { records, next_ms } = self.controller.tick(now_ms);
+        let unresponsive = progress
+            .iter()
+            .filter(|status| status.is_down || status.silent_ms >= UNRESPONSIVE_TIMEOUT_MS)
+            .map(|status| status.member_id);
+        let unresponsive: BTreeSet<_> = unresponsive.collect();
+        let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
+        self.controller.set_unreachable_brokers(members.map(|member| member.node_id).collect());
+        let TickResult { records, next_ms } = self.controller.tick(now_ms);
         let silence_ms = |broker| self.controller.silence_ms(broker, now_ms);
-        brokers::tell(&records, &image, silence_ms, self.log.metrics());
-        self.has_ticked = !records.is_empty();
-        self.next_ms = next_ms;
+        brokers::report_changes(&records, &image, silence_ms, self.log.metrics());
+        self.has_tick_entry = !records.is_empty();
+        self.next_tick_ms = next_ms;
         self.push(records);
     }
 
-    /// Hands what is decided to the log, unless that is still busy with the last proposal.
+    /// Proposes the accumulated entries, unless a proposal is already in flight.
     pub fn propose(&mut self) {
-        if self.proposed.is_some() || self.entries.is_empty() {
+        if self.in_flight.is_some() || self.entries.is_empty() {
             return;
         }
-        let image = Arc::new(Image::clone(self.controller.tip()));
+        let image = Arc::new(Image::clone(self.controller.pending_image()));
         let entries = std::mem::take(&mut self.entries);
         self.bytes = 0;
-        (self.has_ticked, self.has_change) = (false, false);
-        self.proposed = Some(Proposed {
-            since: Instant::now(),
+        (self.has_tick_entry, self.has_membership_change) = (false, false);
+        self.in_flight = Some(InFlightProposal {
+            proposed_at: Instant::now(),
             entries: entries.len(),
-            answers: std::mem::take(&mut self.answers),
-            outcome: self.log.propose(Proposal { epoch: self.epoch, entries, image }),
+            responses: std::mem::take(&mut self.responses),
+            result: self.log.propose(Proposal { epoch: self.epoch, entries, image }),
         });
     }
 
-    /// Waits for the outcome of what is proposed, if anything is. Cancel safe.
-    pub async fn outcome(&mut self) -> Option<Outcome> {
-        Some((&mut self.proposed.as_mut()?.outcome).await)
+    /// Waits for the result of the in-flight proposal. Returns `None` immediately if there is none. This method is
+    /// cancel safe.
+    pub async fn wait_for_commit(&mut self) -> Option<CommitResult> {
+        Some((&mut self.in_flight.as_mut()?.result).await)
     }
 
-    /// Answers what was proposed. Where some of it did not commit, all that was decided since rests on it, and is
-    /// dropped.
-    pub fn settle(&mut self, outcome: Outcome) {
-        let Some(Proposed { since, entries, answers, .. }) = self.proposed.take() else { return };
-        let (committed, error) = match outcome {
+    /// Sends the responses for the in-flight proposal. If any of its entries failed, the accumulated entries are
+    /// discarded too, because they depend on the failed ones.
+    pub fn complete_proposal(&mut self, result: CommitResult) {
+        let Some(InFlightProposal { proposed_at, entries, responses, .. }) = self.in_flight.take() else { return };
+        let (committed, error) = match result {
             Ok(()) => {
-                self.log.metrics().commit_latency.observe(since.elapsed());
+                self.log.metrics().commit_latency.observe(proposed_at.elapsed());
                 (entries, None)
             }
             Err(NotCommitted { committed, error }) => (committed, Some(error)),
         };
-        for Answer { rests_on, response, reply } in answers {
-            let failed = error.as_ref().filter(|_| rests_on > committed);
-            // Nobody may be waiting any more.
+        for PendingResponse { required_entries, response, reply } in responses {
+            let failed = error.as_ref().filter(|_| required_entries > committed);
+            // The caller may have stopped waiting.
             let _ = reply.send(failed.map_or(Ok(response), |error| Err(error.clone().into())));
         }
         if let Some(error) = error {
-            tracing::warn!(%error, entries = entries - committed, "metadata entries did not commit");
-            self.refuse_unproposed();
+            tracing::warn!(%error, entries = entries - committed, "metadata entries were not confirmed as committed; failing the requests that depend on them");
+            self.reject_unproposed();
             self.controller.reset(Image::clone(&self.log.image()));
-            self.next_ms = Some(self.env.clock.monotonic_ms() + PAUSE.as_millis() as u64);
+            self.next_tick_ms = Some(self.env.clock.monotonic_ms() + PROPOSAL_RETRY_BACKOFF.as_millis() as u64);
         }
     }
 
-    /// What the log does not have yet is certainly not committed.
-    fn refuse_unproposed(&mut self) {
+    /// Discards the entries that have not been proposed and fails their requests, which are definitely not committed.
+    fn reject_unproposed(&mut self) {
         self.entries.clear();
         self.bytes = 0;
-        (self.has_ticked, self.has_change) = (false, false);
-        for answer in self.answers.drain(..) {
-            let _ = answer.reply.send(Err(SubmitError::not_led(&*self.log)));
+        (self.has_tick_entry, self.has_membership_change) = (false, false);
+        for pending in self.responses.drain(..) {
+            let _ = pending.reply.send(Err(SubmitError::not_active(&*self.log)));
         }
     }
 
-    /// Waits until all that was decided is answered.
+    /// Proposes all remaining entries and waits until every pending response has been sent.
     pub async fn finish(&mut self) {
         self.propose();
-        while let Some(outcome) = self.outcome().await {
-            self.settle(outcome);
+        while let Some(result) = self.wait_for_commit().await {
+            self.complete_proposal(result);
             self.propose();
         }
     }
 
-    /// Another node may lead already. What the log has is its to tell; the rest is not committed.
+    /// Ends this controller after it has lost leadership. Requests that were not proposed are rejected, and the
+    /// in-flight proposal completes with the result that the log reports.
     pub async fn resign(&mut self) {
-        self.refuse_unproposed();
-        if let Some(outcome) = self.outcome().await {
-            self.settle(outcome);
+        self.reject_unproposed();
+        if let Some(result) = self.wait_for_commit().await {
+            self.complete_proposal(result);
         }
     }
 }

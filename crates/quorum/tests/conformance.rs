@@ -1,4 +1,4 @@
-//! What every metadata log promises, whatever stands behind it. A back end runs the suite by implementing [`Backend`].
+//! Tests the guarantees of the `MetadataLog` trait. An implementation runs this suite by implementing [`Backend`].
 
 mod common;
 
@@ -10,9 +10,9 @@ use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 use chronik_protocol::records::{self, Limits};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_quorum::{MetadataLog, ProposeError};
-use common::{after, commit_topic, next, topic_records, within};
+use common::{commit_topic, next_proposal, proposal_after, topic_records, with_timeout};
 
-/// A way to open one and the same log again and again.
+/// A factory that can open the same log repeatedly.
 trait Backend {
     async fn open(&self) -> Arc<dyn MetadataLog>;
 }
@@ -21,7 +21,7 @@ struct Local(SimDisk);
 
 impl Backend for Local {
     async fn open(&self) -> Arc<dyn MetadataLog> {
-        common::open_unclean(&self.0).await.expect("opens")
+        common::open_unclean(&self.0).await.expect("the log opens")
     }
 }
 
@@ -37,48 +37,48 @@ macro_rules! suite {
 }
 
 suite! {
-    a_commit_is_published_before_it_is_answered,
-    proposals_get_the_order_of_the_calls,
-    an_entry_decided_on_something_else_is_refused,
-    a_decision_is_one_record_of_the_log,
-    an_entry_without_records_has_its_place,
-    the_log_replays_to_the_image,
-    everything_is_there_after_a_restart,
-    the_epoch_rises_with_each_start,
-    subscribers_see_the_newest_image,
-    a_barrier_covers_what_was_acknowledged,
-    a_closed_log_refuses,
+    entry_is_published_before_it_is_acknowledged,
+    proposals_commit_in_call_order,
+    proposal_with_wrong_offset_or_epoch_is_rejected,
+    each_entry_is_one_log_record,
+    empty_entry_occupies_an_offset,
+    replaying_the_log_reproduces_the_image,
+    committed_entries_survive_restart,
+    epoch_increases_on_each_start,
+    subscribers_receive_the_latest_image,
+    read_barrier_covers_acknowledged_entries,
+    closed_log_rejects_proposals,
 }
 
-async fn a_commit_is_published_before_it_is_answered(backend: &impl Backend) {
+async fn entry_is_published_before_it_is_acknowledged(backend: &impl Backend) {
     let log = backend.open().await;
     for number in 0..20 {
         let offset = log.image().offset() + 1;
         commit_topic(&*log, number).await;
         let image = log.image();
         assert_eq!((image.offset(), image.epoch()), (offset, log.leader().epoch));
-        assert!(image.topic(&format!("topic-{number}")).is_some(), "no waiting, no polling");
+        assert!(image.topic(&format!("topic-{number}")).is_some(), "the topic must be visible immediately");
     }
 }
 
-async fn proposals_get_the_order_of_the_calls(backend: &impl Backend) {
+async fn proposals_commit_in_call_order(backend: &impl Backend) {
     let log = backend.open().await;
     let (mut tip, epoch) = (log.image(), log.leader().epoch);
-    let mut waiting = Vec::new();
+    let mut pending = Vec::new();
     for number in 0..5 {
         let entries = (0..10).map(|entry| topic_records(number * 10 + entry)).collect();
-        let proposal = after(&tip, epoch, entries);
+        let proposal = proposal_after(&tip, epoch, entries);
         tip = proposal.image.clone();
-        waiting.push((log.propose(proposal), tip.offset()));
+        pending.push((log.propose(proposal), tip.offset()));
     }
-    for (outcome, offset) in waiting {
-        within(outcome).await.expect("commits");
+    for (result, offset) in pending {
+        with_timeout(result).await.expect("the proposal commits");
         assert!(log.image().offset() >= offset);
     }
     assert_eq!((log.image().topic_count(), log.image().hash()), (50, tip.hash()));
 }
 
-async fn an_entry_decided_on_something_else_is_refused(backend: &impl Backend) {
+async fn proposal_with_wrong_offset_or_epoch_is_rejected(backend: &impl Backend) {
     let log = backend.open().await;
     commit_topic(&*log, 0).await;
     let (before, epoch) = (log.image(), log.leader().epoch);
@@ -86,70 +86,73 @@ async fn an_entry_decided_on_something_else_is_refused(backend: &impl Backend) {
     for offset in [end - 1, end + 1, 0] {
         let mut other = Image::default();
         other.apply(offset - 1, epoch, &[]);
-        let refused = within(log.propose(after(&other, epoch, vec![topic_records(1)]))).await;
-        assert_eq!(refused, Err(ProposeError::Stale { offset, log_end_offset: end }.into()));
+        let result = with_timeout(log.propose(proposal_after(&other, epoch, vec![topic_records(1)]))).await;
+        assert_eq!(result, Err(ProposeError::Stale { offset, log_end_offset: end }.into()));
     }
     for epoch in [epoch - 1, epoch + 1] {
-        let refused = within(log.propose(after(&before, epoch, vec![topic_records(1)]))).await;
-        assert_eq!(refused, Err(ProposeError::NotController { epoch }.into()));
+        let result = with_timeout(log.propose(proposal_after(&before, epoch, vec![topic_records(1)]))).await;
+        assert_eq!(result, Err(ProposeError::NotController { epoch }.into()));
     }
     assert_eq!(log.image().hash(), before.hash());
     commit_topic(&*log, 1).await;
 }
 
-/// All entries of the log: offset, epoch and metadata records.
+/// Returns the offset, epoch and metadata records of every entry in the log.
 fn entries(log: &dyn MetadataLog) -> Vec<(Offset, LeaderEpoch, Vec<Record>)> {
     let (reader, end) = (log.reader(), log.image().offset() + 1);
-    let (mut next, mut found) = (0, Vec::new());
+    let (mut next, mut decoded) = (0, Vec::new());
     while next < end {
         let mut bytes = reader.read(next, 1 << 16, true, end).expect("the log can be read");
         while !bytes.is_empty() {
-            let header = BatchHeader::parse(&bytes).expect("a whole header");
-            let batch = bytes.split_to(header.size().expect("a length"));
+            let header = BatchHeader::parse(&bytes).expect("the batch header is complete");
+            let batch = bytes.split_to(header.size().expect("the batch length is valid"));
             assert_eq!(crc_of(&batch), header.crc);
             let records = records::iterate(&header, &batch.slice(HEADER_LEN..), Limits { max_output_bytes: 1 << 20 })
-                .expect("records");
-            found.extend(records.map(|record| {
-                let record = record.expect("a record");
-                let entry = entry::decode(&record.value.expect("a value")).expect("an entry");
+                .expect("the records can be parsed");
+            decoded.extend(records.map(|record| {
+                let record = record.expect("the record is valid");
+                let entry = entry::decode(&record.value.expect("the record has a value"))
+                    .expect("the value is a metadata entry");
                 (record.offset, header.partition_leader_epoch, entry)
             }));
             next = header.next_offset();
         }
     }
-    found
+    decoded
 }
 
-/// A crash leaves no topic without its partitions.
-async fn a_decision_is_one_record_of_the_log(backend: &impl Backend) {
+/// A topic and its partitions share one record, so a crash cannot leave a topic without its partitions.
+async fn each_entry_is_one_log_record(backend: &impl Backend) {
     let log = backend.open().await;
     let epoch = log.leader().epoch;
-    // One by one, and then many at once.
+    // The test commits entries individually first, and then many in one proposal.
     for number in 0..10 {
         commit_topic(&*log, number).await;
     }
-    within(log.propose(after(&log.image(), epoch, (10..100).map(topic_records).collect()))).await.expect("commits");
+    with_timeout(log.propose(proposal_after(&log.image(), epoch, (10..100).map(topic_records).collect())))
+        .await
+        .expect("the proposal commits");
     assert_eq!(
         entries(&*log),
         (0..100).map(|number| (number as i64, epoch, topic_records(number))).collect::<Vec<_>>()
     );
 }
 
-/// Elections of a quorum take offsets too.
-async fn an_entry_without_records_has_its_place(backend: &impl Backend) {
+/// A Raft leader appends an empty entry after each election.
+async fn empty_entry_occupies_an_offset(backend: &impl Backend) {
     let log = backend.open().await;
     commit_topic(&*log, 0).await;
     let before = log.image();
-    within(log.propose(next(&*log, vec![]))).await.expect("commits");
+    with_timeout(log.propose(next_proposal(&*log, vec![]))).await.expect("the proposal commits");
     let image = log.image();
     assert_eq!((image.offset(), image.hash()), (before.offset() + 1, before.hash()));
     commit_topic(&*log, 1).await;
     let offset = log.image().offset();
-    within(log.close()).await;
+    with_timeout(log.close()).await;
     assert_eq!(backend.open().await.image().offset(), offset);
 }
 
-async fn the_log_replays_to_the_image(backend: &impl Backend) {
+async fn replaying_the_log_reproduces_the_image(backend: &impl Backend) {
     for restart in 0..3 {
         let log = backend.open().await;
         for number in 0..10 {
@@ -161,11 +164,11 @@ async fn the_log_replays_to_the_image(backend: &impl Backend) {
         }
         let live = log.image();
         assert_eq!((image.offset(), image.epoch(), image.hash()), (live.offset(), live.epoch(), live.hash()));
-        within(log.close()).await;
+        with_timeout(log.close()).await;
     }
 }
 
-async fn everything_is_there_after_a_restart(backend: &impl Backend) {
+async fn committed_entries_survive_restart(backend: &impl Backend) {
     let mut expected = (-1, -1, Image::default().hash());
     for restart in 0..5 {
         let log = backend.open().await;
@@ -176,11 +179,11 @@ async fn everything_is_there_after_a_restart(backend: &impl Backend) {
         }
         let image = log.image();
         expected = (image.offset(), image.epoch(), image.hash());
-        within(log.close()).await;
+        with_timeout(log.close()).await;
     }
 }
 
-async fn the_epoch_rises_with_each_start(backend: &impl Backend) {
+async fn epoch_increases_on_each_start(backend: &impl Backend) {
     let mut last = 0;
     for number in 0..4 {
         let log = backend.open().await;
@@ -188,35 +191,35 @@ async fn the_epoch_rises_with_each_start(backend: &impl Backend) {
         assert!(leader.epoch > last && leader.controller == Some(1), "{leader:?} after epoch {last}");
         last = leader.epoch;
         commit_topic(&*log, number).await;
-        within(log.close()).await;
+        with_timeout(log.close()).await;
     }
 }
 
-async fn subscribers_see_the_newest_image(backend: &impl Backend) {
+async fn subscribers_receive_the_latest_image(backend: &impl Backend) {
     let log = backend.open().await;
     let mut images = log.subscribe();
     for number in 0..5 {
         commit_topic(&*log, number).await;
-        within(images.wait_for(|image| image.topic_count() == number + 1)).await.expect("the log lives");
+        with_timeout(images.wait_for(|image| image.topic_count() == number + 1)).await.expect("the log is running");
     }
 }
 
-async fn a_barrier_covers_what_was_acknowledged(backend: &impl Backend) {
+async fn read_barrier_covers_acknowledged_entries(backend: &impl Backend) {
     let log = backend.open().await;
     for number in 0..5 {
         commit_topic(&*log, number).await;
         let acknowledged = log.image().offset();
-        assert!(within(log.read_barrier()).await.expect("a barrier") >= acknowledged);
+        assert!(with_timeout(log.read_barrier()).await.expect("the read barrier succeeds") >= acknowledged);
         assert!(log.image().offset() >= acknowledged);
     }
 }
 
-async fn a_closed_log_refuses(backend: &impl Backend) {
+async fn closed_log_rejects_proposals(backend: &impl Backend) {
     let log = backend.open().await;
     commit_topic(&*log, 0).await;
-    let late = next(&*log, topic_records(1));
-    within(log.close()).await;
-    within(log.close()).await;
-    assert_eq!(within(log.propose(late)).await, Err(ProposeError::Closed.into()));
+    let late = next_proposal(&*log, topic_records(1));
+    with_timeout(log.close()).await;
+    with_timeout(log.close()).await;
+    assert_eq!(with_timeout(log.propose(late)).await, Err(ProposeError::Closed.into()));
     assert_eq!(log.image().topic_count(), 1, "the image can still be read");
 }

@@ -1,4 +1,4 @@
-//! The controller loop: answers come after commits, in order, and never without one.
+//! Tests that the controller responds to requests in order, and only after their records have committed.
 
 mod common;
 
@@ -7,48 +7,53 @@ use std::sync::Arc;
 
 use chronik_env::Env;
 use chronik_env::real::RealClock;
-use chronik_env::sim_disk::{Call, Cut, Failure, Rule};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule};
 use chronik_metadata::Image;
-use chronik_metadata::controller::Rules;
+use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::request::{BrokerHeartbeat, ChangeLogStart, DeleteTopics, TopicRef};
 use chronik_protocol::error::ErrorCode;
 use chronik_quorum::{ControllerOptions, StartError, SubmitError};
 use common::*;
 
 #[tokio::test]
-async fn an_answered_topic_is_visible_at_once_and_after_a_restart() {
+async fn created_topic_is_visible_immediately_and_after_crash() {
     let disk = new_disk(1);
     let handle = start(&disk).await;
     for number in 0..50 {
         let name = format!("t{number}");
-        assert_eq!(code(&within(handle.create_topics(create(&name))).await.expect("submitted")), 0);
+        assert_eq!(
+            error_code(
+                &with_timeout(handle.create_topics(create_request(&name))).await.expect("the controller responds")
+            ),
+            0
+        );
         let image = handle.image();
-        let topic = image.topic(&name).expect("visible without waiting");
+        let topic = image.topic(&name).expect("the topic is visible immediately");
         assert_eq!((topic.partitions().len(), topic.partitions()[0].leader), (1, 1));
     }
     let hash = handle.image().hash();
-    disk.crash(Cut::Nothing);
-    let recovered = open_unclean(&disk).await.expect("opens");
+    disk.crash(CrashMode::KeepNone);
+    let recovered = open_unclean(&disk).await.expect("the log opens");
     assert_eq!(
         chronik_quorum::MetadataLog::image(&*recovered).hash(),
         hash,
-        "a power cut takes nothing that was answered"
+        "a power loss must not lose acknowledged changes"
     );
 }
 
-/// Each request is one batch, and those that arrive together share syncs: not one plus two writes a topic.
+/// Each request becomes one entry, and concurrent requests share an fsync.
 #[tokio::test]
-async fn requests_at_once_are_all_answered_and_share_syncs() {
+async fn concurrent_requests_succeed_and_share_fsyncs() {
     let disk = new_disk(1);
     let handle = start(&disk).await;
     disk.record();
-    let mut waiting = tokio::task::JoinSet::new();
+    let mut pending = tokio::task::JoinSet::new();
     for number in 0..1000 {
         let handle = handle.clone();
-        waiting.spawn(async move { handle.create_topics(create(&format!("t{number}"))).await });
+        pending.spawn(async move { handle.create_topics(create_request(&format!("t{number}"))).await });
     }
-    while let Some(answer) = within(waiting.join_next()).await {
-        assert_eq!(code(&answer.expect("no panic").expect("submitted")), 0);
+    while let Some(response) = with_timeout(pending.join_next()).await {
+        assert_eq!(error_code(&response.expect("no task has panicked").expect("the controller responds")), 0);
     }
     let image = handle.image();
     assert_eq!((image.topic_count(), image.partition_count()), (1000, 1000));
@@ -56,38 +61,42 @@ async fn requests_at_once_are_all_answered_and_share_syncs() {
     assert_eq!(ids.len(), 1000);
     let syncs =
         disk.history().ops().iter().filter(|op| matches!(op, chronik_env::sim_disk::Op::SyncData { .. })).count();
-    assert!(syncs < 200, "{syncs} syncs for 1,000 topics");
+    assert!(syncs < 200, "{syncs} fsyncs for 1,000 topics");
 }
 
 #[tokio::test]
-async fn of_two_creators_at_once_one_wins() {
+async fn only_one_concurrent_create_of_a_topic_succeeds() {
     let handle = start(&new_disk(1)).await;
-    let (a, b) = tokio::join!(handle.create_topics(create("t")), handle.create_topics(create("t")));
-    assert_eq!((code(&a.expect("submitted")), code(&b.expect("submitted"))), (0, 36));
+    let (a, b) = tokio::join!(handle.create_topics(create_request("t")), handle.create_topics(create_request("t")));
+    assert_eq!(
+        (error_code(&a.expect("the controller responds")), error_code(&b.expect("the controller responds"))),
+        (0, 36)
+    );
 }
 
-/// With a failing disk nothing is answered as done, nor as there already because of a topic that never was.
+/// After a disk failure, no request may succeed, or fail with TOPIC_ALREADY_EXISTS because of a topic that was never
+/// committed.
 #[tokio::test]
-async fn nothing_is_answered_on_records_that_did_not_commit() {
+async fn responses_never_reflect_uncommitted_records() {
     let disk = new_disk(1);
     let handle = start(&disk).await;
     let hash = handle.image().hash();
-    disk.fail(Rule {
-        call: Call::SyncData,
+    disk.inject_fault(FaultRule {
+        call: DiskCall::SyncData,
         path_contains: ".log".to_owned(),
         after: 0,
         times: 1,
         failure: Failure::Eio,
     });
     let (a, b, c) = tokio::join!(
-        handle.create_topics(create("t")),
-        handle.create_topics(create("t")),
-        handle.create_topics(create("u"))
+        handle.create_topics(create_request("t")),
+        handle.create_topics(create_request("t")),
+        handle.create_topics(create_request("u"))
     );
     assert_eq!(a, Err(SubmitError::OutcomeUnknown));
     assert!(b.is_err() && c.is_err(), "{b:?} {c:?}");
     assert_eq!(handle.image().hash(), hash);
-    let later = within(handle.create_topics(create("v"))).await;
+    let later = with_timeout(handle.create_topics(create_request("v"))).await;
     assert!(
         matches!(&later, Err(error @ SubmitError::Failed { .. }) if error.code() == ErrorCode::KafkaStorageError),
         "{later:?}"
@@ -96,35 +105,53 @@ async fn nothing_is_answered_on_records_that_did_not_commit() {
     assert_eq!(handle.image().hash(), hash);
 }
 
-/// A full disk, or a lack of open files, refuses what is asked meanwhile, and nothing of it stays.
+/// While disk space or file descriptors are exhausted, requests are rejected and leave no state behind.
 #[tokio::test]
-async fn a_shortage_is_a_retriable_error_and_the_log_goes_on() {
-    let calls =
-        [(Call::Write, ".log", 0), (Call::Write, ".log", 3), (Call::Open, ".log", 0), (Call::OpenDir, "__meta-0", 0)];
+async fn full_disk_is_retriable_and_log_recovers() {
+    let calls = [
+        (DiskCall::Write, ".log", 0),
+        (DiskCall::Write, ".log", 3),
+        (DiskCall::Open, ".log", 0),
+        (DiskCall::OpenDir, "__meta-0", 0),
+    ];
     for (call, path, after) in calls {
         let disk = new_disk(1);
         let handle = start(&disk).await;
         let hash = handle.image().hash();
-        disk.fail(Rule { call, path_contains: path.to_owned(), after, times: 1, failure: Failure::NoSpace });
-        let mut refused = 0;
+        disk.inject_fault(FaultRule {
+            call,
+            path_contains: path.to_owned(),
+            after,
+            times: 1,
+            failure: Failure::NoSpace,
+        });
+        let mut rejected = 0;
         for n in 0..40 {
             let (name, before) = (format!("t{n}"), handle.image().hash());
-            match within(handle.create_topics(create(&name))).await {
-                Ok(results) => assert_eq!(code(&results), 0),
+            match with_timeout(handle.create_topics(create_request(&name))).await {
+                Ok(results) => assert_eq!(error_code(&results), 0),
                 Err(error) => {
                     assert!(
-                        matches!(error, SubmitError::NoRoom { .. }) && error.code() == ErrorCode::KafkaStorageError,
+                        matches!(error, SubmitError::OutOfResources { .. })
+                            && error.code() == ErrorCode::KafkaStorageError,
                         "{error:?}"
                     );
                     assert_eq!(handle.image().hash(), before);
-                    refused += 1;
+                    rejected += 1;
                 }
             }
         }
-        assert!(refused > 0, "{call:?} is part of an append");
+        assert!(rejected > 0, "the injected {call:?} failure must reject a request");
         assert!(!handle.log().has_failed());
-        disk.heal();
-        assert_eq!(code(&within(handle.create_topics(create("later"))).await.expect("there is room")), 0);
+        disk.clear_faults();
+        assert_eq!(
+            error_code(
+                &with_timeout(handle.create_topics(create_request("later")))
+                    .await
+                    .expect("disk space is available again")
+            ),
+            0
+        );
         assert_ne!(handle.image().hash(), hash);
         let image = handle.image();
         handle.shutdown().await;
@@ -132,52 +159,64 @@ async fn a_shortage_is_a_retriable_error_and_the_log_goes_on() {
     }
 }
 
-/// A batch that the log refuses is forgotten: the next decision does not rest on it.
+/// The controller discards an entry that the log rejects, so later requests do not depend on it.
 #[tokio::test]
-async fn a_refused_batch_is_not_decided_upon() {
+async fn rejected_entry_does_not_affect_later_requests() {
     let disk = new_disk(1);
     let handle = start(&disk).await;
-    let mut large = create("large");
+    let mut large = create_request("large");
     large.topics[0].num_partitions = 1000;
-    let (refused, same, other) = tokio::join!(
+    let (oversized, same, other) = tokio::join!(
         handle.create_topics(large.clone()),
         handle.create_topics(large),
-        handle.create_topics(create("t"))
+        handle.create_topics(create_request("t"))
     );
-    assert!(matches!(refused, Err(SubmitError::Failed { .. })), "larger than a segment: {refused:?}");
-    assert!(same.is_err() && other.is_err(), "decided upon the refused batch: {same:?} {other:?}");
+    assert!(
+        matches!(oversized, Err(SubmitError::Failed { .. })),
+        "an entry larger than a segment must fail: {oversized:?}"
+    );
+    assert!(
+        same.is_err() && other.is_err(),
+        "requests that depend on the rejected entry must fail: {same:?} {other:?}"
+    );
     assert_eq!(handle.image().topic_count(), 0);
     for name in ["large", "t"] {
-        assert_eq!(code(&within(handle.create_topics(create(name))).await.expect("submitted")), 0, "{name}");
+        assert_eq!(
+            error_code(
+                &with_timeout(handle.create_topics(create_request(name))).await.expect("the controller responds")
+            ),
+            0,
+            "{name}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_full_queue_is_a_retriable_error() {
+async fn full_queue_returns_retriable_error() {
     let disk = new_disk(1);
     let options = ControllerOptions { queue_limit: 2, ..ControllerOptions::default() };
-    let handle = start_in(&disk, "cluster", options).await.expect("starts");
-    let mut waiting = tokio::task::JoinSet::new();
+    let handle = start_in_cluster(&disk, "cluster", options).await.expect("the controller starts");
+    let mut pending = tokio::task::JoinSet::new();
     for number in 0..100 {
         let handle = handle.clone();
-        waiting.spawn(async move { handle.create_topics(create(&format!("t{number}"))).await });
+        pending.spawn(async move { handle.create_topics(create_request(&format!("t{number}"))).await });
     }
-    let (mut busy, mut answered) = (0, 0);
-    while let Some(answer) = within(waiting.join_next()).await {
-        match answer.expect("no panic") {
-            Ok(_) => answered += 1,
+    let (mut busy, mut succeeded) = (0, 0);
+    while let Some(response) = with_timeout(pending.join_next()).await {
+        match response.expect("no task has panicked") {
+            Ok(_) => succeeded += 1,
             Err(error) => {
                 assert_eq!((error.clone(), error.code()), (SubmitError::Busy, ErrorCode::RequestTimedOut));
                 busy += 1;
             }
         }
     }
-    assert!(busy > 0 && answered >= 2, "{busy} busy, {answered} answered");
-    assert!(within(handle.create_topics(create("later"))).await.is_ok());
+    assert!(busy > 0 && succeeded >= 2, "{busy} rejected as busy, {succeeded} succeeded");
+    assert!(with_timeout(handle.create_topics(create_request("later"))).await.is_ok());
 }
 
 #[tokio::test]
-async fn a_restart_keeps_the_cluster_and_raises_the_epoch() {
+async fn restart_keeps_cluster_id_and_increases_epoch() {
     let disk = new_disk(1);
     let mut last = 0;
     for restart in 0..3 {
@@ -187,89 +226,96 @@ async fn a_restart_keeps_the_cluster_and_raises_the_epoch() {
         assert!(image.epoch() > last, "restart {restart}");
         assert_eq!(image.topic_count(), restart);
         last = image.epoch();
-        within(handle.create_topics(create(&format!("t{restart}")))).await.expect("submitted");
-        within(handle.shutdown()).await;
+        with_timeout(handle.create_topics(create_request(&format!("t{restart}"))))
+            .await
+            .expect("the controller responds");
+        with_timeout(handle.shutdown()).await;
     }
-    let refused = start_in(&disk, "other", ControllerOptions::default()).await.err();
+    let start_error = start_in_cluster(&disk, "other", ControllerOptions::default()).await.err();
     assert!(
-        matches!(&refused, Some(error @ StartError::Activate(_)) if error.to_string().contains("other")),
-        "{refused:?}"
+        matches!(&start_error, Some(error @ StartError::Activate(_)) if error.to_string().contains("other")),
+        "{start_error:?}"
     );
     assert_eq!(start(&disk).await.image().topic_count(), 3);
 }
 
 #[tokio::test]
-async fn a_recreated_topic_inherits_nothing_across_a_restart() {
+async fn recreated_topic_inherits_no_state_after_restart() {
     let disk = new_disk(1);
     let handle = start(&disk).await;
-    within(handle.create_topics(create("t"))).await.expect("submitted");
-    let old = handle.image().topic("t").expect("made").id;
+    with_timeout(handle.create_topics(create_request("t"))).await.expect("the controller responds");
+    let old = handle.image().topic("t").expect("the topic exists").id;
     let start_at = ChangeLogStart { topic_id: old, partition: 0, offset: 9, leader_epoch: None };
-    assert_eq!(within(handle.change_log_start(start_at)).await, Ok(Ok(9)));
-    let deleted =
-        within(handle.delete_topics(DeleteTopics { topics: vec![TopicRef::Id(old)] })).await.expect("submitted");
+    assert_eq!(with_timeout(handle.change_log_start(start_at)).await, Ok(Ok(9)));
+    let deleted = with_timeout(handle.delete_topics(DeleteTopics { topics: vec![TopicRef::Id(old)] }))
+        .await
+        .expect("the controller responds");
     assert!(deleted[0].result.is_ok());
-    within(handle.create_topics(create("t"))).await.expect("submitted");
-    within(handle.shutdown()).await;
+    with_timeout(handle.create_topics(create_request("t"))).await.expect("the controller responds");
+    with_timeout(handle.shutdown()).await;
 
     let image = start(&disk).await.image();
-    let topic = image.topic("t").expect("there");
+    let topic = image.topic("t").expect("the topic exists");
     assert!(topic.id != old && image.topic_by_id(old).is_none());
     assert_eq!(topic.partitions()[0].log_start_offset, 0);
 }
 
 #[tokio::test]
-async fn a_shutdown_answers_what_waits_and_refuses_the_rest() {
+async fn shutdown_completes_queued_requests_and_rejects_new_ones() {
     let disk = new_disk(1);
     let handle = start(&disk).await;
-    let mut waiting = tokio::task::JoinSet::new();
+    let mut pending = tokio::task::JoinSet::new();
     for number in 0..20 {
         let handle = handle.clone();
-        waiting.spawn(async move { handle.create_topics(create(&format!("t{number}"))).await });
+        pending.spawn(async move { handle.create_topics(create_request(&format!("t{number}"))).await });
     }
     tokio::task::yield_now().await;
-    within(handle.shutdown()).await;
-    let mut made = 0;
-    while let Some(answer) = within(waiting.join_next()).await {
-        match answer.expect("no panic") {
-            Ok(results) => made += (code(&results) == 0) as u64,
+    with_timeout(handle.shutdown()).await;
+    let mut created = 0;
+    while let Some(response) = with_timeout(pending.join_next()).await {
+        match response.expect("no task has panicked") {
+            Ok(results) => created += (error_code(&results) == 0) as u64,
             Err(error) => assert_eq!(error, SubmitError::Stopping),
         }
     }
-    assert!(made > 0);
-    assert_eq!(handle.image().topic_count(), made);
-    assert_eq!(within(handle.create_topics(create("late"))).await, Err(SubmitError::Stopping));
-    within(handle.shutdown()).await;
+    assert!(created > 0);
+    assert_eq!(handle.image().topic_count(), created);
+    assert_eq!(with_timeout(handle.create_topics(create_request("late"))).await, Err(SubmitError::Stopping));
+    with_timeout(handle.shutdown()).await;
     assert_eq!(
-        open_unclean(&disk).await.map(|log| chronik_quorum::MetadataLog::image(&*log).topic_count()).expect("opens"),
-        made
+        open_unclean(&disk)
+            .await
+            .map(|log| chronik_quorum::MetadataLog::image(&*log).topic_count())
+            .expect("the log opens"),
+        created
     );
 }
 
 #[tokio::test]
-async fn subscribers_follow_the_image() {
+async fn subscribers_receive_image_updates() {
     let handle = start(&new_disk(1)).await;
     let mut images = handle.subscribe();
-    within(handle.create_topics(create("t"))).await.expect("submitted");
-    let image = within(images.wait_for(|image| image.topic("t").is_some())).await.expect("alive").clone();
+    with_timeout(handle.create_topics(create_request("t"))).await.expect("the controller responds");
+    let image =
+        with_timeout(images.wait_for(|image| image.topic("t").is_some())).await.expect("the log is running").clone();
     assert_eq!(handle.end_offset(), image.offset() + 1);
 }
 
-/// Once it is silent nobody asks for anything: the controller wakes by itself.
+/// No request arrives after the last heartbeat, so the controller's own timer must trigger the fencing.
 #[tokio::test]
-async fn a_broker_serves_from_its_first_heartbeat_until_it_is_silent() {
+async fn broker_is_unfenced_by_heartbeat_and_fenced_on_timeout() {
     const SESSION_MS: u64 = 200;
     let env = Env { clock: Arc::new(RealClock::default()), ..env_on(&new_disk(1)) };
-    let rules = Rules { broker_session_timeout_ms: SESSION_MS, ..Rules::default() };
+    let rules = ControllerConfig { broker_session_timeout_ms: SESSION_MS, ..ControllerConfig::default() };
     let options = ControllerOptions { rules, ..ControllerOptions::default() };
-    let handle = start_on(&env, "cluster", options).await.expect("starts");
+    let handle = start_on(&env, "cluster", options).await.expect("the controller starts");
     register(&handle, 1).await;
     let broker_epoch = register(&handle, 2).await;
-    let is_fenced = |image: &Arc<Image>, id| image.broker(id).expect("registered").fenced;
+    let is_fenced = |image: &Arc<Image>, id| image.broker(id).expect("the broker is registered").fenced;
     assert!(is_fenced(&handle.image(), 2) && !is_fenced(&handle.image(), 1));
 
     let mut images = handle.subscribe();
-    let heard_ms = env.clock.monotonic_ms();
+    let heartbeat_ms = env.clock.monotonic_ms();
     let heartbeat = BrokerHeartbeat {
         broker_id: 2,
         broker_epoch,
@@ -279,10 +325,13 @@ async fn a_broker_serves_from_its_first_heartbeat_until_it_is_silent() {
         fingerprint: None,
         disk: Default::default(),
     };
-    let answer = within(handle.heartbeat(heartbeat)).await.expect("submitted").expect("it is registered");
-    assert!(answer.is_caught_up && answer.is_fenced && !answer.should_shut_down, "{answer:?}");
-    within(images.wait_for(|image| !is_fenced(image, 2))).await.expect("alive");
-    within(images.wait_for(|image| is_fenced(image, 2))).await.expect("alive");
-    assert!(env.clock.monotonic_ms() - heard_ms >= SESSION_MS);
-    assert!(!is_fenced(&handle.image(), 1), "it lives as long as its controller");
+    let response = with_timeout(handle.heartbeat(heartbeat))
+        .await
+        .expect("the controller responds")
+        .expect("the heartbeat is accepted");
+    assert!(response.is_caught_up && response.is_fenced && !response.should_shut_down, "{response:?}");
+    with_timeout(images.wait_for(|image| !is_fenced(image, 2))).await.expect("the log is running");
+    with_timeout(images.wait_for(|image| is_fenced(image, 2))).await.expect("the log is running");
+    assert!(env.clock.monotonic_ms() - heartbeat_ms >= SESSION_MS);
+    assert!(!is_fenced(&handle.image(), 1), "the controller's own broker needs no heartbeats");
 }

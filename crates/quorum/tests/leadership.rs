@@ -1,5 +1,5 @@
-//! Controllers come and go with the leadership of the metadata log. The log here is driven by the test: what is
-//! proposed commits, is refused in the middle, or is left to the next leader, who commits it or does not.
+//! Tests the controller across leadership changes, using a mock log. The test decides whether each proposal commits,
+//! fails partway, or is left for the next leader to commit or discard.
 
 mod common;
 
@@ -13,7 +13,7 @@ use chronik_metadata::request::{Activate, CreateTopicResult, RegisterBroker};
 use chronik_metadata::{Image, Record, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::{
-    BarrierError, ControllerHandle, ControllerOptions, Leader, MetadataLog, NotCommitted, Proposal, ProposeError,
+    BarrierError, ControllerHandle, ControllerOptions, LeaderInfo, MetadataLog, NotCommitted, Proposal, ProposeError,
     QuorumMetrics, StartError, SubmitError, TransferError, run_controller,
 };
 use chronik_storage::LogReader;
@@ -21,34 +21,34 @@ use common::*;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
-type Outcome = Result<(), NotCommitted>;
+type CommitResult = Result<(), NotCommitted>;
 
-/// A log that does nothing by itself.
-struct Driven {
-    state: Mutex<State>,
-    leader: watch::Sender<Leader>,
+/// A metadata log that only makes progress when the test tells it to.
+struct MockLog {
+    state: Mutex<MockLogState>,
+    leader: watch::Sender<LeaderInfo>,
     images: watch::Sender<Arc<Image>>,
     reader: LogReader,
     metrics: QuorumMetrics,
 }
 
 #[derive(Default)]
-struct State {
-    waiting: VecDeque<(Proposal, oneshot::Sender<Outcome>)>,
-    /// What the committed entries add up to, each applied here by itself.
+struct MockLogState {
+    pending: VecDeque<(Proposal, oneshot::Sender<CommitResult>)>,
+    /// The expected image, built independently by applying each committed entry.
     expected: Image,
 }
 
-impl MetadataLog for Driven {
-    fn propose(&self, proposal: Proposal) -> BoxFuture<'static, Outcome> {
-        let (reply, outcome) = oneshot::channel();
+impl MetadataLog for MockLog {
+    fn propose(&self, proposal: Proposal) -> BoxFuture<'static, CommitResult> {
+        let (reply, result) = oneshot::channel();
         let leader = self.leader();
-        if leader.is_here && leader.epoch == proposal.epoch {
-            self.state().waiting.push_back((proposal, reply));
+        if leader.is_active_leader && leader.epoch == proposal.epoch {
+            self.state().pending.push_back((proposal, reply));
         } else {
             let _ = reply.send(Err(ProposeError::NotController { epoch: proposal.epoch }.into()));
         }
-        Box::pin(async move { outcome.await.expect("every proposal has an outcome") })
+        Box::pin(async move { result.await.expect("every proposal completes") })
     }
 
     fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>> {
@@ -64,15 +64,15 @@ impl MetadataLog for Driven {
         self.images.subscribe()
     }
 
-    fn subscribe_leader(&self) -> watch::Receiver<Leader> {
+    fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
         self.leader.subscribe()
     }
 
     fn transfer(&self, _to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>> {
-        Box::pin(async { Err(TransferError::NotLeading) })
+        Box::pin(async { Err(TransferError::NotLeader) })
     }
 
-    fn give_up(&self, reason: String) {
+    fn mark_failed(&self, reason: String) {
         panic!("{reason}");
     }
 
@@ -88,7 +88,7 @@ impl MetadataLog for Driven {
         false
     }
 
-    fn met_full_disk(&self) -> Option<u64> {
+    fn take_disk_full_free_bytes(&self) -> Option<u64> {
         None
     }
 
@@ -97,18 +97,18 @@ impl MetadataLog for Driven {
     }
 }
 
-impl Driven {
+impl MockLog {
     fn new(reader: LogReader) -> Arc<Self> {
-        let leader = Leader { controller: None, epoch: 0, is_here: false };
+        let leader = LeaderInfo { controller: None, epoch: 0, is_active_leader: false };
         let (leader, images) = (watch::Sender::new(leader), watch::Sender::default());
-        Arc::new(Driven { state: Mutex::default(), leader, images, reader, metrics: QuorumMetrics::default() })
+        Arc::new(MockLog { state: Mutex::default(), leader, images, reader, metrics: QuorumMetrics::default() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic")
+    fn state(&self) -> MutexGuard<'_, MockLogState> {
+        self.state.lock().expect("no task has panicked")
     }
 
-    /// The next entries of the log, whoever wrote them.
+    /// Applies entries from any leader to the expected image.
     fn append(&self, epoch: LeaderEpoch, entries: &[Vec<Record>]) {
         let expected = &mut self.state().expected;
         for records in entries {
@@ -116,11 +116,11 @@ impl Driven {
         }
     }
 
-    /// Shows what is committed. It is all there is to see, and nothing else is.
+    /// Publishes `image` after checking that it equals the expected image.
     fn publish(&self, image: Arc<Image>) {
         let expected = &self.state().expected;
         assert_eq!((image.offset(), image.epoch()), (expected.offset(), expected.epoch()));
-        assert_eq!(image.hash(), expected.hash(), "the image of a proposal is what its entries add up to");
+        assert_eq!(image.hash(), expected.hash(), "a proposal's image must equal the result of applying its entries");
         self.images.send_replace(image);
     }
 
@@ -129,11 +129,11 @@ impl Driven {
         self.publish(image);
     }
 
-    /// Commits the oldest proposal, or its first entries alone.
-    fn commit(&self, refuse_from: Option<usize>) {
-        let Some((proposal, reply)) = self.state().waiting.pop_front() else { return };
+    /// Commits the oldest proposal. If `reject_from` is set, the entries from that index onward fail instead.
+    fn commit(&self, reject_from: Option<usize>) {
+        let Some((proposal, reply)) = self.state().pending.pop_front() else { return };
         let entries = proposal.entries.len();
-        match refuse_from.filter(|from| *from < entries) {
+        match reject_from.filter(|from| *from < entries) {
             None => {
                 self.append(proposal.epoch, &proposal.entries);
                 self.publish(proposal.image);
@@ -142,33 +142,37 @@ impl Driven {
             Some(committed) => {
                 self.append(proposal.epoch, &proposal.entries[..committed]);
                 self.publish_expected();
-                let _ =
-                    reply.send(Err(NotCommitted { committed, error: ProposeError::NoRoom { reason: "full".into() } }));
+                let _ = reply.send(Err(NotCommitted {
+                    committed,
+                    error: ProposeError::OutOfResources { reason: "full".into() },
+                }));
             }
         }
     }
 
-    fn lead(&self) {
+    fn become_leader(&self) {
         self.leader.send_modify(|leader| {
-            *leader = Leader { controller: Some(1), epoch: leader.epoch + 1, is_here: true };
+            *leader = LeaderInfo { controller: Some(1), epoch: leader.epoch + 1, is_active_leader: true };
         });
     }
 
-    /// Another node leads. Of what waits here it has the first `kept` entries; the proposers learn no more than is
-    /// known here.
-    fn lose(&self, kept: usize, is_told_first: bool) {
+    /// Moves leadership to another node, which commits the first `kept` entries of each pending proposal. The proposers
+    /// get `OutcomeUnknown`, after the leader change if `announce_first` is set and before it otherwise.
+    fn lose_leadership(&self, kept: usize, announce_first: bool) {
         let epoch = self.leader().epoch + 1;
-        let waiting = std::mem::take(&mut self.state().waiting);
-        let resign =
-            || self.leader.send_modify(|leader| *leader = Leader { controller: Some(2), epoch, is_here: false });
-        if is_told_first {
+        let pending = std::mem::take(&mut self.state().pending);
+        let resign = || {
+            self.leader
+                .send_modify(|leader| *leader = LeaderInfo { controller: Some(2), epoch, is_active_leader: false })
+        };
+        if announce_first {
             resign();
         }
-        for (proposal, reply) in waiting {
+        for (proposal, reply) in pending {
             self.append(proposal.epoch, &proposal.entries[..kept.min(proposal.entries.len())]);
             let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
         }
-        if !is_told_first {
+        if !announce_first {
             resign();
         }
         let elected = ControllerElected { controller_id: 2, elected_ms: 0 };
@@ -178,35 +182,35 @@ impl Driven {
     }
 }
 
-/// What became of the topics that clients asked for, by name.
+/// The names of the requested topics, grouped by the response that the client received.
 #[derive(Default)]
-struct Answers {
-    made: Vec<String>,
+struct CreateResults {
+    created: Vec<String>,
     unknown: Vec<String>,
-    refused: Vec<String>,
+    rejected: Vec<String>,
 }
 
-/// One try, which waits for no other controller.
+/// Sends one CreateTopics request without retrying if there is no controller.
 async fn create_once(handle: &ControllerHandle, name: &str) -> Result<Vec<CreateTopicResult>, SubmitError> {
-    match handle.queue(Request::CreateTopics(create(name))).await? {
+    match handle.queue(Request::CreateTopics(create_request(name))).await? {
         Response::CreateTopics(results) => Ok(results),
         other => panic!("{other:?}"),
     }
 }
 
-async fn ask(handle: ControllerHandle, name: String, answers: Arc<Mutex<Answers>>) {
-    let answer = create_once(&handle, &name).await;
-    let is_there = handle.image().topic(&name).is_some();
-    let mut answers = answers.lock().expect("no panic");
-    match answer {
-        Ok(results) if code(&results) == 0 => {
-            assert!(is_there, "{name} is answered as made, and cannot be seen");
-            answers.made.push(name);
+async fn create_and_record(handle: ControllerHandle, name: String, outcomes: Arc<Mutex<CreateResults>>) {
+    let response = create_once(&handle, &name).await;
+    let is_visible = handle.image().topic(&name).is_some();
+    let mut outcomes = outcomes.lock().expect("no task has panicked");
+    match response {
+        Ok(results) if error_code(&results) == 0 => {
+            assert!(is_visible, "{name} was reported as created but is not in the image");
+            outcomes.created.push(name);
         }
-        // There is no broker yet.
-        Ok(results) if code(&results) == 38 => answers.refused.push(name),
-        Err(SubmitError::OutcomeUnknown) => answers.unknown.push(name),
-        Err(SubmitError::NotController | SubmitError::NoRoom { .. }) => answers.refused.push(name),
+        // Error 38 (INVALID_REPLICATION_FACTOR) means that no broker is registered yet.
+        Ok(results) if error_code(&results) == 38 => outcomes.rejected.push(name),
+        Err(SubmitError::OutcomeUnknown) => outcomes.unknown.push(name),
+        Err(SubmitError::NotController | SubmitError::OutOfResources { .. }) => outcomes.rejected.push(name),
         other => panic!("{name}: {other:?}"),
     }
 }
@@ -227,18 +231,18 @@ fn broker() -> RegisterBroker {
         directory_id: Uuid::nil(),
         endpoints: vec![],
         rack: None,
-        replaces: None,
+        previous_epoch: None,
     }
 }
 
-/// Lets the controller and the clients do what they can.
-async fn turns(number: u64) {
-    for _ in 0..number {
+/// Yields to the runtime `count` times, so that the controller and the clients can make progress.
+async fn yield_times(count: u64) {
+    for _ in 0..count {
         tokio::task::yield_now().await;
     }
 }
 
-/// xorshift, seeded by a number that is not 0.
+/// An xorshift RNG. The seed must not be 0.
 struct Rng(u64);
 
 impl Rng {
@@ -250,18 +254,18 @@ impl Rng {
     }
 }
 
-async fn history(seed: u64, reader: LogReader) -> Answers {
+async fn run_history(seed: u64, reader: LogReader) -> CreateResults {
     let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let log = Driven::new(reader);
+    let log = MockLog::new(reader);
     let (handle, _) = run_controller(&env_on(&new_disk(1)), log.clone(), node(), ControllerOptions::default(), None);
-    let answers = Arc::new(Mutex::new(Answers::default()));
+    let outcomes = Arc::new(Mutex::new(CreateResults::default()));
     let mut clients = tokio::task::JoinSet::new();
     let mut topics = 0;
     for _ in 0..60 {
         match rng.below(12) {
             0..=4 => {
                 for _ in 0..1 + rng.below(4) {
-                    clients.spawn(ask(handle.clone(), format!("t{topics}"), answers.clone()));
+                    clients.spawn(create_and_record(handle.clone(), format!("t{topics}"), outcomes.clone()));
                     topics += 1;
                 }
             }
@@ -271,93 +275,94 @@ async fn history(seed: u64, reader: LogReader) -> Answers {
             }
             6..=8 => log.commit(None),
             9 => log.commit(Some(rng.below(3) as usize)),
-            _ if log.leader().is_here => log.lose(rng.below(4) as usize, rng.below(2) == 0),
-            _ => log.lead(),
+            _ if log.leader().is_active_leader => log.lose_leadership(rng.below(4) as usize, rng.below(2) == 0),
+            _ => log.become_leader(),
         }
-        turns(rng.below(12)).await;
+        yield_times(rng.below(12)).await;
     }
-    // Whoever leads in the end, all have an answer.
+    // Every request must complete, regardless of which node ends up as the leader.
     while !clients.is_empty() {
         log.commit(None);
-        turns(1).await;
-        while clients.try_join_next().map(|done| done.expect("no panic")).is_some() {}
+        yield_times(1).await;
+        while clients.try_join_next().map(|done| done.expect("no task has panicked")).is_some() {}
     }
     let image = handle.image();
-    let answers = std::mem::take(&mut *answers.lock().expect("no panic"));
-    assert!(answers.made.iter().all(|name| image.topic(name).is_some()), "acknowledged, and lost");
-    assert!(answers.refused.iter().all(|name| image.topic(name).is_none()), "refused, and there");
-    assert_eq!(answers.made.len() + answers.unknown.len() + answers.refused.len(), topics);
-    answers
+    let outcomes = std::mem::take(&mut *outcomes.lock().expect("no task has panicked"));
+    assert!(outcomes.created.iter().all(|name| image.topic(name).is_some()), "an acknowledged topic was lost");
+    assert!(outcomes.rejected.iter().all(|name| image.topic(name).is_none()), "a rejected topic was created");
+    assert_eq!(outcomes.created.len() + outcomes.unknown.len() + outcomes.rejected.len(), topics);
+    outcomes
 }
 
 #[tokio::test]
-async fn whatever_becomes_of_the_leadership_each_answer_is_true() {
-    let reader = open_unclean(&new_disk(1)).await.expect("opens").reader();
-    let (mut made, mut unknown, mut refused) = (0, 0, 0);
+async fn responses_are_accurate_across_leadership_changes() {
+    let reader = open_unclean(&new_disk(1)).await.expect("the log opens").reader();
+    let (mut created, mut unknown, mut rejected) = (0, 0, 0);
     for seed in 1..=3_000 {
-        let answers = within(history(seed, reader.clone())).await;
-        made += answers.made.len();
-        unknown += answers.unknown.len();
-        refused += answers.refused.len();
+        let outcomes = with_timeout(run_history(seed, reader.clone())).await;
+        created += outcomes.created.len();
+        unknown += outcomes.unknown.len();
+        rejected += outcomes.rejected.len();
     }
-    assert!(made.min(unknown).min(refused) > 3_000, "{made} made, {unknown} unknown, {refused} refused");
+    assert!(created.min(unknown).min(rejected) > 3_000, "{created} created, {unknown} unknown, {rejected} rejected");
 }
 
 #[tokio::test]
-async fn a_controller_begins_with_its_epoch_and_ends_with_it() {
-    let log = Driven::new(open_unclean(&new_disk(1)).await.expect("opens").reader());
-    let (handle, mut began) =
+async fn controller_is_active_only_during_its_epoch() {
+    let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());
+    let (handle, mut activation) =
         run_controller(&env_on(&new_disk(1)), log.clone(), node(), ControllerOptions::default(), None);
-    assert_eq!(within(handle.register_broker(broker())).await, Err(SubmitError::NotController));
-    log.lead();
-    turns(10).await;
-    assert!(began.try_recv().is_err(), "its first entry is not committed yet");
+    assert_eq!(with_timeout(handle.register_broker(broker())).await, Err(SubmitError::NotController));
+    log.become_leader();
+    yield_times(10).await;
+    assert!(activation.try_recv().is_err(), "the controller's first entry is not committed yet");
     log.commit(None);
-    within(began).await.expect("an answer").expect("active");
+    with_timeout(activation).await.expect("activation completes").expect("the controller is active");
     assert_eq!((log.image().controller(), log.image().epoch()), (Some(1), 1));
 
-    // One is with the log, one is decided: the first may be committed yet, the second is certainly not.
+    // The first request has been proposed and may still commit. The second has not been proposed, so it definitely
+    // fails.
     let first = handle.queue(chronik_metadata::Request::RegisterBroker(broker()));
-    turns(10).await;
-    let second = handle.queue(chronik_metadata::Request::CreateTopics(create("t")));
-    turns(10).await;
-    log.lose(0, true);
-    assert_eq!(within(first).await, Err(SubmitError::OutcomeUnknown));
-    assert_eq!(within(second).await, Err(SubmitError::NotController));
-    assert_eq!(within(create_once(&handle, "t")).await, Err(SubmitError::NotController));
+    yield_times(10).await;
+    let second = handle.queue(chronik_metadata::Request::CreateTopics(create_request("t")));
+    yield_times(10).await;
+    log.lose_leadership(0, true);
+    assert_eq!(with_timeout(first).await, Err(SubmitError::OutcomeUnknown));
+    assert_eq!(with_timeout(second).await, Err(SubmitError::NotController));
+    assert_eq!(with_timeout(create_once(&handle, "t")).await, Err(SubmitError::NotController));
     assert_eq!(log.image().brokers().count(), 0);
 }
 
 #[tokio::test]
-async fn who_asks_for_a_topic_while_there_is_no_controller_waits_for_one() {
-    let log = Driven::new(open_unclean(&new_disk(1)).await.expect("opens").reader());
+async fn create_topics_waits_for_an_active_controller() {
+    let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());
     let (handle, _) = run_controller(&env_on(&new_disk(1)), log.clone(), node(), ControllerOptions::default(), None);
-    assert_eq!(within(create_once(&handle, "t")).await, Err(SubmitError::NotController));
-    let asked = tokio::spawn(async move { handle.create_topics(create("t")).await });
-    turns(100).await;
-    assert!(!asked.is_finished());
-    log.lead();
-    while !asked.is_finished() {
+    assert_eq!(with_timeout(create_once(&handle, "t")).await, Err(SubmitError::NotController));
+    let create_task = tokio::spawn(async move { handle.create_topics(create_request("t")).await });
+    yield_times(100).await;
+    assert!(!create_task.is_finished());
+    log.become_leader();
+    while !create_task.is_finished() {
         log.commit(None);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // There is no broker to hold it.
-    assert_eq!(asked.await.expect("no panic").map(|results| code(&results)), Ok(38));
+    // The request fails with INVALID_REPLICATION_FACTOR (38) because no broker is registered.
+    assert_eq!(create_task.await.expect("no task has panicked").map(|results| error_code(&results)), Ok(38));
 }
 
-/// Nobody else will begin in its place.
+/// No other node takes over, so the controller must retry.
 #[tokio::test]
-async fn a_controller_that_finds_no_room_at_first_begins_later() {
-    let log = Driven::new(open_unclean(&new_disk(1)).await.expect("opens").reader());
-    let (handle, began) =
+async fn activation_is_retried_after_disk_full() {
+    let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());
+    let (handle, activation) =
         run_controller(&env_on(&new_disk(1)), log.clone(), node(), ControllerOptions::default(), None);
-    log.lead();
-    turns(10).await;
+    log.become_leader();
+    yield_times(10).await;
     log.commit(Some(0));
-    let began = within(began).await.expect("an answer");
-    assert!(matches!(began, Err(StartError::FirstEntry(SubmitError::NoRoom { .. }))), "{began:?}");
-    assert_eq!(within(handle.register_broker(broker())).await, Err(SubmitError::NotController));
-    within(async {
+    let activation = with_timeout(activation).await.expect("activation completes");
+    assert!(matches!(activation, Err(StartError::FirstEntry(SubmitError::OutOfResources { .. }))), "{activation:?}");
+    assert_eq!(with_timeout(handle.register_broker(broker())).await, Err(SubmitError::NotController));
+    with_timeout(async {
         while log.image().controller().is_none() {
             tokio::time::sleep(Duration::from_millis(10)).await;
             log.commit(None);
@@ -367,35 +372,37 @@ async fn a_controller_that_finds_no_room_at_first_begins_later() {
     assert_eq!((log.image().controller(), log.image().epoch()), (Some(1), 1));
 }
 
-/// What [`ControllerHandle::serve`] takes from another node.
+/// A copy of the wire format that [`ControllerHandle::serve`] accepts from another node.
 #[derive(serde::Serialize)]
-enum Asked {
+enum ForwardedRequest {
     Submit { epoch: Option<LeaderEpoch>, request: chronik_metadata::Request },
 }
 
-/// It was held during an election. Whoever asked was told that the outcome is not known, and may have asked the next controller since.
+/// Such a request was queued during an election. Its sender has already reported an unknown outcome, and may have sent
+/// newer requests to the next controller.
 #[tokio::test]
-async fn what_another_node_asked_of_an_earlier_controller_is_not_decided() {
-    let log = Driven::new(open_unclean(&new_disk(1)).await.expect("opens").reader());
+async fn request_forwarded_to_earlier_epoch_is_not_processed() {
+    let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());
     let (handle, _) = run_controller(&env_on(&new_disk(1)), log.clone(), node(), ControllerOptions::default(), None);
-    let asked = |name, epoch| {
-        let request = chronik_metadata::Request::CreateTopics(create(name));
-        let bytes = rmp_serde::to_vec_named(&Asked::Submit { epoch, request }).expect("can be written");
-        handle.serve(&bytes).expect("is understood")
+    let forward = |name, epoch| {
+        let request = chronik_metadata::Request::CreateTopics(create_request(name));
+        let bytes =
+            rmp_serde::to_vec_named(&ForwardedRequest::Submit { epoch, request }).expect("the request is serializable");
+        handle.serve(&bytes).expect("the request is valid")
     };
-    log.lead();
-    turns(10).await;
+    log.become_leader();
+    yield_times(10).await;
     log.commit(None);
     let registered = handle.queue(chronik_metadata::Request::RegisterBroker(broker()));
-    turns(10).await;
+    yield_times(10).await;
     log.commit(None);
-    within(registered).await.expect("topics need a broker");
-    let answers =
-        [("of-before", Some(0)), ("of-now", Some(1)), ("of-any", None)].map(|(name, epoch)| asked(name, epoch));
-    turns(10).await;
+    with_timeout(registered).await.expect("the broker is registered");
+    let responses =
+        [("of-before", Some(0)), ("of-now", Some(1)), ("of-any", None)].map(|(name, epoch)| forward(name, epoch));
+    yield_times(10).await;
     log.commit(None);
-    for answer in answers {
-        within(answer).await;
+    for response in responses {
+        with_timeout(response).await;
     }
     let image = log.image();
     assert_eq!(["of-before", "of-now", "of-any"].map(|name| image.topic(name).is_some()), [false, true, true]);

@@ -1,4 +1,5 @@
-//! Several nodes, each with its own disk, that keep one metadata log: they crash, are cut off, and come back. Time is simulated.
+//! Tests a replicated metadata log on several nodes under crashes, network partitions and restarts. Each node has its
+//! own simulated disk, and time is simulated.
 
 mod common;
 
@@ -9,33 +10,33 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_consensus::{MemberId, Outgoing};
+use chronik_consensus::{MemberId, OutgoingMessage};
 use chronik_env::Env;
 use chronik_env::fs::Disk;
 use chronik_env::net::BoxFuture;
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::Record;
 use chronik_metadata::record::{GroupMember, GroupRecord, QuorumMember};
 use chronik_metadata::request::{Activate, JoinQuorum, JoinedQuorum, StoreGroup};
 use chronik_protocol::types::BrokerId;
-use chronik_quorum::raft::{Peers, Reach, Survivor};
+use chronik_quorum::raft::{LogPosition, Peers, SurvivingLog};
 use chronik_quorum::{
-    ControllerHandle, ControllerOptions, Elections, Forward, Lane, LocalLog, LocalOptions, MetadataLog, OpenedLog,
+    ControllerHandle, ControllerOptions, ElectionCounts, Forward, Lane, LocalLog, LocalOptions, MetadataLog, OpenedLog,
     SubmitError, run_controller,
 };
-use chronik_storage::Start;
-use common::{env_on, new_disk, next, open_unclean, options, within};
+use chronik_storage::LastShutdown;
+use common::{env_on, new_disk, next_proposal, open_unclean, options, with_timeout};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 const MEMBERS: [MemberId; 3] = [1, 2, 3];
-/// So little that who was away for long gets a snapshot.
-const KEPT_BYTES: usize = 20_000;
+/// A retention limit low enough that a node that has been offline for long needs a snapshot.
+const RETAINED_BYTES: usize = 20_000;
 
-/// The tasks of one node, which end with it.
+/// The tasks of one node, which are aborted when the node crashes.
 #[derive(Default)]
 struct NodeTasks(Mutex<Vec<JoinHandle<()>>>);
 
@@ -63,111 +64,118 @@ struct Node {
     tasks: Arc<NodeTasks>,
 }
 
-/// The nodes and what is between them.
-struct World {
+/// A simulated cluster of nodes and the network between them.
+struct TestCluster {
     random: Random,
     disks: Vec<SimDisk>,
-    up: Mutex<BTreeMap<MemberId, Node>>,
-    /// Who hears nobody, and is heard by nobody.
-    cut_off: Mutex<BTreeSet<MemberId>>,
-    /// Whether all seem to refuse connections, as they did when they were last tried.
-    is_refusal_old: AtomicBool,
+    running: Mutex<BTreeMap<MemberId, Node>>,
+    /// The nodes that can neither send nor receive messages.
+    isolated: Mutex<BTreeSet<MemberId>>,
+    /// Whether every node is reported as refusing connections, which simulates a stale result from an earlier attempt.
+    has_stale_refusals: AtomicBool,
 }
 
 struct Network {
-    world: Arc<World>,
+    cluster: Arc<TestCluster>,
     from: MemberId,
 }
 
 impl Peers for Network {
-    fn send(&self, to: &QuorumMember, message: Outgoing) {
-        let (world, from, member, to) = (Arc::clone(&self.world), self.from, to.member_id, to.node_id as MemberId);
-        let latency = Duration::from_micros(200 + world.random.next_u64() % 3_000);
-        let is_lost = world.random.next_u64().is_multiple_of(100);
+    fn send(&self, to: &QuorumMember, message: OutgoingMessage) {
+        let (cluster, from, member, to) = (Arc::clone(&self.cluster), self.from, to.member_id, to.node_id as MemberId);
+        let latency = Duration::from_micros(200 + cluster.random.next_u64() % 3_000);
+        let is_lost = cluster.random.next_u64().is_multiple_of(100);
         tokio::spawn(async move {
             sleep(latency).await;
-            let is_cut = {
-                let cut = world.cut_off.lock();
-                cut.contains(&from) || cut.contains(&to)
+            let is_isolated = {
+                let isolated_nodes = cluster.isolated.lock();
+                isolated_nodes.contains(&from) || isolated_nodes.contains(&to)
             };
-            let up = world.up.lock();
-            let receiver = up.get(&to).filter(|_| !is_cut && !is_lost);
+            let running = cluster.running.lock();
+            let receiver = running.get(&to).filter(|_| !is_isolated && !is_lost);
             if let Some(node) = receiver {
                 node.log.receive(message.bytes.clone());
             }
             if message.is_snapshot
-                && let Some(sender) = up.get(&from)
+                && let Some(sender) = running.get(&from)
             {
-                sender.log.sent_snapshot(member, receiver.is_some());
+                sender.log.on_snapshot_sent(member, receiver.is_some());
             }
         });
     }
 
-    fn refuses(&self, member: &QuorumMember) -> bool {
-        let is_up = self.world.up.lock().contains_key(&(member.node_id as MemberId));
-        !is_up || self.world.is_refusal_old.load(Ordering::Relaxed)
+    fn is_connection_refused(&self, member: &QuorumMember) -> bool {
+        let is_up = self.cluster.running.lock().contains_key(&(member.node_id as MemberId));
+        !is_up || self.cluster.has_stale_refusals.load(Ordering::Relaxed)
     }
 }
 
 impl Forward for Network {
-    /// As a connection: in order.
+    /// Delivers requests in order, as a TCP connection does.
     fn forward(&self, to: BrokerId, _: Lane, request: Bytes) -> BoxFuture<'static, Result<Bytes, SubmitError>> {
-        let (world, from, to) = (Arc::clone(&self.world), self.from, to as MemberId);
-        let is_cut = move |world: &World| {
-            let cut = world.cut_off.lock();
-            cut.contains(&from) || cut.contains(&to)
+        let (cluster, from, to) = (Arc::clone(&self.cluster), self.from, to as MemberId);
+        let is_isolated = move |cluster: &TestCluster| {
+            let isolated_nodes = cluster.isolated.lock();
+            isolated_nodes.contains(&from) || isolated_nodes.contains(&to)
         };
-        let controller = world.up.lock().get(&to).map(|node| node.controller.clone());
-        let answer = controller.filter(|_| !is_cut(&world)).and_then(|controller| controller.serve(&request));
+        let controller = cluster.running.lock().get(&to).map(|node| node.controller.clone());
+        let response = controller.filter(|_| !is_isolated(&cluster)).and_then(|controller| controller.serve(&request));
         Box::pin(async move {
-            let answer = answer.ok_or(SubmitError::NotController)?.await;
-            if is_cut(&world) { Err(SubmitError::OutcomeUnknown) } else { Ok(answer) }
+            let response = response.ok_or(SubmitError::NotController)?.await;
+            if is_isolated(&cluster) { Err(SubmitError::OutcomeUnknown) } else { Ok(response) }
         })
     }
 }
 
-impl World {
-    /// All members have the entries that admitted them.
+impl TestCluster {
+    /// Starts three voters whose logs all contain the entry that added them.
     async fn new(seed: u64) -> Arc<Self> {
         let disk = new_disk(seed);
-        let log = open_unclean(&disk).await.expect("opens");
+        let log = open_unclean(&disk).await.expect("the log opens");
         let member = |member_id| {
             let node_id = member_id as i32;
             Record::QuorumMember(QuorumMember { member_id, node_id, role: 2, ..QuorumMember::default() })
         };
-        within(log.propose(next(&*log, MEMBERS.map(member).to_vec()))).await.expect("commits");
-        within(log.close()).await;
-        let world = World::on(seed, MEMBERS.iter().map(|id| disk.image(Cut::Process, *id)).collect());
+        with_timeout(log.propose(next_proposal(&*log, MEMBERS.map(member).to_vec())))
+            .await
+            .expect("the proposal commits");
+        with_timeout(log.close()).await;
+        let cluster =
+            TestCluster::with_disks(seed, MEMBERS.iter().map(|id| disk.image(CrashMode::Process, *id)).collect());
         for id in MEMBERS {
-            world.start(id).await;
+            cluster.start(id).await;
         }
-        world
+        cluster
     }
 
-    fn on(seed: u64, disks: Vec<SimDisk>) -> Arc<Self> {
-        let (up, cut_off, is_refusal_old) = Default::default();
-        Arc::new(World { random: Random::from_seed(seed), disks, up, cut_off, is_refusal_old })
+    fn with_disks(seed: u64, disks: Vec<SimDisk>) -> Arc<Self> {
+        let (running, isolated, has_stale_refusals) = Default::default();
+        Arc::new(TestCluster { random: Random::from_seed(seed), disks, running, isolated, has_stale_refusals })
     }
 
     async fn start(self: &Arc<Self>, id: MemberId) {
         self.start_as(id, None).await;
     }
 
-    /// Starts a node: as the member that it is, or was just `admitted` as, or else alone.
+    /// Starts a node as the member recorded in its log. If there is none, the node starts as the member in `admitted`,
+    /// or else in standalone mode.
     async fn start_as(self: &Arc<Self>, id: MemberId, admitted: Option<JoinedQuorum>) {
         let disk = &self.disks[id as usize - 1];
         let tasks = Arc::new(NodeTasks::default());
         let env = Env { random: Random::from_seed(self.random.next_u64()), tasks: tasks.clone(), ..env_on(disk) };
-        let options = LocalOptions { snapshot_entries: 200, kept_bytes: KEPT_BYTES, ..options(Start::Unclean) };
-        let peers = Arc::new(Network { world: Arc::clone(self), from: id });
-        let opened = OpenedLog::open(&env, PathBuf::from(common::DATA_DIR), options).await.expect("opens");
+        let options =
+            LocalOptions { snapshot_entries: 200, retained_bytes: RETAINED_BYTES, ..options(LastShutdown::Unclean) };
+        let peers = Arc::new(Network { cluster: Arc::clone(self), from: id });
+        let opened = OpenedLog::open(&env, PathBuf::from(common::DATA_DIR), options).await.expect("the log opens");
         let member = opened.image().quorum().find(|member| member.node_id == id as i32).map(|member| member.member_id);
         let log = match (member, admitted) {
-            (Some(member), _) => opened.run(member, Vec::new(), peers.clone()).await.expect("a healthy disk"),
-            (None, Some(JoinedQuorum { member_id, members, .. })) => {
-                opened.run(member_id, members, peers.clone()).await.expect("a healthy disk")
+            (Some(member), _) => {
+                opened.run(member, Vec::new(), peers.clone()).await.expect("no disk fault is injected")
             }
-            (None, None) => opened.run_alone(id as i32, peers.clone()),
+            (None, Some(JoinedQuorum { member_id, members, .. })) => {
+                opened.run(member_id, members, peers.clone()).await.expect("no disk fault is injected")
+            }
+            (None, None) => opened.run_standalone(id as i32, peers.clone()),
         };
         let activate = Activate {
             node_id: id as i32,
@@ -177,12 +185,12 @@ impl World {
         };
         let (controller, _) =
             run_controller(&env, log.clone(), activate, ControllerOptions::default(), Some(peers.clone()));
-        self.up.lock().insert(id, Node { log, controller, tasks });
+        self.running.lock().insert(id, Node { log, controller, tasks });
     }
 
-    /// Starts a new node, once the first one has admitted it.
+    /// Sends a join request to node 1 until it succeeds, then starts the new node.
     async fn join(self: &Arc<Self>, id: MemberId) -> JoinedQuorum {
-        let ask = JoinQuorum {
+        let request = JoinQuorum {
             node_id: -1,
             directory_id: uuid::Uuid::from_u128(id.into()),
             host: format!("h{id}"),
@@ -190,33 +198,34 @@ impl World {
             has_log: false,
             is_empty: true,
         };
-        let first = self.up.lock()[&1].controller.clone();
+        let first = self.running.lock()[&1].controller.clone();
         let joined = async {
             loop {
-                if let Ok(Ok(joined)) = first.join_quorum(ask.clone()).await {
+                if let Ok(Ok(joined)) = first.join_quorum(request.clone()).await {
                     return joined;
                 }
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        let joined = within(joined).await;
+        let joined = with_timeout(joined).await;
         self.start_as(id, Some(joined.clone())).await;
         joined
     }
 
-    fn crash(&self, id: MemberId, cut: Cut) {
-        let Some(node) = self.up.lock().remove(&id) else { return };
+    fn crash(&self, id: MemberId, crash_mode: CrashMode) {
+        let Some(node) = self.running.lock().remove(&id) else { return };
         node.tasks.0.lock().iter().for_each(JoinHandle::abort);
-        self.disks[id as usize - 1].crash(cut);
+        self.disks[id as usize - 1].crash(crash_mode);
     }
 
     fn controllers(&self) -> Vec<(MemberId, ControllerHandle)> {
-        self.up.lock().iter().map(|(id, node)| (*id, node.controller.clone())).collect()
+        self.running.lock().iter().map(|(id, node)| (*id, node.controller.clone())).collect()
     }
 
-    /// Has something stored, through any node. `None` where it is not known whether it was.
+    /// Stores a group through any node and returns that node's ID. Returns `None` if the write failed or its outcome is
+    /// unknown.
     async fn store(&self, name: &str) -> Option<MemberId> {
-        let tries = async {
+        let attempts = async {
             loop {
                 let mut controllers = self.controllers();
                 let first = self.random.next_u64() as usize % controllers.len();
@@ -231,33 +240,33 @@ impl World {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(Duration::from_secs(30), tries).await.ok().flatten()
+        timeout(Duration::from_secs(30), attempts).await.ok().flatten()
     }
 
-    /// Waits until all nodes have all of these groups, and the same image.
-    async fn settle(&self, names: &BTreeSet<String>) {
-        let is_settled = || {
-            let images: Vec<_> = self.up.lock().values().map(|node| node.log.image()).collect();
-            let (first, others) = images.split_first().expect("one is up");
-            others.iter().all(|image| image.offset() == first.offset())
+    /// Waits until all running nodes have the same metadata image and the image contains all of the named groups.
+    async fn wait_for_convergence(&self, names: &BTreeSet<String>) {
+        let has_converged = || {
+            let images: Vec<_> = self.running.lock().values().map(|node| node.log.image()).collect();
+            let (first, rest) = images.split_first().expect("at least one node is running");
+            rest.iter().all(|image| image.offset() == first.offset())
                 && names.iter().all(|name| first.group(name).is_some())
         };
-        let settled = async {
-            while !is_settled() {
+        let converged = async {
+            while !has_converged() {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(Duration::from_secs(60), settled).await.unwrap_or_else(|_| {
-            let up = self.up.lock();
-            let of = |(id, node): (&MemberId, &Node)| {
+        timeout(Duration::from_secs(60), converged).await.unwrap_or_else(|_| {
+            let running = self.running.lock();
+            let describe = |(id, node): (&MemberId, &Node)| {
                 (*id, node.log.image().offset(), node.log.leader(), node.log.has_failed())
             };
-            panic!("not the same: {:?}", up.iter().map(of).collect::<Vec<_>>())
+            panic!("the nodes did not converge: {:?}", running.iter().map(describe).collect::<Vec<_>>())
         });
-        let images: Vec<_> = self.up.lock().values().map(|node| node.log.image()).collect();
+        let images: Vec<_> = self.running.lock().values().map(|node| node.log.image()).collect();
         assert!(
             images.iter().all(|image| image.hash() == images[0].hash()),
-            "they differ at offset {}",
+            "the metadata images differ at offset {}",
             images[0].offset()
         );
     }
@@ -269,236 +278,250 @@ fn group(name: &str) -> StoreGroup {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_node_commits_all_of_them_have() {
-    let world = World::new(1).await;
+async fn committed_entries_replicate_to_all_nodes() {
+    let cluster = TestCluster::new(1).await;
     let mut names = BTreeSet::new();
     for n in 0..20 {
         let name = format!("t{n}");
-        assert!(world.store(&name).await.is_some());
+        assert!(cluster.store(&name).await.is_some());
         names.insert(name);
     }
-    world.settle(&names).await;
-    let barriers: Vec<_> = world.up.lock().values().map(|node| node.log.read_barrier()).collect();
-    let offset = world.up.lock()[&1].log.image().offset();
+    cluster.wait_for_convergence(&names).await;
+    let barriers: Vec<_> = cluster.running.lock().values().map(|node| node.log.read_barrier()).collect();
+    let offset = cluster.running.lock()[&1].log.image().offset();
     for barrier in barriers {
-        assert_eq!(within(barrier).await, Ok(offset), "on every node");
+        assert_eq!(with_timeout(barrier).await, Ok(offset), "the read barrier must succeed on every node");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_asked_of_any_node_is_there_when_it_answers() {
-    let world = World::new(3).await;
-    world.store("first").await.expect("somebody leads");
+async fn forwarded_write_is_visible_locally_on_response() {
+    let cluster = TestCluster::new(3).await;
+    cluster.store("first").await.expect("a leader commits the write");
     for n in 0..30 {
         let name = format!("g{n}");
-        let (id, controller) = world.controllers().remove(n % 3);
-        let stored = within(controller.store_group(group(&name))).await;
-        assert_eq!(stored, Ok(Ok(())), "through {id}");
-        assert!(controller.image().group(&name).is_some(), "on {id}, without waiting");
+        let (id, controller) = cluster.controllers().remove(n % 3);
+        let stored = with_timeout(controller.store_group(group(&name))).await;
+        assert_eq!(stored, Ok(Ok(())), "write through node {id}");
+        assert!(controller.image().group(&name).is_some(), "the group must be visible on node {id} immediately");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_node_leads_soon_after_the_leader_is_gone() {
-    let world = World::new(2).await;
-    world.store("before").await.expect("somebody leads");
-    let leader = world.up.lock()[&1].log.leader().controller.expect("it is known") as MemberId;
-    let began = tokio::time::Instant::now();
-    world.crash(leader, Cut::Nothing);
-    world.store("after").await.expect("somebody else leads");
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
-    world.start(leader).await;
-    world.settle(&BTreeSet::from(["before".to_owned(), "after".to_owned()])).await;
+async fn new_leader_is_elected_soon_after_leader_crashes() {
+    let cluster = TestCluster::new(2).await;
+    cluster.store("before").await.expect("a leader commits the write");
+    let leader = cluster.running.lock()[&1].log.leader().controller.expect("the leader is known") as MemberId;
+    let crashed_at = tokio::time::Instant::now();
+    cluster.crash(leader, CrashMode::KeepNone);
+    cluster.store("after").await.expect("a new leader commits the write");
+    assert!(crashed_at.elapsed() < Duration::from_secs(3), "{:?}", crashed_at.elapsed());
+    cluster.start(leader).await;
+    cluster.wait_for_convergence(&BTreeSet::from(["before".to_owned(), "after".to_owned()])).await;
 }
 
-/// A link tells of its last try alone, and a node that leads again has not tried for long.
+/// The transport reports only its last connection attempt, which can be old when a node becomes leader again.
 #[tokio::test(start_paused = true)]
-async fn who_answers_is_not_gone_whatever_an_earlier_try_met() {
-    let world = World::new(2).await;
-    world.store("before").await.expect("somebody leads");
-    let leader = world.up.lock()[&1].log.leader().controller.expect("it is known") as MemberId;
-    let log = world.up.lock()[&leader].log.clone();
-    world.is_refusal_old.store(true, Ordering::Relaxed);
+async fn responsive_member_is_not_down_despite_stale_refusal() {
+    let cluster = TestCluster::new(2).await;
+    cluster.store("before").await.expect("a leader commits the write");
+    let leader = cluster.running.lock()[&1].log.leader().controller.expect("the leader is known") as MemberId;
+    let log = cluster.running.lock()[&leader].log.clone();
+    cluster.has_stale_refusals.store(true, Ordering::Relaxed);
     for _ in 0..100 {
         sleep(Duration::from_millis(20)).await;
-        assert!(log.progress().iter().all(|member| !member.is_gone));
+        assert!(log.progress().iter().all(|member| !member.is_down));
     }
-    let follower = MEMBERS.into_iter().find(|id| *id != leader).expect("two follow");
-    world.crash(follower, Cut::Nothing);
+    let follower = MEMBERS.into_iter().find(|id| *id != leader).expect("there are two followers");
+    cluster.crash(follower, CrashMode::KeepNone);
     sleep(Duration::from_millis(600)).await;
-    let gone: Vec<_> = log.progress().iter().filter(|member| member.is_gone).map(|member| member.member_id).collect();
-    assert_eq!(gone, [follower]);
+    let down: Vec<_> = log.progress().iter().filter(|member| member.is_down).map(|member| member.member_id).collect();
+    assert_eq!(down, [follower]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_away_for_long_gets_the_image_and_goes_on_from_there() {
-    let world = World::new(4).await;
-    world.store("first").await.expect("somebody leads");
-    let away = MEMBERS.into_iter().find(|id| world.up.lock()[id].log.leader().controller != Some(*id as i32));
-    let away = away.expect("two follow");
-    world.crash(away, Cut::Nothing);
+async fn lagging_node_catches_up_from_snapshot() {
+    let cluster = TestCluster::new(4).await;
+    cluster.store("first").await.expect("a leader commits the write");
+    let offline = MEMBERS.into_iter().find(|id| cluster.running.lock()[id].log.leader().controller != Some(*id as i32));
+    let offline = offline.expect("there are two followers");
+    cluster.crash(offline, CrashMode::KeepNone);
     let mut names = BTreeSet::new();
     for n in 0..300 {
         let name = format!("g{n}");
-        assert!(world.store(&name).await.is_some());
+        assert!(cluster.store(&name).await.is_some());
         names.insert(name);
     }
-    world.start(away).await;
-    world.settle(&names).await;
-    assert!(world.up.lock()[&away].log.reader().log_start_offset() > 100, "it was told all of it");
-    // And is one of them, also after it has lost power.
-    world.crash(away, Cut::Nothing);
-    world.start(away).await;
-    world.store("last").await.expect("somebody leads");
+    cluster.start(offline).await;
+    cluster.wait_for_convergence(&names).await;
+    assert!(
+        cluster.running.lock()[&offline].log.reader().log_start_offset() > 100,
+        "the node must have received a snapshot, not the whole log"
+    );
+    // The node remains a member after a power loss.
+    cluster.crash(offline, CrashMode::KeepNone);
+    cluster.start(offline).await;
+    cluster.store("last").await.expect("a leader commits the write");
     names.insert("last".to_owned());
-    world.settle(&names).await;
+    cluster.wait_for_convergence(&names).await;
 }
 
-/// Topics, groups and all that the first node had are there on all of them, and it went on meanwhile.
+/// The standalone node keeps accepting writes while the other nodes join, and they receive all of its metadata.
 #[tokio::test(start_paused = true)]
-async fn others_join_a_node_that_runs_alone() {
-    let world = World::on(5, (20..23).map(new_disk).collect());
-    world.start(1).await;
+async fn nodes_join_a_standalone_node() {
+    let cluster = TestCluster::with_disks(5, (20..23).map(new_disk).collect());
+    cluster.start(1).await;
     let mut names = BTreeSet::from(["before".to_owned()]);
-    assert_eq!(world.store("before").await, Some(1));
+    assert_eq!(cluster.store("before").await, Some(1));
     for id in [2, 3] {
-        let joined = world.join(id).await;
+        let joined = cluster.join(id).await;
         assert_eq!((joined.node_id, joined.members.len()), (id as i32, id as usize));
         let name = format!("with {id}");
-        world.store(&name).await.expect("it goes on");
+        cluster.store(&name).await.expect("writes succeed after a node joins");
         names.insert(name);
     }
-    world.settle(&names).await;
-    // It is one of several now, also after it was away.
-    world.crash(1, Cut::Nothing);
-    world.start(1).await;
-    world.store("after").await.expect("it leads again");
+    cluster.wait_for_convergence(&names).await;
+    // Node 1 restarts as a quorum member, not in standalone mode.
+    cluster.crash(1, CrashMode::KeepNone);
+    cluster.start(1).await;
+    cluster.store("after").await.expect("writes succeed after the restart");
     names.insert("after".to_owned());
-    world.settle(&names).await;
+    cluster.wait_for_convergence(&names).await;
 }
 
-async fn until(is_so: impl Fn() -> bool) {
+async fn wait_until(condition: impl Fn() -> bool) {
     let wait = async {
-        while !is_so() {
+        while !condition() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    within(wait).await;
+    with_timeout(wait).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn elections_are_counted_by_why_they_began() {
-    let world = World::new(5).await;
-    let log = |id: MemberId| Arc::clone(&world.up.lock()[&id].log);
-    let count = |id, of: fn(&Elections) -> &AtomicU64| of(&log(id).metrics().elections).load(Ordering::Relaxed);
-    world.store("first").await.expect("somebody leads");
-    let first = log(1).leader().controller.expect("it is known") as MemberId;
-    assert!(count(first, |elections| &elections.silence) > 0, "nobody led before");
+async fn elections_are_counted_by_cause() {
+    let cluster = TestCluster::new(5).await;
+    let log = |id: MemberId| Arc::clone(&cluster.running.lock()[&id].log);
+    let count =
+        |id, counter: fn(&ElectionCounts) -> &AtomicU64| counter(&log(id).metrics().elections).load(Ordering::Relaxed);
+    cluster.store("first").await.expect("a leader commits the write");
+    let first = log(1).leader().controller.expect("the leader is known") as MemberId;
+    assert!(count(first, |elections| &elections.leader_timeout) > 0, "the first election follows an election timeout");
 
     let second = first % 3 + 1;
-    within(log(first).transfer(second as BrokerId)).await.expect("it leads, and the other one has a vote");
-    until(|| log(second).leader().is_here).await;
-    assert_eq!(count(second, |elections| &elections.handed_over), 1);
+    with_timeout(log(first).transfer(second as BrokerId)).await.expect("the leader accepts a transfer to a voter");
+    wait_until(|| log(second).leader().is_active_leader).await;
+    assert_eq!(count(second, |elections| &elections.leadership_transfer), 1);
 
-    let others = MEMBERS.into_iter().filter(|id| *id != second);
-    let silences = || others.clone().map(|id| count(id, |elections| &elections.silence)).sum::<u64>();
-    let before = silences();
-    world.cut_off.lock().insert(second);
-    until(|| others.clone().any(|id| log(id).leader().is_here)).await;
-    assert!(silences() > before);
-    until(|| count(second, |elections| &elections.lost_voters) == 1).await;
+    let followers = MEMBERS.into_iter().filter(|id| *id != second);
+    let timeouts = || followers.clone().map(|id| count(id, |elections| &elections.leader_timeout)).sum::<u64>();
+    let before = timeouts();
+    cluster.isolated.lock().insert(second);
+    wait_until(|| followers.clone().any(|id| log(id).leader().is_active_leader)).await;
+    assert!(timeouts() > before);
+    wait_until(|| count(second, |elections| &elections.lost_majority) == 1).await;
 }
 
-/// The others turn up again later, with the quorum of before, and do it no harm.
+/// The removed members later restart with the old membership, and must not disrupt the recovered quorum.
 #[tokio::test(start_paused = true)]
-async fn one_that_is_left_goes_on_as_the_only_member() {
-    let world = World::new(6).await;
+async fn forced_recovery_makes_survivor_the_only_voter() {
+    let cluster = TestCluster::new(6).await;
     let mut names = BTreeSet::from(["before".to_owned()]);
-    world.store("before").await.expect("somebody leads");
-    world.settle(&names).await;
-    MEMBERS.into_iter().for_each(|id| world.crash(id, Cut::Nothing));
+    cluster.store("before").await.expect("a leader commits the write");
+    cluster.wait_for_convergence(&names).await;
+    MEMBERS.into_iter().for_each(|id| cluster.crash(id, CrashMode::KeepNone));
 
     let open = || async {
-        let (env, dir) = (env_on(&world.disks[0]), PathBuf::from(common::DATA_DIR));
-        let opened = OpenedLog::open(&env, dir, options(Start::Unclean)).await.expect("opens");
-        Survivor::new(opened).expect("it can be applied")
+        let (env, dir) = (env_on(&cluster.disks[0]), PathBuf::from(common::DATA_DIR));
+        let opened = OpenedLog::open(&env, dir, options(LastShutdown::Unclean)).await.expect("the log opens");
+        SurvivingLog::new(opened).expect("all entries can be applied")
     };
     let survivor = open().await;
-    let (reach, old) = (survivor.reach(), survivor.image().clone());
-    let own = old.quorum().find(|member| member.node_id == 1).expect("a member");
-    survivor.recover(own).await.expect("a healthy disk");
+    let (position, old) = (survivor.log_position(), survivor.image().clone());
+    let survivor_member = old.quorum().find(|member| member.node_id == 1).expect("node 1 is a member");
+    survivor.recover(survivor_member).await.expect("no disk fault is injected");
     let survivor = open().await;
-    assert!(survivor.reach() > Reach { epoch: reach.epoch + 500, ..reach }, "later than any that others have seen");
+    assert!(
+        survivor.log_position() > LogPosition { epoch: position.epoch + 500, ..position },
+        "the new epoch must exceed any that the other nodes have seen"
+    );
     let members: Vec<_> = survivor.image().quorum().map(|member| (member.node_id, member.role)).collect();
     assert_eq!(members, [(1, QuorumMember::VOTER)]);
-    survivor.close().await.expect("a healthy disk");
+    survivor.close().await.expect("no disk fault is injected");
 
-    world.start(1).await;
-    assert_eq!(world.store("alone").await, Some(1));
+    cluster.start(1).await;
+    assert_eq!(cluster.store("alone").await, Some(1));
     names.insert("alone".to_owned());
     for id in [2, 3] {
-        world.start(id).await;
+        cluster.start(id).await;
     }
-    let others_lead = async {
-        while world.up.lock()[&2].log.leader().controller.is_none() {
+    let old_quorum_elects = async {
+        while cluster.running.lock()[&2].log.leader().controller.is_none() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    within(others_lead).await;
-    let first = world.up.lock()[&1].controller.clone();
-    assert_eq!(within(first.store_group(group("beside"))).await, Ok(Ok(())));
+    with_timeout(old_quorum_elects).await;
+    let first = cluster.running.lock()[&1].controller.clone();
+    assert_eq!(with_timeout(first.store_group(group("beside"))).await, Ok(Ok(())));
     assert_eq!(first.controller(), Some(1));
     names.insert("beside".to_owned());
 
-    [2, 3].into_iter().for_each(|id| world.crash(id, Cut::Nothing));
-    world.disks[1].remove_dir_all(&Path::new(common::DATA_DIR).join("__meta-0")).expect("a healthy disk");
-    let joined = world.join(2).await;
+    [2, 3].into_iter().for_each(|id| cluster.crash(id, CrashMode::KeepNone));
+    cluster.disks[1].remove_dir_all(&Path::new(common::DATA_DIR).join("__meta-0")).expect("no disk fault is injected");
+    let joined = cluster.join(2).await;
     assert_eq!((joined.node_id, joined.members.len()), (2, 2));
-    world.settle(&names).await;
+    cluster.wait_for_convergence(&names).await;
 }
 
-/// Nodes lose power, are cut off, and come back, while groups are stored. What was acknowledged is there in the end, on all of them.
+/// Nodes lose power, become isolated and restart while groups are stored. In the end, every node must have every
+/// acknowledged group.
 #[tokio::test(start_paused = true)]
-async fn nothing_acknowledged_is_lost_whoever_fails() {
+async fn acknowledged_writes_survive_crashes_and_partitions() {
     for seed in 0..12 {
-        let world = World::new(100 + seed).await;
+        let cluster = TestCluster::new(100 + seed).await;
         let mut acknowledged = BTreeSet::new();
         for n in 0..60 {
-            let id = MEMBERS[(world.random.next_u64() % 3) as usize];
-            match world.random.next_u64() % 12 {
+            let id = MEMBERS[(cluster.random.next_u64() % 3) as usize];
+            match cluster.random.next_u64() % 12 {
                 0 => {
-                    let cuts = [Cut::Process, Cut::Nothing, Cut::Everything, Cut::Prefix, Cut::Mixed];
-                    world.crash(id, cuts[(world.random.next_u64() % 5) as usize]);
+                    let crash_modes = [
+                        CrashMode::Process,
+                        CrashMode::KeepNone,
+                        CrashMode::KeepAll,
+                        CrashMode::KeepPrefix,
+                        CrashMode::Mixed,
+                    ];
+                    cluster.crash(id, crash_modes[(cluster.random.next_u64() % 5) as usize]);
                 }
-                1 => drop(world.cut_off.lock().insert(id)),
-                2 | 3 => world.cut_off.lock().clear(),
+                1 => drop(cluster.isolated.lock().insert(id)),
+                2 | 3 => cluster.isolated.lock().clear(),
                 _ => {}
             }
-            if world.up.lock().len() < 2 {
+            if cluster.running.lock().len() < 2 {
                 for id in MEMBERS {
-                    if !world.up.lock().contains_key(&id) {
-                        world.start(id).await;
+                    if !cluster.running.lock().contains_key(&id) {
+                        cluster.start(id).await;
                     }
                 }
-                world.cut_off.lock().clear();
+                cluster.isolated.lock().clear();
             }
             let name = format!("t{n}");
-            if world.store(&name).await.is_some() {
+            if cluster.store(&name).await.is_some() {
                 acknowledged.insert(name);
             }
         }
-        world.cut_off.lock().clear();
+        cluster.isolated.lock().clear();
         for id in MEMBERS {
-            if !world.up.lock().contains_key(&id) {
-                world.start(id).await;
+            if !cluster.running.lock().contains_key(&id) {
+                cluster.start(id).await;
             }
         }
-        world.store("last").await.expect("all are up");
+        cluster.store("last").await.expect("writes succeed once all nodes are running");
         acknowledged.insert("last".to_owned());
-        world.settle(&acknowledged).await;
+        cluster.wait_for_convergence(&acknowledged).await;
         assert!(acknowledged.len() > 20, "seed {seed}: {}", acknowledged.len());
         for id in MEMBERS {
-            world.crash(id, Cut::Nothing);
+            cluster.crash(id, CrashMode::KeepNone);
         }
     }
 }

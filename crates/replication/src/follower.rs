@@ -1,7 +1,7 @@
-//! A replica that follows: from where it fetches, and what it does with each answer.
+//! The follower side of partition replication: where to fetch from, and how to handle each fetch response.
 //!
-//! A log is cut only where the leader shows that it has other records there (KIP-101, KIP-279, KIP-320), never merely because it is
-//! not known to be committed: what is above a follower's high watermark may well be below the leader's.
+//! A follower truncates its log only when the leader shows that the logs diverge (KIP-101, KIP-279, KIP-320). It never
+//! truncates to its own high watermark, because records above that offset may already be committed on the leader.
 
 use std::ops::Range;
 
@@ -11,92 +11,115 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use crate::isr::Assignment;
 use crate::log_state::{EpochEnd, FetchPosition, LogState};
 
-/// One broker's following of one partition under one leader epoch.
+/// The state of a follower replica of one partition during one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Follower {
     epoch: LeaderEpoch,
-    /// Invariant: falls only when records below it are cut off, which is told as a loss.
+    /// The follower's high watermark. It decreases only if committed records are truncated, which is reported as data
+    /// loss.
     high_watermark: Offset,
-    /// The leader is of a newer epoch: nothing to ask for until the image tells which.
+    /// Whether the leader returned FENCED_LEADER_EPOCH. Fetching stops until the metadata image provides the new epoch.
     fenced: bool,
 }
 
-/// A leader's answer to a fetch, or what became of the fetch instead.
+/// The result of a follower's fetch request for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// No error. `first` is the first offset of the first batch, `None` when there is no batch.
-    Records { first: Option<Offset> },
-    /// The leader's log has other records than this one, from where this epoch ended (`diverging_epoch`).
+pub enum FetchReply {
+    /// The fetch succeeded.
+    Records {
+        /// The base offset of the first batch, or `None` if the response has no records.
+        first: Option<Offset>,
+    },
+    /// The logs diverge. Contains the response's `diverging_epoch`, which is where that epoch ends in the leader's log.
     Diverges(EpochEnd),
-    /// The leader refused, or cannot be reached.
+    /// The leader returned an error or could not be reached.
     Failed(ErrorCode),
 }
 
-/// What a leader says of its log with each answer.
+/// The leader's offsets, as included in each fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderOffsets {
+    /// The leader's log start offset.
     pub log_start: Offset,
+    /// The leader's high watermark.
     pub high_watermark: Offset,
 }
 
-/// What to do with an answer. After that the next fetch may follow at once, unless it says otherwise.
+/// The action that a follower must take after a response. It may fetch again immediately afterward, unless the variant
+/// says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Append what came, if anything, and call [`Follower::appended`].
+pub enum FollowerAction {
+    /// Append the fetched records, if any, then call [`Follower::on_append`].
     Append {
-        /// Before that, let the log, which is empty, begin at this offset: the leader's log starts within a batch.
-        begin_at: Option<Offset>,
+        /// If set, the offset at which the empty local log must start before the append. This is needed when the
+        /// leader's log start offset is in the middle of a batch.
+        start_at: Option<Offset>,
     },
-    /// Cut the log off at `to`, and call [`Follower::truncated`]. At the log end that only forgets a leader epoch without records.
+    /// Truncate the log, then call [`Follower::on_truncate`]. Truncating at the log end offset only removes a leader
+    /// epoch that has no records.
     Truncate {
+        /// The offset to truncate to, which becomes the log end offset.
         to: Offset,
-        /// Committed records that are lost by it: the leader was elected without them (an unclean election).
+        /// The committed offsets that the truncation discards, if any. This happens after an unclean leader election.
         lost: Option<Range<Offset>>,
     },
-    /// Remove all records, let the log begin at `at`, and call [`Follower::truncated`].
-    StartAnew { at: Offset, lost: Option<Range<Offset>> },
-    /// Ask the leader for its log start and log end, and pass them to [`Follower::out_of_range`].
-    AskForOffsets,
-    /// The answer is to a question that the log has moved on from. Nothing to do.
+    /// Delete all records and restart the log at a new offset, then call [`Follower::on_truncate`].
+    Reset {
+        /// The new log start offset and log end offset.
+        at: Offset,
+        /// The committed offsets that are discarded because the leader does not have them, if any.
+        lost: Option<Range<Offset>>,
+    },
+    /// Request the leader's log start offset and log end offset, then pass them to [`Follower::on_out_of_range`].
+    ListOffsets,
+    /// Discard the response, because the log or the leader epoch has changed since the request was sent.
     Ignore,
-    /// Try again after `replica.fetch.backoff.ms`.
+    /// Retry after `replica.fetch.backoff.ms`.
     BackOff,
-    /// The batch that came overlaps the end of the log, so one of the two is damaged. Report it, then as `BackOff`.
-    Overlap { first: Offset },
-    /// Do not fetch until the image names another leader epoch.
-    AwaitImage,
+    /// Report that the fetched batch overlaps the end of the local log, which means that one of the two logs is
+    /// corrupt. Then retry as for `BackOff`.
+    Overlap {
+        /// The base offset of the overlapping batch.
+        first: Offset,
+    },
+    /// Stop fetching until the metadata image has a new leader epoch.
+    AwaitNewEpoch,
 }
 
-/// What follows from an answer for those who read from this replica.
+/// The changes to a follower's readable range that result from a fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moved {
-    /// Whether the high watermark moved.
+pub struct OffsetChanges {
+    /// Whether the high watermark advanced.
     pub high_watermark: bool,
-    /// Where the log is to start from now on, if not where it does.
+    /// The new log start offset, or `None` if it is unchanged.
     pub log_start: Option<Offset>,
 }
 
 impl Follower {
-    /// Begins to follow the leader of `epoch`. `high_watermark` is the one that this replica last knew or found in its checkpoint.
+    /// Creates a follower for the leader of `epoch`. `high_watermark` is the replica's last known or checkpointed high
+    /// watermark.
     pub fn new(epoch: LeaderEpoch, log: &LogState, high_watermark: Offset) -> Self {
-        Follower { epoch, high_watermark: log.bound(high_watermark), fenced: false }
+        Follower { epoch, high_watermark: log.clamp_offset(high_watermark), fenced: false }
     }
 
+    /// Returns the leader epoch in which this replica is a follower.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// One past the last record a consumer may see here.
+    /// Returns the high watermark. Consumers that read from this replica see only offsets below it.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// What to ask the leader for next; `None` while there is nothing to ask. The leader takes the offset for what this replica holds,
-    /// whatever happens. So nothing is asked for before all that is here is held. And whoever has records of a newer leader goes by an
-    /// old image: the leader it names knows nothing of them, and would have them cut off.
+    /// Returns the position for the next fetch, or `None` if the follower must not fetch yet.
+    ///
+    /// The leader treats the fetch offset as flushed, so the follower waits until its whole log is flushed. It also
+    /// waits if it has been fenced, or if its log has records from an epoch newer than its own. In the last case its
+    /// metadata is stale, and the old leader would make it truncate those records.
     pub fn next_fetch(&self, log: &LogState) -> Option<FetchPosition> {
-        let may_ask = !self.fenced && log.held == log.end && log.last_epoch <= self.epoch;
-        may_ask.then_some(FetchPosition {
+        let can_fetch = !self.fenced && log.flushed == log.end && log.last_epoch <= self.epoch;
+        can_fetch.then_some(FetchPosition {
             leader_epoch: self.epoch,
             offset: log.end,
             last_fetched_epoch: log.last_epoch,
@@ -104,114 +127,125 @@ impl Follower {
         })
     }
 
-    /// Whether this replica, which is `own` and has lost all its files, may begin anew at the start, to fetch all again: never where it has any
-    /// record, for it may be the last copy, nor where it may count as in sync. `silent_ms` says how long ago it last fetched, if it ever did
-    /// since it was opened. A leader takes in nobody whom it has not heard for `max_lag_ms`; it is given that time twice, since the controller
-    /// has to decide.
-    pub fn may_begin_anew(
+    /// Returns whether this replica, on broker `local_id`, may reset its log and replicate the whole partition again
+    /// after losing all its files.
+    ///
+    /// A reset is unsafe if the replica has any records, because they may be the last copy, or if it may count as in
+    /// sync. `since_fetch_ms` is the time since its last fetch, or `None` if it has not fetched since the log was
+    /// opened. A leader only adds followers to the ISR that have fetched within `max_lag_ms`. The replica waits twice
+    /// that long, to allow for a pending ISR change at the controller.
+    pub fn can_reset(
         &self,
-        own: BrokerId,
+        local_id: BrokerId,
         leader: BrokerId,
         assignment: &Assignment<'_>,
         log: &LogState,
-        silent_ms: Option<i64>,
+        since_fetch_ms: Option<i64>,
         max_lag_ms: i64,
     ) -> bool {
-        let others_have_it = leader >= 0 && leader != own && !assignment.isr.contains(&own);
-        let is_silent = silent_ms.is_none_or(|silent_ms| silent_ms > max_lag_ms.saturating_mul(2));
-        assignment.leader_epoch == self.epoch && log.start == log.end && others_have_it && is_silent
+        let can_refetch = leader >= 0 && leader != local_id && !assignment.isr.contains(&local_id);
+        let is_idle = since_fetch_ms.is_none_or(|since_fetch_ms| since_fetch_ms > max_lag_ms.saturating_mul(2));
+        assignment.leader_epoch == self.epoch && log.start == log.end && can_refetch && is_idle
     }
 
-    /// Whether an answer to `asked` still counts. The log start may have moved meanwhile: where nothing new comes, the answer is all that tells
-    /// this replica of the high watermark.
-    fn still_asks(&self, asked: &FetchPosition, log: &LogState) -> bool {
-        self.next_fetch(log).is_some_and(|next| FetchPosition { log_start: asked.log_start, ..next } == *asked)
+    /// Returns whether a response to `request` still applies. A changed log start offset is ignored, because on an idle
+    /// partition this response may be the only one that carries the new high watermark.
+    fn is_current_request(&self, request: &FetchPosition, log: &LogState) -> bool {
+        self.next_fetch(log).is_some_and(|next| FetchPosition { log_start: request.log_start, ..next } == *request)
     }
 
-    /// What to do with the answer to `asked`. `epoch_end` tells where an epoch ended in this replica's log.
-    pub fn answered(
+    /// Returns the action to take for the response to `request`. `epoch_end` looks up where an epoch ends in this
+    /// replica's log.
+    pub fn on_fetch_reply(
         &mut self,
-        asked: &FetchPosition,
-        answer: Answer,
+        request: &FetchPosition,
+        reply: FetchReply,
         log: &LogState,
         epoch_end: impl FnOnce(LeaderEpoch) -> EpochEnd,
-    ) -> Step {
-        if !self.still_asks(asked, log) {
-            return Step::Ignore;
+    ) -> FollowerAction {
+        if !self.is_current_request(request, log) {
+            return FollowerAction::Ignore;
         }
-        match answer {
-            Answer::Records { first: Some(first) } if first < log.end => match log.start == log.end {
-                true => Step::Append { begin_at: Some(first) },
-                false => Step::Overlap { first },
+        match reply {
+            FetchReply::Records { first: Some(first) } if first < log.end => match log.start == log.end {
+                true => FollowerAction::Append { start_at: Some(first) },
+                false => FollowerAction::Overlap { first },
             },
-            Answer::Records { .. } => Step::Append { begin_at: None },
-            Answer::Diverges(leaders) if leaders.is_known() => {
-                self.cut(common_end(leaders, epoch_end(leaders.epoch)), log)
+            FetchReply::Records { .. } => FollowerAction::Append { start_at: None },
+            FetchReply::Diverges(leader_epoch_end) if leader_epoch_end.is_known() => {
+                self.truncation_action(common_end(leader_epoch_end, epoch_end(leader_epoch_end.epoch)), log)
             }
-            Answer::Diverges(_) | Answer::Failed(ErrorCode::OffsetOutOfRange) => Step::AskForOffsets,
-            Answer::Failed(ErrorCode::FencedLeaderEpoch) => {
+            FetchReply::Diverges(_) | FetchReply::Failed(ErrorCode::OffsetOutOfRange) => FollowerAction::ListOffsets,
+            FetchReply::Failed(ErrorCode::FencedLeaderEpoch) => {
                 self.fenced = true;
-                Step::AwaitImage
+                FollowerAction::AwaitNewEpoch
             }
-            Answer::Failed(_) => Step::BackOff,
+            FetchReply::Failed(_) => FollowerAction::BackOff,
         }
     }
 
-    /// The leader's log reaches from `leader_start` to `leader_end`, and what was `asked` for is not in it.
-    pub fn out_of_range(
+    /// Returns the action to take after `request` was out of range. `leader_start` and `leader_end` are the leader's
+    /// log start offset and log end offset.
+    pub fn on_out_of_range(
         &mut self,
-        asked: &FetchPosition,
+        request: &FetchPosition,
         leader_start: Offset,
         leader_end: Offset,
         log: &LogState,
-    ) -> Step {
-        if !self.still_asks(asked, log) {
-            return Step::Ignore;
+    ) -> FollowerAction {
+        if !self.is_current_request(request, log) {
+            return FollowerAction::Ignore;
         }
         if leader_end < log.end {
-            return self.cut(leader_end, log);
+            return self.truncation_action(leader_end, log);
         }
         if leader_start > log.end {
-            // What lies between has had its time in the leader's log.
-            return Step::StartAnew { at: leader_start, lost: None };
+            // The leader has already deleted the records between the two logs.
+            return FollowerAction::Reset { at: leader_start, lost: None };
         }
-        // The leader's log has reached it since.
-        Step::BackOff
+        // The leader's log has grown to include the fetch offset since the request.
+        FollowerAction::BackOff
     }
 
-    /// What an answer brought is in the log, which is `log` now.
-    pub fn appended(&mut self, leader: LeaderOffsets, log: &LogState) -> Moved {
-        // A new leader may know of less than the one before. What was shown stays shown.
+    /// Updates the high watermark after fetched records have been appended, and returns the resulting offset changes.
+    /// `log` is the state after the append.
+    pub fn on_append(&mut self, leader: LeaderOffsets, log: &LogState) -> OffsetChanges {
+        // A new leader's high watermark can be lower than the previous leader's, but records that were visible must
+        // stay visible.
         let high_watermark = self.high_watermark.max(leader.high_watermark.min(log.end));
-        let moved = high_watermark > self.high_watermark;
+        let advanced = high_watermark > self.high_watermark;
         self.high_watermark = high_watermark;
         let log_start = leader.log_start.min(high_watermark);
-        Moved { high_watermark: moved, log_start: (log_start > log.start).then_some(log_start) }
+        OffsetChanges { high_watermark: advanced, log_start: (log_start > log.start).then_some(log_start) }
     }
 
-    /// The log was cut off or began anew, and is `log` now. Batches are cut as a whole, so it may have become shorter than was asked for.
-    pub fn truncated(&mut self, log: &LogState) {
-        self.high_watermark = log.bound(self.high_watermark);
+    /// Clamps the high watermark to `log` after a truncation or reset. Truncation removes whole batches, so the log may
+    /// end before the requested offset.
+    pub fn on_truncate(&mut self, log: &LogState) {
+        self.high_watermark = log.clamp_offset(self.high_watermark);
     }
 
-    fn cut(&self, to: Offset, log: &LogState) -> Step {
+    fn truncation_action(&self, to: Offset, log: &LogState) -> FollowerAction {
         let to = to.min(log.end);
-        // What lies before the log start was deleted.
+        // Offsets below the log start offset were deleted deliberately and do not count as lost.
         let lost = Some(to.max(log.start)..self.high_watermark).filter(|lost| !lost.is_empty());
         match to < log.start {
-            true => Step::StartAnew { at: to, lost },
-            false => Step::Truncate { to, lost },
+            true => FollowerAction::Reset { at: to, lost },
+            false => FollowerAction::Truncate { to, lost },
         }
     }
 }
 
-/// Up to where two logs may agree. `leaders` is the largest epoch in the leader's log that is not above this replica's last, `own` the
-/// largest here that is not above that one.
-fn common_end(leaders: EpochEnd, own: EpochEnd) -> Offset {
-    match own.is_known() && own.epoch < leaders.epoch {
-        // The leader's epoch has no record here: everything newer than `own` is foreign, and the next fetch asks about `own`.
-        true => own.end_offset,
-        false if own.is_known() => leaders.end_offset.min(own.end_offset),
-        false => leaders.end_offset,
+/// Returns the offset up to which the leader's log and the local log may match.
+///
+/// `leader_epoch_end` is the leader's largest epoch that does not exceed this replica's last epoch. `local_epoch_end`
+/// is this replica's largest epoch that does not exceed that one.
+fn common_end(leader_epoch_end: EpochEnd, local_epoch_end: EpochEnd) -> Offset {
+    match local_epoch_end.is_known() && local_epoch_end.epoch < leader_epoch_end.epoch {
+        // This replica has no records of the leader's epoch, so all of its later epochs diverge. The next fetch checks
+        // the remaining epoch.
+        true => local_epoch_end.end_offset,
+        false if local_epoch_end.is_known() => leader_epoch_end.end_offset.min(local_epoch_end.end_offset),
+        false => leader_epoch_end.end_offset,
     }
 }

@@ -1,7 +1,8 @@
-//! Who is in sync: what the image says, and what a leader asks the controller for (KIP-497).
+//! ISR management on the leader: the committed ISR from the metadata image, and AlterPartition requests to change it
+//! (KIP-497).
 //!
-//! Only an image changes the ISR that counts for `min.insync.replicas`. From a proposal on until the image has told its outcome, the
-//! high watermark waits for both sets, the committed and the proposed: either may be the one that the next leader is elected from.
+//! Only the committed ISR counts toward `min.insync.replicas`. While a change is pending, the high watermark waits for
+//! the members of both the committed and the proposed ISR, because the next leader could be elected from either.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
@@ -9,50 +10,60 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch};
 use crate::leader::Leader;
 use crate::replica::Replica;
 
-/// What the image says of a partition, as far as its leader goes by it.
+/// The state of a partition in the metadata image, as needed for replication.
 #[derive(Clone, Copy, Debug)]
 pub struct Assignment<'a> {
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Raised at each change of anything here.
+    /// The partition epoch, which increases whenever the leader, the replicas or the ISR change.
     pub partition_epoch: i32,
+    /// The brokers that are assigned a replica.
     pub replicas: &'a [BrokerId],
-    /// How many replicas `min.insync.replicas` may count on. Fewer than there are while a reassignment brings some.
+    /// The replica count that caps `min.insync.replicas`. It is less than the length of `replicas` while a reassignment
+    /// is adding replicas.
     pub replication_factor: usize,
-    /// A subset of `replicas`, with the leader in it.
+    /// The in-sync replicas, which are a subset of `replicas` that includes the leader.
     pub isr: &'a [BrokerId],
 }
 
-/// An ISR that the leader asks the controller for.
+/// A leader's request to the controller to change the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterPartition {
+    /// The epoch of the requesting leader.
     pub leader_epoch: LeaderEpoch,
-    /// The one that the ISR was decided under: the controller carries out nothing that was decided under another.
+    /// The partition epoch that the request is based on. The controller rejects the request if the partition epoch has
+    /// changed.
     pub partition_epoch: i32,
+    /// The proposed ISR, including the leader, in ascending order of broker ID.
     pub isr: Vec<IsrMember>,
 }
 
+/// A member of a proposed ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsrMember {
+    /// The member's broker ID.
     pub broker: BrokerId,
-    /// The registration under which it fetched, for the controller to compare (KIP-903); -1 = it is the leader, or has not
-    /// fetched in this leader epoch.
+    /// The broker epoch in the member's last fetch, which the controller validates (KIP-903). -1 for the leader, and
+    /// for a follower that has not fetched in this leader epoch.
     pub broker_epoch: i64,
 }
 
-/// How far the change of the ISR has got that the leader asked for.
+/// The state of the leader's pending ISR change.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Change {
+pub(crate) enum IsrChange {
     #[default]
     None,
     InFlight(AlterPartition),
-    /// It may have been carried out. To be asked for again word for word: another one would make three sets that may count.
+    /// The controller may or may not have committed the request. It must be retried unchanged, because a different
+    /// request would create a third possible ISR.
     Unknown(AlterPartition),
-    /// An image that tells what became of it is on its way.
-    Decided,
+    /// The controller has committed or superseded the request, and the leader is waiting for the resulting metadata
+    /// image.
+    AwaitingImage,
 }
 
 impl Leader {
-    /// The in-sync replicas as the image has them, this leader included, ascending.
+    /// Returns the committed ISR, including the leader, in ascending order of broker ID.
     pub fn in_sync(&self) -> Vec<BrokerId> {
         let mut ids: Vec<_> = self.followers.iter().filter(|f| f.in_sync).map(|f| f.id).collect();
         ids.push(self.id);
@@ -60,22 +71,24 @@ impl Leader {
         ids
     }
 
-    /// The change of the ISR to ask the controller for, if there is one and none is on its way. Its outcome goes to
-    /// [`Leader::altered`]. To be asked after a follower's fetch, and every half `max_lag_ms` (`replica.lag.time.max.ms`).
-    pub fn alter_isr(&mut self, now_ms: i64, max_lag_ms: i64) -> Option<AlterPartition> {
-        match &self.change {
-            Change::InFlight(_) | Change::Decided => return None,
-            Change::Unknown(asked) => {
-                let asked = asked.clone();
-                self.change = Change::InFlight(asked.clone());
-                return Some(asked);
+    /// Returns an AlterPartition request if the ISR should shrink or expand, or if an earlier request must be retried.
+    /// Returns `None` while a change is pending. The caller passes the result to [`Leader::on_alter_isr_response`].
+    ///
+    /// Call this after each follower fetch, and at intervals of half `max_lag_ms` (`replica.lag.time.max.ms`).
+    pub fn maybe_alter_isr(&mut self, now_ms: i64, max_lag_ms: i64) -> Option<AlterPartition> {
+        match &self.isr_change {
+            IsrChange::InFlight(_) | IsrChange::AwaitingImage => return None,
+            IsrChange::Unknown(request) => {
+                let request = request.clone();
+                self.isr_change = IsrChange::InFlight(request.clone());
+                return Some(request);
             }
-            Change::None => {}
+            IsrChange::None => {}
         }
         let log_end = self.log_end;
-        let lags = |f: &Replica| f.in_sync && f.lags(log_end, now_ms, max_lag_ms);
-        let joins = |f: &Replica| !f.in_sync && !f.is_silent(now_ms, max_lag_ms) && self.may_join(f);
-        let asked = if self.followers.iter().any(lags) {
+        let lags = |f: &Replica| f.in_sync && f.is_lagging(log_end, now_ms, max_lag_ms);
+        let joins = |f: &Replica| !f.in_sync && !f.is_idle(now_ms, max_lag_ms) && self.may_join(f);
+        let request = if self.followers.iter().any(lags) {
             self.proposal(|f| f.in_sync && !lags(f))
         } else if self.followers.iter().any(joins) {
             self.proposal(|f| f.in_sync || joins(f))
@@ -83,16 +96,18 @@ impl Leader {
             return None;
         };
         for follower in &mut self.followers {
-            follower.proposed = asked.isr.iter().any(|member| member.broker == follower.id);
+            follower.proposed = request.isr.iter().any(|member| member.broker == follower.id);
         }
-        self.change = Change::InFlight(asked.clone());
-        Some(asked)
+        self.isr_change = IsrChange::InFlight(request.clone());
+        Some(request)
     }
 
-    /// Whether a follower has all that was or may have been acknowledged. What earlier leaders acknowledged may lie above the high
-    /// watermark that this one began with, but not above where its epoch began.
+    /// Returns whether a follower is eligible for the ISR and has every record that may have been acknowledged.
+    ///
+    /// Records acknowledged by earlier leaders can be above this leader's high watermark, but never above the start
+    /// offset of its epoch.
     fn may_join(&self, follower: &Replica) -> bool {
-        follower.eligible && follower.held >= self.high_watermark.max(self.epoch_start)
+        follower.eligible && follower.flushed >= self.high_watermark.max(self.epoch_start)
     }
 
     fn proposal(&self, is_member: impl Fn(&Replica) -> bool) -> AlterPartition {
@@ -103,27 +118,28 @@ impl Leader {
         AlterPartition { leader_epoch: self.epoch, partition_epoch: self.partition_epoch, isr }
     }
 
-    /// What the controller answered to `asked`; where no answer came, any code for that, such as `REQUEST_TIMED_OUT`. Whether the high
-    /// watermark moved.
+    /// Handles the controller's response to `request` and returns whether the high watermark advanced. If no response
+    /// arrived, pass an error such as `REQUEST_TIMED_OUT`.
     ///
-    /// A refusal proves something only if the controller reads the requests of one broker in the order in which they were sent:
-    /// otherwise an earlier copy may still be carried out.
-    pub fn altered(&mut self, asked: &AlterPartition, outcome: ErrorCode) -> bool {
-        if !matches!(&self.change, Change::InFlight(current) if current == asked) {
-            // An image came first.
+    /// The controller must process a broker's requests in the order in which they were sent. Otherwise an earlier copy
+    /// of a rejected request could still be committed.
+    pub fn on_alter_isr_response(&mut self, request: &AlterPartition, error_code: ErrorCode) -> bool {
+        if !matches!(&self.isr_change, IsrChange::InFlight(current) if current == request) {
+            // A newer metadata image has already resolved this request.
             return false;
         }
-        match outcome {
-            // Refused for its members under a partition epoch that is current: the committed ISR stands.
+        match error_code {
+            // The controller rejected the request although its partition epoch was current, so the committed ISR is
+            // unchanged.
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
-                self.change = Change::None;
+                self.isr_change = IsrChange::None;
                 for follower in &mut self.followers {
                     follower.eligible &= !follower.proposed || follower.in_sync;
                     follower.proposed = false;
                 }
-                self.advance()
+                self.maybe_advance_high_watermark()
             }
-            // Carried out, or overtaken by what the controller has decided since.
+            // The request was committed, or a later controller decision has superseded it.
             ErrorCode::None
             | ErrorCode::FencedLeaderEpoch
             | ErrorCode::InvalidRequest
@@ -131,57 +147,59 @@ impl Leader {
             | ErrorCode::NewLeaderElected
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition => {
-                self.change = Change::Decided;
+                self.isr_change = IsrChange::AwaitingImage;
                 false
             }
             _ => {
-                self.change = Change::Unknown(asked.clone());
+                self.isr_change = IsrChange::Unknown(request.clone());
                 false
             }
         }
     }
 
-    /// The high watermark waits no longer for followers outside the ISR that have not fetched for longer than `max_lag_ms`. Whether it
-    /// moved. To be called as often as [`Leader::alter_isr`] is by the clock.
-    pub fn stop_waiting(&mut self, now_ms: i64, max_lag_ms: i64) -> bool {
+    /// Stops holding back the high watermark for followers outside the ISR that have not fetched for more than
+    /// `max_lag_ms`. Returns whether the high watermark advanced.
+    ///
+    /// Call this on the same timer as [`Leader::maybe_alter_isr`].
+    pub fn expire_idle_followers(&mut self, now_ms: i64, max_lag_ms: i64) -> bool {
         for follower in &mut self.followers {
-            follower.eligible &= !follower.is_silent(now_ms, max_lag_ms);
+            follower.eligible &= !follower.is_idle(now_ms, max_lag_ms);
         }
-        self.advance()
+        self.maybe_advance_high_watermark()
     }
 
-    /// The broker was fenced, or shuts down: the high watermark does not wait for it to join until it fetches as an active one. Whether
-    /// the high watermark moved.
-    pub fn deactivated(&mut self, broker: BrokerId) -> bool {
+    /// Marks a fenced or shutting-down broker as ineligible for the ISR until it fetches again as an active broker.
+    /// Returns whether the high watermark advanced as a result.
+    pub fn on_broker_inactive(&mut self, broker: BrokerId) -> bool {
         for follower in self.followers.iter_mut().filter(|f| f.id == broker) {
             follower.eligible = false;
         }
-        self.advance()
+        self.maybe_advance_high_watermark()
     }
 
-    /// Goes by a newer image: another ISR, other replicas. One of another leader epoch is for another [`Leader`], and changes
-    /// nothing here. Whether the high watermark moved.
+    /// Applies a newer ISR or replica set from the metadata image, and returns whether the high watermark advanced. An
+    /// assignment with a different leader epoch or an old partition epoch is ignored.
     pub fn apply(&mut self, assignment: &Assignment<'_>, now_ms: i64) -> bool {
         if assignment.leader_epoch != self.epoch || assignment.partition_epoch <= self.partition_epoch {
             return false;
         }
         self.partition_epoch = assignment.partition_epoch;
         self.replication_factor = assignment.replication_factor as i32;
-        self.change = Change::None;
-        let known = std::mem::replace(&mut self.followers, followers(self.id, assignment, now_ms));
+        self.isr_change = IsrChange::None;
+        let previous = std::mem::replace(&mut self.followers, followers(self.id, assignment, now_ms));
         for follower in &mut self.followers {
-            if let Some(known) = known.iter().find(|f| f.id == follower.id) {
+            if let Some(previous) = previous.iter().find(|f| f.id == follower.id) {
                 let in_sync = follower.in_sync;
-                *follower = *known;
+                *follower = *previous;
                 follower.set_in_sync(in_sync, now_ms);
             }
         }
-        self.advance()
+        self.maybe_advance_high_watermark()
     }
 }
 
-/// All replicas but the leader, of whom nothing is known yet.
+/// Returns the initial state of every replica except the leader.
 pub(crate) fn followers(leader: BrokerId, assignment: &Assignment<'_>, now_ms: i64) -> Vec<Replica> {
-    let others = assignment.replicas.iter().filter(|&&id| id != leader);
-    others.map(|&id| Replica::new(id, assignment.isr.contains(&id), now_ms)).collect()
+    let follower_ids = assignment.replicas.iter().filter(|&&id| id != leader);
+    follower_ids.map(|&id| Replica::new(id, assignment.isr.contains(&id), now_ms)).collect()
 }

@@ -1,118 +1,129 @@
-//! The leader of one partition: who holds how much, and what may therefore be shown and acknowledged.
+//! The leader side of partition replication. It tracks how far each replica has flushed, and derives the high watermark
+//! and which writes can be acknowledged.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::isr::{Assignment, Change, followers};
+use crate::isr::{Assignment, IsrChange, followers};
 use crate::log_state::{EpochEnd, FetchPosition, LogState};
-use crate::read_replica::{Source, nearest};
+use crate::read_replica::{ReadCandidate, select_read_replica};
 use crate::replica::Replica;
 
-/// How far a produce request wants to wait.
+/// The `acks` setting of a produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// No answer at all.
+    /// `acks=0`: the producer receives no response.
     None,
-    /// Until the leader holds the records (durably, unless it was told that the page cache is enough).
+    /// `acks=1`: the response waits until the leader has flushed the records.
     Leader,
-    /// Until every in-sync replica holds them.
+    /// `acks=all`: the response waits until every in-sync replica has flushed the records.
     All,
 }
 
-/// A produce with `acks=all` asks for more in-sync replicas than there are.
+/// The error for an `acks=all` write when the ISR is smaller than `min.insync.replicas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{in_sync} replicas are in sync, and min.insync.replicas asks for {needed}")]
+#[error("the ISR has {in_sync} replicas, but min.insync.replicas requires {needed}")]
 pub struct NotEnoughReplicas {
+    /// The size of the committed ISR.
     pub in_sync: i32,
+    /// The required size: `min.insync.replicas`, capped at the replication factor.
     pub needed: i32,
 }
 
-/// A follower's fetch of one partition.
+/// A follower's fetch request for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fetch {
+pub struct ReplicaFetch {
+    /// The follower's broker ID.
     pub replica: BrokerId,
-    /// The registration under which the follower runs (KIP-903).
+    /// The follower's broker epoch (KIP-903).
     pub broker_epoch: i64,
+    /// The follower's fetch offset and epochs.
     pub position: FetchPosition,
 }
 
-/// What the image says of the broker that fetches.
+/// The registration of a fetching broker according to the metadata image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// -1 = it is not registered.
+    /// The registered broker epoch, or -1 if the broker is not registered.
     pub broker_epoch: i64,
-    /// It is neither fenced nor shutting down.
+    /// Whether the broker is neither fenced nor in controlled shutdown.
     pub is_active: bool,
 }
 
-/// What a follower's fetch is to be answered with.
+/// The result of validating a follower's fetch, which determines the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fetched {
-    /// Records from its offset on, if there are any.
-    Follows {
-        /// Whether the high watermark moved.
-        moved: bool,
+pub enum ReplicaFetchResult {
+    /// The fetch is valid. The response contains any records from the fetch offset onward.
+    Accepted {
+        /// Whether the fetch advanced the high watermark.
+        advanced: bool,
     },
-    /// No records, but where the leader's log has left the follower's.
+    /// The follower's log diverges from the leader's. The response contains this diverging epoch instead of records.
     Diverges(EpochEnd),
 }
 
-/// Why a follower's fetch changes nothing.
+/// The reason that the leader rejected a follower's fetch. A rejected fetch does not change the leader's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FetchRefused {
-    #[error("leader epoch {0} is older than the leader's")]
+pub enum ReplicaFetchError {
+    /// The follower's leader epoch is older than the leader's.
+    #[error("the fetch's leader epoch {0} is older than the current leader epoch")]
     Fenced(LeaderEpoch),
-    #[error("leader epoch {0} is newer than the leader's")]
+    /// The follower's leader epoch is newer than the leader's.
+    #[error("the fetch's leader epoch {0} is newer than the epoch known to this leader")]
     UnknownEpoch(LeaderEpoch),
-    /// One of the two has not seen a reassignment yet.
-    #[error("broker {0} is not a replica of this partition as far as the leader knows")]
+    /// The broker is not an assigned replica. Either it or the leader has not seen a reassignment yet.
+    #[error("broker {0} is not an assigned replica of this partition in the leader's metadata")]
     NotAReplica(BrokerId),
-    #[error("broker epoch {0} ended when the broker registered anew")]
-    StaleBroker(i64),
-    #[error("offset {0} is not in the leader's log")]
+    /// The fetch was sent before the broker's latest registration.
+    #[error("broker epoch {0} is stale because the broker has registered again")]
+    StaleBrokerEpoch(i64),
+    /// The fetch offset is outside the leader's log, or the log has no end offset for the last fetched epoch.
+    #[error("fetch offset {0} is out of range for the leader's log")]
     OutOfRange(Offset),
 }
 
-impl FetchRefused {
-    /// As Kafka answers it.
+impl ReplicaFetchError {
+    /// Returns the error code that Kafka uses for this case.
     pub fn code(&self) -> ErrorCode {
         match self {
-            FetchRefused::Fenced(_) => ErrorCode::FencedLeaderEpoch,
-            FetchRefused::UnknownEpoch(_) | FetchRefused::NotAReplica(_) => ErrorCode::UnknownLeaderEpoch,
-            FetchRefused::StaleBroker(_) => ErrorCode::NotLeaderOrFollower,
-            FetchRefused::OutOfRange(_) => ErrorCode::OffsetOutOfRange,
+            ReplicaFetchError::Fenced(_) => ErrorCode::FencedLeaderEpoch,
+            ReplicaFetchError::UnknownEpoch(_) | ReplicaFetchError::NotAReplica(_) => ErrorCode::UnknownLeaderEpoch,
+            ReplicaFetchError::StaleBrokerEpoch(_) => ErrorCode::NotLeaderOrFollower,
+            ReplicaFetchError::OutOfRange(_) => ErrorCode::OffsetOutOfRange,
         }
     }
 }
 
-/// One broker's leadership of one partition under one leader epoch.
+/// The state of the leader replica of one partition during one leader epoch.
 ///
-/// A leadership lives no longer than its process: a broker that restarts may lack records that it has not synced and others have
-/// fetched, so it leads again only under a new epoch.
+/// A leader epoch never outlives the broker process. A restarted broker may have lost unflushed records that followers
+/// have already fetched, so it can only lead again in a new epoch.
 #[derive(Clone, Debug)]
 pub struct Leader {
     pub(crate) id: BrokerId,
     pub(crate) epoch: LeaderEpoch,
-    /// The log end when the epoch began. Who has not reached it may lack what earlier leaders have acknowledged.
+    /// The log end offset at the start of this epoch. A follower that has not reached it may lack records that earlier
+    /// leaders acknowledged.
     pub(crate) epoch_start: Offset,
-    /// One past the last record appended here.
+    /// The log end offset.
     pub(crate) log_end: Offset,
-    /// All records below are held by this leader as durably as it was told to. Invariant: held <= log_end.
-    held: Offset,
-    /// Invariant: never falls, and held by every member of the maximal ISR.
+    /// The offset below which the leader has flushed all records. Never greater than `log_end`.
+    flushed: Offset,
+    /// The high watermark. It never decreases, and every member of the maximal ISR (committed or proposed) has flushed
+    /// up to it.
     pub(crate) high_watermark: Offset,
     min_insync_replicas: i32,
     /// See [`Assignment::replication_factor`].
     pub(crate) replication_factor: i32,
     pub(crate) partition_epoch: i32,
-    pub(crate) change: Change,
-    /// All replicas but this one. None at all costs nothing.
+    pub(crate) isr_change: IsrChange,
+    /// The state of every replica except the leader. An unreplicated partition allocates nothing here.
     pub(crate) followers: Vec<Replica>,
 }
 
 impl Leader {
-    /// Begins to lead under `assignment.leader_epoch`. `high_watermark` is the one that this replica last knew or found in its
-    /// checkpoint. Followers hold the high watermark back until they have fetched under this epoch.
+    /// Creates the leader for `assignment.leader_epoch`. `high_watermark` is the replica's last known or checkpointed
+    /// high watermark. It does not advance until all in-sync followers have fetched in this epoch.
     pub fn new(
         id: BrokerId,
         assignment: &Assignment<'_>,
@@ -126,55 +137,64 @@ impl Leader {
             epoch: assignment.leader_epoch,
             epoch_start: log.end,
             log_end: log.end,
-            held: log.held,
-            high_watermark: log.bound(high_watermark),
+            flushed: log.flushed,
+            high_watermark: log.clamp_offset(high_watermark),
             min_insync_replicas,
             replication_factor: assignment.replication_factor as i32,
             partition_epoch: assignment.partition_epoch,
-            change: Change::None,
+            isr_change: IsrChange::None,
             followers: followers(id, assignment, now_ms),
         };
-        leader.advance();
+        leader.maybe_advance_high_watermark();
         leader
     }
 
+    /// Returns the leader epoch.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// All replicas but this one.
+    /// Returns the broker IDs of all replicas except the leader.
     pub fn followers(&self) -> impl Iterator<Item = BrokerId> {
         self.followers.iter().map(|follower| follower.id)
     }
 
-    /// Who is to read from `offset` on for a consumer in `rack`: this leader, or a follower in sync whose log reaches there from both sides.
-    /// `rack_of` knows the rack of each broker that the consumer can reach.
-    pub fn read_replica<'a>(
+    /// Returns the preferred read replica for a consumer in `rack` that reads from `offset` (KIP-392). This is either
+    /// the leader or an in-sync follower whose log includes that offset.
+    ///
+    /// `rack_of` returns the rack of each broker that the consumer can reach.
+    pub fn preferred_read_replica<'a>(
         &self,
         rack: &str,
         rack_of: impl Fn(BrokerId) -> Option<&'a str>,
         offset: Offset,
     ) -> BrokerId {
-        let source = |id, log_end| Source { id, rack: rack_of(id), log_end };
-        let followers = self.followers.iter().filter(|f| f.in_sync && f.held_from <= offset && offset <= f.held);
-        nearest(rack, source(self.id, self.log_end), followers.map(|f| source(f.id, f.held)))
+        let candidate = |id, log_end| ReadCandidate { id, rack: rack_of(id), log_end };
+        let followers = self.followers.iter().filter(|f| f.in_sync && f.log_start <= offset && offset <= f.flushed);
+        select_read_replica(rack, candidate(self.id, self.log_end), followers.map(|f| candidate(f.id, f.flushed)))
     }
 
+    /// Returns the log end offset.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end
     }
 
-    /// One past the last record a consumer may see.
+    /// Returns the high watermark. Consumers see only offsets below it.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether there are enough in-sync replicas for `acks`. Asked before records are appended, and again when they may be
-    /// acknowledged: fewer then means `NOT_ENOUGH_REPLICAS_AFTER_APPEND`.
+    /// Checks that the ISR is large enough for a write with `acks`. Call this before the append and again before the
+    /// acknowledgment, when a failure means `NOT_ENOUGH_REPLICAS_AFTER_APPEND`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotEnoughReplicas`] if `acks` is [`Acks::All`] and the committed ISR is smaller than both
+    /// `min.insync.replicas` and the replication factor.
     pub fn check_in_sync(&self, acks: Acks) -> Result<(), NotEnoughReplicas> {
-        // A topic with fewer replicas than min.insync.replicas needs all it has.
+        // If the replication factor is below `min.insync.replicas`, all replicas are required.
         let needed = self.min_insync_replicas.min(self.replication_factor);
-        // Who was only proposed does not count: the controller may have refused it.
+        // Proposed ISR members do not count, because the controller may reject them.
         let in_sync = self.followers.iter().filter(|f| f.in_sync).count() as i32 + 1;
         if acks == Acks::All && in_sync < needed {
             return Err(NotEnoughReplicas { in_sync, needed });
@@ -182,94 +202,105 @@ impl Leader {
         Ok(())
     }
 
-    /// Goes by another `min.insync.replicas` from now on. Whether the high watermark moved.
+    /// Updates `min.insync.replicas` and returns whether the high watermark advanced.
     pub fn set_min_insync_replicas(&mut self, min_insync_replicas: i32) -> bool {
         self.min_insync_replicas = min_insync_replicas;
-        self.advance()
+        self.maybe_advance_high_watermark()
     }
 
-    /// Records up to `end` were appended here, but are not yet held.
-    pub fn appended(&mut self, end: Offset) {
-        assert!(end >= self.log_end, "the log end fell from {} to {end}", self.log_end);
+    /// Records that the log end offset has advanced to `end`. The new records are not flushed yet.
+    pub fn on_append(&mut self, end: Offset) {
+        assert!(end >= self.log_end, "the log end offset decreased from {} to {end}", self.log_end);
         self.log_end = end;
     }
 
-    /// This leader holds everything below `end`: synced, or written where the page cache is enough. Whether the high watermark moved.
-    pub fn held(&mut self, end: Offset) -> bool {
-        assert!(end <= self.log_end, "holds up to {end}, beyond the log end {}", self.log_end);
-        self.held = self.held.max(end);
-        self.advance()
+    /// Records that the leader has flushed all records below `end`, and returns whether the high watermark advanced.
+    pub fn on_flush(&mut self, end: Offset) -> bool {
+        assert!(end <= self.log_end, "flushed offset {end} is beyond the log end offset {}", self.log_end);
+        self.flushed = self.flushed.max(end);
+        self.maybe_advance_high_watermark()
     }
 
-    /// A follower asks for records, and so holds all below its offset. `epoch_end` tells where an epoch ended in this leader's log.
-    pub fn fetched(
+    /// Validates a follower's fetch and records that the follower has flushed all records below the fetch offset.
+    /// `epoch_end` looks up where an epoch ends in the leader's log.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReplicaFetchError`] if the leader epoch does not match, the broker is not a replica, its broker epoch
+    /// is stale, or the offset is out of range.
+    pub fn on_fetch(
         &mut self,
-        fetch: &Fetch,
+        fetch: &ReplicaFetch,
         registered: Registration,
         log_start: Offset,
         epoch_end: impl FnOnce(LeaderEpoch) -> EpochEnd,
         now_ms: i64,
-    ) -> Result<Fetched, FetchRefused> {
-        let FetchPosition { leader_epoch, offset, last_fetched_epoch, log_start: held_from } = fetch.position;
+    ) -> Result<ReplicaFetchResult, ReplicaFetchError> {
+        let FetchPosition { leader_epoch, offset, last_fetched_epoch, log_start: follower_log_start } = fetch.position;
         if leader_epoch < self.epoch {
-            return Err(FetchRefused::Fenced(leader_epoch));
+            return Err(ReplicaFetchError::Fenced(leader_epoch));
         }
         if leader_epoch > self.epoch {
-            return Err(FetchRefused::UnknownEpoch(leader_epoch));
+            return Err(ReplicaFetchError::UnknownEpoch(leader_epoch));
         }
         let log_end = self.log_end;
         let replica = self.followers.iter_mut().find(|f| f.id == fetch.replica);
-        let replica = replica.ok_or(FetchRefused::NotAReplica(fetch.replica))?;
-        // What a broker held before it registered anew, it may have lost since. The image may be the last to know.
+        let replica = replica.ok_or(ReplicaFetchError::NotAReplica(fetch.replica))?;
+        // A broker may have lost data between registrations. Its own fetches can reveal a new broker epoch before the
+        // metadata image does.
         if fetch.broker_epoch < registered.broker_epoch.max(replica.broker_epoch) {
-            return Err(FetchRefused::StaleBroker(fetch.broker_epoch));
+            return Err(ReplicaFetchError::StaleBrokerEpoch(fetch.broker_epoch));
         }
         if offset < log_start {
-            return Err(FetchRefused::OutOfRange(offset));
+            return Err(ReplicaFetchError::OutOfRange(offset));
         }
         if last_fetched_epoch >= 0 {
             let end = epoch_end(last_fetched_epoch);
             if !end.is_known() {
-                return Err(FetchRefused::OutOfRange(offset));
+                return Err(ReplicaFetchError::OutOfRange(offset));
             }
             if end.epoch < last_fetched_epoch || end.end_offset < offset {
-                return Ok(Fetched::Diverges(end));
+                return Ok(ReplicaFetchResult::Diverges(end));
             }
         }
         if offset > log_end {
-            return Err(FetchRefused::OutOfRange(offset));
+            return Err(ReplicaFetchError::OutOfRange(offset));
         }
         replica.broker_epoch = fetch.broker_epoch;
-        // What lies before this log cannot be compared. Who still has something there may join once it is gone.
-        let is_comparable = held_from >= log_start;
+        // Records below the leader's log start offset cannot be checked for divergence, so the follower may join the
+        // ISR only after deleting them.
+        let is_comparable = follower_log_start >= log_start;
         replica.eligible = registered.is_active && registered.broker_epoch == fetch.broker_epoch && is_comparable;
-        replica.held_from = held_from;
-        replica.fetched(offset, log_end, now_ms);
-        Ok(Fetched::Follows { moved: self.advance() })
+        replica.log_start = follower_log_start;
+        replica.on_fetch(offset, log_end, now_ms);
+        Ok(ReplicaFetchResult::Accepted { advanced: self.maybe_advance_high_watermark() })
     }
 
-    /// Whether every replica that `acks` speaks of holds all below `end`.
-    pub fn acknowledges(&self, acks: Acks, end: Offset) -> bool {
+    /// Returns whether the replicas that `acks` requires have flushed all records below `end`.
+    pub fn can_acknowledge(&self, acks: Acks, end: Offset) -> bool {
         match acks {
             Acks::None => true,
-            Acks::Leader => self.held >= end,
+            Acks::Leader => self.flushed >= end,
             Acks::All => self.high_watermark >= end,
         }
     }
 
-    /// Moves the high watermark to what all who hold it back have, and says whether it moved. With fewer in-sync replicas than
-    /// `min.insync.replicas` it stands still, so that nothing is shown that the loss of so few could take away (KIP-966).
-    pub(crate) fn advance(&mut self) -> bool {
+    /// Advances the high watermark to the lowest flushed offset among the replicas that it waits for, and returns
+    /// whether it advanced.
+    ///
+    /// The high watermark does not advance while the ISR is smaller than `min.insync.replicas`, so consumers never see
+    /// records that are on too few replicas (KIP-966).
+    pub(crate) fn maybe_advance_high_watermark(&mut self) -> bool {
         if self.check_in_sync(Acks::All).is_err() {
             return false;
         }
-        let others = self.followers.iter().filter(|f| f.holds_back()).map(|f| f.held);
-        let held_by_all = others.fold(self.held, Offset::min);
-        let moved = held_by_all > self.high_watermark;
-        if moved {
-            self.high_watermark = held_by_all;
+        let follower_offsets = self.followers.iter().filter(|f| f.limits_high_watermark()).map(|f| f.flushed);
+        let flushed_by_all = follower_offsets.fold(self.flushed, Offset::min);
+        let advanced = flushed_by_all > self.high_watermark;
+        if advanced {
+            self.high_watermark = flushed_by_all;
         }
         debug_assert!(self.high_watermark <= self.log_end);
-        moved
+        advanced
     }
 }

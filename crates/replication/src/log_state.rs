@@ -1,32 +1,34 @@
-//! What the rules need to know of a log.
+//! The log offsets and epochs that the replication protocol works with.
 
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
-/// A replica's own log as it is now.
+/// The current offsets of a replica's local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogState {
-    /// The first offset that may be read.
+    /// The log start offset.
     pub start: Offset,
-    /// One past the last record.
+    /// The log end offset.
     pub end: Offset,
-    /// Everything below survives a crash: it is synced, or the page cache was said to be enough. Invariant: held <= end.
-    pub held: Offset,
-    /// The leader epoch of the last record; -1 = there is none.
+    /// The offset below which all records are flushed: fsynced, or written if the broker does not wait for fsync. Never
+    /// greater than `end`.
+    pub flushed: Offset,
+    /// The leader epoch of the last record, or -1 if there is none.
     pub last_epoch: LeaderEpoch,
 }
 
 impl LogState {
-    /// A high watermark from elsewhere, as far as this log can have it.
-    pub(crate) fn bound(&self, high_watermark: Offset) -> Offset {
+    /// Clamps `high_watermark` to the range from the log start offset to the log end offset.
+    pub(crate) fn clamp_offset(&self, high_watermark: Offset) -> Offset {
         high_watermark.min(self.end).max(self.start)
     }
 }
 
-/// Where a leader epoch ended in a log (KIP-101): the largest epoch not above the one asked for, and one past its last record.
+/// The result of looking up a leader epoch in a log (KIP-101).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// -1 = the log cannot tell.
+    /// The largest epoch in the log that does not exceed the requested one, or -1 if it is unknown.
     pub epoch: LeaderEpoch,
+    /// The exclusive end offset of that epoch, or -1 if it is unknown.
     pub end_offset: Offset,
 }
 
@@ -36,15 +38,15 @@ impl EpochEnd {
     }
 }
 
-/// From where a follower asks for records, and what it has before that.
+/// The position in a follower's fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPosition {
-    /// The epoch under which it follows.
+    /// The current leader epoch according to the follower.
     pub leader_epoch: LeaderEpoch,
-    /// It holds everything below.
+    /// The fetch offset. The follower has flushed all records below it.
     pub offset: Offset,
-    /// The leader epoch of the last record below `offset`; -1 = there is none.
+    /// The leader epoch of the last record below `offset`, or -1 if there is none.
     pub last_fetched_epoch: LeaderEpoch,
-    /// The start of its log.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }

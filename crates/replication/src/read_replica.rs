@@ -1,25 +1,31 @@
-//! Which replica a consumer reads from (KIP-392).
+//! Rack-aware selection of the replica that a consumer fetches from (KIP-392).
 
 use chronik_protocol::types::{BrokerId, Offset};
 
-/// A replica that has what a consumer asks for.
+/// A replica that can serve a consumer's fetch offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Source<'a> {
+pub(crate) struct ReadCandidate<'a> {
     pub(crate) id: BrokerId,
     pub(crate) rack: Option<&'a str>,
-    /// One past its last record, as far as the leader knows.
+    /// The replica's log end offset, as known to the leader.
     pub(crate) log_end: Offset,
 }
 
-/// As Kafka's `RackAwareReplicaSelector`: in the rack of the consumer the leader, else whoever has most. Where nobody is in that rack
-/// the leader.
-pub(crate) fn nearest<'a>(rack: &str, leader: Source<'a>, followers: impl IntoIterator<Item = Source<'a>>) -> BrokerId {
-    let is_near = |source: &Source<'_>| source.rack == Some(rack);
-    if is_near(&leader) {
+/// Selects a replica like Kafka's `RackAwareReplicaSelector`. Returns the leader if it is in `rack`, otherwise the
+/// follower in `rack` with the longest log, and the leader if that rack has no follower.
+pub(crate) fn select_read_replica<'a>(
+    rack: &str,
+    leader: ReadCandidate<'a>,
+    followers: impl IntoIterator<Item = ReadCandidate<'a>>,
+) -> BrokerId {
+    let is_in_rack = |candidate: &ReadCandidate<'_>| candidate.rack == Some(rack);
+    if is_in_rack(&leader) {
         return leader.id;
     }
-    let near = followers.into_iter().filter(is_near);
-    near.max_by_key(|source| (source.log_end, std::cmp::Reverse(source.id))).map_or(leader.id, |source| source.id)
+    let in_rack = followers.into_iter().filter(is_in_rack);
+    in_rack
+        .max_by_key(|candidate| (candidate.log_end, std::cmp::Reverse(candidate.id)))
+        .map_or(leader.id, |candidate| candidate.id)
 }
 
 #[cfg(test)]
@@ -27,14 +33,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_consumer_reads_in_its_own_rack_where_it_can() {
-        let source = |id, rack, log_end| Source { id, rack, log_end };
-        let followers =
-            [source(2, Some("b"), 5), source(3, Some("b"), 9), source(4, Some("b"), 9), source(5, None, 99)];
-        let leader = source(1, Some("a"), 10);
-        assert_eq!(nearest("a", leader, followers), 1);
-        assert_eq!(nearest("b", leader, followers), 3, "it has most, and the lowest id of those who do");
-        assert_eq!(nearest("c", leader, followers), 1);
-        assert_eq!(nearest("b", source(1, Some("b"), 10), followers), 1, "the leader has all");
+    fn replica_in_consumer_rack_is_preferred() {
+        let candidate = |id, rack, log_end| ReadCandidate { id, rack, log_end };
+        let followers = [
+            candidate(2, Some("b"), 5),
+            candidate(3, Some("b"), 9),
+            candidate(4, Some("b"), 9),
+            candidate(5, None, 99),
+        ];
+        let leader = candidate(1, Some("a"), 10);
+        assert_eq!(select_read_replica("a", leader, followers), 1);
+        assert_eq!(
+            select_read_replica("b", leader, followers),
+            3,
+            "the longest log wins, and the lowest broker ID breaks ties"
+        );
+        assert_eq!(select_read_replica("c", leader, followers), 1);
+        assert_eq!(
+            select_read_replica("b", candidate(1, Some("b"), 10), followers),
+            1,
+            "the leader is preferred within its own rack"
+        );
     }
 }

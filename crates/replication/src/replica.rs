@@ -1,87 +1,91 @@
-//! What a leader knows of one follower.
+//! The leader's view of one follower's replication progress.
 
 use chronik_protocol::types::{BrokerId, Offset};
 
-/// Before a follower's first fetch in this leader epoch: it holds nothing that one may count on.
-const UNKNOWN: Offset = -1;
-/// Never caught up: earlier than any time from which a lag is counted.
-const NEVER: i64 = i64::MIN;
+/// The flushed offset of a follower that has not fetched in this leader epoch.
+const UNKNOWN_OFFSET: Offset = -1;
+/// The caught-up time of a follower that has never caught up. It is earlier than any real time.
+const NEVER_CAUGHT_UP: i64 = i64::MIN;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replica {
     pub(crate) id: BrokerId,
-    /// The registration under which it last fetched; -1 before that.
+    /// The broker epoch in the follower's last fetch, or -1 before its first fetch.
     pub(crate) broker_epoch: i64,
-    /// It holds everything below, as of its last fetch.
-    pub(crate) held: Offset,
-    /// The start of its log, as of its last fetch.
-    pub(crate) held_from: Offset,
-    /// In the ISR that the image shows.
+    /// The follower's last fetch offset, below which it has flushed all records.
+    pub(crate) flushed: Offset,
+    /// The log start offset in the follower's last fetch.
+    pub(crate) log_start: Offset,
+    /// Whether the follower is in the committed ISR.
     pub(crate) in_sync: bool,
-    /// In an ISR that the controller was asked for and may have committed.
+    /// Whether the follower is in a proposed ISR that the controller may have committed.
     pub(crate) proposed: bool,
-    /// The controller would let it into the ISR, as of its last fetch.
+    /// Whether the controller would accept the follower into the ISR, as of its last fetch.
     pub(crate) eligible: bool,
-    /// Its last fetch asked for nothing that was there at the fetch before.
-    keeps_up: bool,
-    /// The latest time known at which it held all that the leader had.
+    /// Whether the last fetch offset had reached the leader's log end offset at the time of that fetch or the previous
+    /// one.
+    is_keeping_up: bool,
+    /// The latest time, in milliseconds, at which the follower is known to have had the leader's entire log.
     caught_up_ms: i64,
     last_fetch_ms: i64,
     log_end_at_last_fetch: Offset,
 }
 
 impl Replica {
-    /// Members of the ISR begin as caught up: they have the whole lag to show that they still are.
+    /// Creates the state for a follower. An ISR member starts as caught up, which gives it the full
+    /// `replica.lag.time.max.ms` to fetch.
     pub(crate) fn new(id: BrokerId, in_sync: bool, now_ms: i64) -> Self {
         Replica {
             id,
             broker_epoch: -1,
-            held: UNKNOWN,
-            held_from: 0,
+            flushed: UNKNOWN_OFFSET,
+            log_start: 0,
             in_sync,
             proposed: false,
             eligible: false,
-            keeps_up: false,
-            caught_up_ms: if in_sync { now_ms } else { NEVER },
+            is_keeping_up: false,
+            caught_up_ms: if in_sync { now_ms } else { NEVER_CAUGHT_UP },
             last_fetch_ms: now_ms,
             log_end_at_last_fetch: Offset::MAX,
         }
     }
 
-    /// It asked for records from `offset` on, when the leader's log ended at `log_end`.
+    /// Records a fetch from `offset` that arrived when the leader's log end offset was `log_end`.
     ///
-    /// Under a steady stream the log end has always moved on when a fetch arrives. So whoever asks for what has come since its
-    /// previous fetch was caught up then.
-    pub(crate) fn fetched(&mut self, offset: Offset, log_end: Offset, now_ms: i64) {
-        self.keeps_up = offset >= log_end.min(self.log_end_at_last_fetch);
+    /// Under continuous writes, a fetch never reaches the current log end offset. A follower that reaches the log end
+    /// offset of its previous fetch therefore counts as caught up at the time of that previous fetch.
+    pub(crate) fn on_fetch(&mut self, offset: Offset, log_end: Offset, now_ms: i64) {
+        self.is_keeping_up = offset >= log_end.min(self.log_end_at_last_fetch);
         if offset >= log_end {
             self.caught_up_ms = self.caught_up_ms.max(now_ms);
-        } else if self.keeps_up {
+        } else if self.is_keeping_up {
             self.caught_up_ms = self.caught_up_ms.max(self.last_fetch_ms);
         }
-        self.held = offset;
+        self.flushed = offset;
         self.last_fetch_ms = now_ms;
         self.log_end_at_last_fetch = log_end;
     }
 
-    /// Whether it has lacked something of the leader's log for longer than `max_lag_ms`.
-    pub(crate) fn lags(&self, log_end: Offset, now_ms: i64, max_lag_ms: i64) -> bool {
-        self.held < log_end && now_ms.saturating_sub(self.caught_up_ms) > max_lag_ms
+    /// Returns whether the follower has been behind the leader's log end offset for more than `max_lag_ms`.
+    pub(crate) fn is_lagging(&self, log_end: Offset, now_ms: i64, max_lag_ms: i64) -> bool {
+        self.flushed < log_end && now_ms.saturating_sub(self.caught_up_ms) > max_lag_ms
     }
 
-    /// Whether it has not fetched for longer than `max_lag_ms`.
-    pub(crate) fn is_silent(&self, now_ms: i64, max_lag_ms: i64) -> bool {
+    /// Returns whether the follower has not fetched for more than `max_lag_ms`.
+    pub(crate) fn is_idle(&self, now_ms: i64, max_lag_ms: i64) -> bool {
         now_ms.saturating_sub(self.last_fetch_ms) > max_lag_ms
     }
 
-    /// Whether the high watermark waits for it. Besides the maximal ISR (KIP-497) that is who is about to join: were the high
-    /// watermark always ahead of its fetches, it never could.
-    pub(crate) fn holds_back(&self) -> bool {
-        self.in_sync || self.proposed || (self.eligible && self.keeps_up)
+    /// Returns whether the high watermark must wait for this follower.
+    ///
+    /// This applies to the maximal ISR (KIP-497) and to eligible followers that are keeping up. The latter could never
+    /// join the ISR if the high watermark always stayed ahead of their fetches.
+    pub(crate) fn limits_high_watermark(&self) -> bool {
+        self.in_sync || self.proposed || (self.eligible && self.is_keeping_up)
     }
 
-    /// The image shows another ISR. Who has just left it is not waited for until it fetches anew; who has just joined has the
-    /// whole lag to catch up in.
+    /// Applies the committed ISR membership. A follower that has left the ISR does not limit the high watermark until
+    /// it fetches again. A follower that has joined gets the full lag time to catch up.
     pub(crate) fn set_in_sync(&mut self, in_sync: bool, now_ms: i64) {
         if self.in_sync && !in_sync {
             self.eligible = false;

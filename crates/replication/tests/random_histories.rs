@@ -1,70 +1,82 @@
-//! Random histories of one partition on three to five brokers: messages are lost, late and doubled, brokers crash, lose what they have
-//! not synced, lose their disks, are fenced and elected, and the partition moves.
+//! Randomized simulation of one partition on three or four brokers. Messages are dropped, delayed and duplicated.
+//! Brokers crash, lose unflushed records or whole disks, and are fenced and elected while the partition is reassigned.
 //!
-//! `HISTORIES` sets how many are run; a failure names the seed to run alone with `SEED`.
+//! `HISTORIES` sets the number of runs. A failure prints its seed, which can be rerun by setting `SEED`.
 
-mod world;
+mod simulation;
 
-use world::{Complaint, Counts, Fault, World};
+use simulation::{Counts, Fault, Simulation, Violation};
 
 const STEPS: usize = 1_000;
-/// In so many a planted fault has to be found.
-const MOST_HISTORIES: u64 = 100_000;
+/// The number of runs within which each injected fault must be detected.
+const MAX_HISTORIES: u64 = 100_000;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// What the checks say to a history, if anything.
-fn complaint(seed: u64, fault: Option<Fault>) -> Result<Counts, Complaint> {
-    let mut world = World::new(seed, fault);
-    world.run(STEPS).map(|()| world.counts)
+/// Runs one simulation. Returns its event counts, or the first invariant violation.
+fn simulate(seed: u64, fault: Option<Fault>) -> Result<Counts, Violation> {
+    let mut sim = Simulation::new(seed, fault);
+    sim.run(STEPS).map(|()| sim.counts)
 }
 
 #[test]
-fn nothing_acknowledged_or_shown_is_ever_lost() {
-    if let Some(seed) = number("SEED") {
-        complaint(seed, None).unwrap_or_else(|complaint| panic!("{}", complaint.why));
+fn acknowledged_or_visible_records_are_never_lost() {
+    if let Some(seed) = env_number("SEED") {
+        simulate(seed, None).unwrap_or_else(|violation| panic!("{}", violation.description));
         return;
     }
-    let histories = number("HISTORIES").unwrap_or(5_000);
+    let histories = env_number("HISTORIES").unwrap_or(5_000);
     let mut counts = Counts::default();
     for seed in 0..histories {
-        match complaint(seed, None) {
-            Ok(history) => history.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count),
-            Err(complaint) => panic!("SEED={seed}: {}", complaint.why),
+        match simulate(seed, None) {
+            Ok(history) => history.into_iter().for_each(|(event, count)| *counts.entry(event).or_default() += count),
+            Err(violation) => panic!("SEED={seed}: {}", violation.description),
         }
     }
     println!("{counts:?}");
-    // Of each kind of event that the world counts.
+    // Each of the nine counted event types must occur often enough for the test to be meaningful.
     let enough = histories / 100;
-    assert!(counts.len() == 9 && counts.values().all(|&count| count >= enough), "hardly ever: {counts:?}");
+    assert!(
+        counts.len() == 9 && counts.values().all(|&count| count >= enough),
+        "some events occurred too rarely: {counts:?}"
+    );
 }
 
 #[test]
-fn after_unclean_elections_all_replicas_agree_and_losses_are_told() {
-    let mut told = 0;
+fn unclean_elections_converge_and_report_data_loss() {
+    let mut reported_losses = 0;
     for seed in 0..1_000 {
-        let counts = complaint(seed, Some(Fault::UncleanElections));
-        let counts = counts.unwrap_or_else(|complaint| panic!("seed {seed}: {}", complaint.why));
-        told += counts.get("told as lost").unwrap_or(&0);
+        let counts = simulate(seed, Some(Fault::UncleanElections));
+        let counts = counts.unwrap_or_else(|violation| panic!("seed {seed}: {}", violation.description));
+        reported_losses += counts.get("data loss reported").unwrap_or(&0);
     }
-    assert!(told > 10, "records must have been lost");
+    assert!(reported_losses > 10, "unclean elections must cause reported data loss");
 }
 
-/// Each is a rule that a broker in wide use once lacked, or that a careless change would break. Some are found in one history of thousands.
-/// With `CHRONIK_PLANTED_WORLDS` it is counted in how many of ten times as many.
+/// Each fault breaks a rule that a widely used broker once lacked or that a careless change could break. Some faults
+/// are detected in only one of thousands of runs.
+///
+/// If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test performs ten times that many runs and counts how many of them detect
+/// each fault.
 #[test]
-fn each_planted_fault_is_found() {
-    let asked = number("CHRONIK_PLANTED_WORLDS").map(|worlds| 10 * worlds);
-    let histories = asked.unwrap_or(MOST_HISTORIES);
-    for fault in Fault::PLANTED {
-        // Where the leader checks each fetch, this one only asks for ever.
-        let is_unsafe = fault != Fault::IgnoresItsOwnEpochs;
-        let finds = |seed: &u64| complaint(*seed, Some(fault)).is_err_and(|found| found.is_unsafe == is_unsafe);
-        let most = if asked.is_some() { usize::MAX } else { 1 };
-        let found: Vec<_> = (0..histories).filter(finds).take(most).collect();
-        println!("{fault:?}: found in {} of {histories} histories, first in number {:?}", found.len(), found.first());
-        assert!(!found.is_empty(), "{fault:?} is not found");
+fn each_injected_fault_is_detected() {
+    let run_override = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| 10 * runs);
+    let histories = run_override.unwrap_or(MAX_HISTORIES);
+    for fault in Fault::INJECTABLE {
+        // The leader validates every fetch, so this fault makes the follower retry forever instead of losing data.
+        let is_unsafe = fault != Fault::IgnoresLocalEpochEnd;
+        let detects = |seed: &u64| {
+            simulate(*seed, Some(fault)).is_err_and(|violation| violation.is_safety_violation == is_unsafe)
+        };
+        let limit = if run_override.is_some() { usize::MAX } else { 1 };
+        let detections: Vec<_> = (0..histories).filter(detects).take(limit).collect();
+        println!(
+            "{fault:?}: detected in {} of {histories} runs, first by seed {:?}",
+            detections.len(),
+            detections.first()
+        );
+        assert!(!detections.is_empty(), "{fault:?} was not detected");
     }
 }

@@ -1,16 +1,16 @@
-//! ACLs as Kafka has them: who may do what, from where, to which resources. The numbers are those of its protocol.
+//! Kafka's ACL model: resource patterns, access control entries and filters. The enum values match the Kafka protocol.
 
 use std::net::IpAddr;
 
 use crate::Principal;
 
-/// The name of the one resource of type `Cluster`.
+/// The fixed name of the only resource of type `Cluster`.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// What no ACL has, by name.
-const FOR_FILTERS: &[&str] = &["ANY", "MATCH"];
+/// The names of the enum values that are valid only in filters, never in a stored ACL.
+const FILTER_ONLY_NAMES: &[&str] = &["ANY", "MATCH"];
 
-/// The name of a literal pattern that stands for all resources of its type.
+/// The wildcard that matches any resource name in a literal pattern, any user, or any host.
 pub const WILDCARD: &str = "*";
 
 macro_rules! numbered {
@@ -18,39 +18,48 @@ macro_rules! numbered {
         $(#[$about])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i8)]
-        pub enum $type { $($name = $number,)* }
+        pub enum $type {
+            $(
+                #[doc = concat!("Kafka's `", $text, "`, with protocol code ", stringify!($number), ".")]
+                $name = $number,
+            )*
+        }
 
         impl $type {
+            /// All values except Kafka's `UNKNOWN`, in protocol order.
             pub const ALL_KNOWN: &[$type] = &[$($type::$name,)*];
 
+            /// Returns the value's code in the Kafka protocol.
             pub fn number(self) -> i8 {
                 self as i8
             }
 
-            /// `None`: there is no such number, or it stands for "unknown".
+            /// Returns the value with this protocol code, or `None` for `UNKNOWN` (0) and unrecognized codes.
             pub fn from_number(number: i8) -> Option<Self> {
                 match number { $($number => Some($type::$name),)* _ => None }
             }
 
-            /// What an ACL may have by this number.
+            /// Converts a protocol code to a value that a stored ACL may contain.
             ///
             /// # Errors
-            /// The name of what is only for filters, or that nothing is known by the number.
-            pub fn of_acl(number: i8) -> Result<Self, &'static str> {
+            ///
+            /// Returns the value's name if it is valid only in filters, or `"UNKNOWN"` if the code is not recognized.
+            pub fn from_acl_number(number: i8) -> Result<Self, &'static str> {
                 match Self::from_number(number) {
-                    Some(known) if !FOR_FILTERS.contains(&known.name()) => Ok(known),
+                    Some(known) if !FILTER_ONLY_NAMES.contains(&known.name()) => Ok(known),
                     Some(for_filters) => Err(for_filters.name()),
                     None => Err("UNKNOWN"),
                 }
             }
 
-            /// By its name, in any case, with any or no signs between its words: `DESCRIBE_CONFIGS`, `DescribeConfigs`.
-            pub fn named(text: &str) -> Option<Self> {
+            /// Parses a name, ignoring case, underscores and hyphens. For example, `DESCRIBE_CONFIGS` and
+            /// `DescribeConfigs` are equivalent.
+            pub fn from_name(text: &str) -> Option<Self> {
                 let letters = |text: &str| text.replace(['_', '-'], "").to_ascii_uppercase();
                 Self::ALL_KNOWN.iter().copied().find(|known| letters(known.name()) == letters(text))
             }
 
-            /// As Kafka writes it.
+            /// Returns the value's name in Kafka, in upper snake case.
             pub fn name(self) -> &'static str {
                 match self { $($type::$name => $text,)* }
             }
@@ -59,7 +68,7 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What an ACL is about.
+    /// The type of resource that an ACL applies to. `Any` is valid only in filters.
     ResourceType {
         Any = 1 "ANY",
         Topic = 2 "TOPIC",
@@ -72,7 +81,7 @@ numbered! {
 }
 
 numbered! {
-    /// How the name of a pattern is meant. `Any` and `Match` are for filters.
+    /// The way that a resource pattern's name is matched (KIP-290). `Any` and `Match` are valid only in filters.
     PatternType {
         Any = 1 "ANY",
         Match = 2 "MATCH",
@@ -82,7 +91,7 @@ numbered! {
 }
 
 numbered! {
-    /// What is done to a resource. `Any` is for filters.
+    /// An operation that an ACL allows or denies. `Any` is valid only in filters.
     Operation {
         Any = 1 "ANY",
         All = 2 "ALL",
@@ -103,7 +112,7 @@ numbered! {
 }
 
 numbered! {
-    /// `Any` is for filters.
+    /// Whether an ACL allows or denies an operation. `Any` is valid only in filters.
     PermissionType {
         Any = 1 "ANY",
         Deny = 2 "DENY",
@@ -112,7 +121,7 @@ numbered! {
 }
 
 impl ResourceType {
-    /// What can be done to such a resource, beside `All`.
+    /// Returns the operations that apply to this resource type, excluding `All`.
     pub fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
@@ -133,7 +142,7 @@ impl ResourceType {
 }
 
 impl Operation {
-    /// Whether who may do this may do the other as well.
+    /// Returns whether permission for this operation also grants `other`. For example, `Read` implies `Describe`.
     pub fn implies(self, other: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         match other {
@@ -145,47 +154,63 @@ impl Operation {
     }
 }
 
-/// The resources that an ACL is about: of one type, by their name or how that begins.
+/// The resources that an ACL applies to, selected by type and by exact name or name prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourcePattern {
+    /// The type of the matched resources.
     pub resource_type: ResourceType,
+    /// Whether `name` is a literal name or a prefix.
     pub pattern_type: PatternType,
+    /// The resource name or name prefix. The literal name `*` matches every resource of the type.
     pub name: String,
 }
 
-/// One right, given or denied.
+/// A rule that allows or denies one operation to a principal that connects from a given host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessControlEntry {
-    /// The name `*` of type `User` stands for everyone.
+    /// The principal that the rule applies to. `User:*` matches all principals.
     pub principal: Principal,
-    /// An IP address, or `*`.
+    /// The client IP address that the rule applies to, or `*` for any address.
     pub host: String,
+    /// The operation that is allowed or denied.
     pub operation: Operation,
+    /// Whether the operation is allowed or denied.
     pub permission: PermissionType,
 }
 
+/// An ACL: an access control entry bound to a resource pattern.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AclBinding {
+    /// The resources that the ACL applies to.
     pub pattern: ResourcePattern,
+    /// The rule that applies to those resources.
     pub entry: AccessControlEntry,
 }
 
-/// Which ACLs are meant. What is `None` or `Any` fits all.
+/// A filter that selects ACLs in DescribeAcls and DeleteAcls requests. A field that is `None` or `Any` matches every
+/// ACL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclBindingFilter {
+    /// The resource type to match, or `Any`.
     pub resource_type: ResourceType,
-    /// `Match`: all patterns that are about a resource of this name.
+    /// The pattern type to match. `Match` selects every pattern that applies to a resource called `name`, including
+    /// wildcards and prefixes.
     pub pattern_type: PatternType,
+    /// The resource name to match, or `None` for any name.
     pub name: Option<String>,
-    /// As it is written, since a filter may ask for what can be no principal.
+    /// The principal to match, such as `User:alice`. It is a string because a filter may contain text that is not a
+    /// valid principal.
     pub principal: Option<String>,
+    /// The host to match exactly, or `None` for any host.
     pub host: Option<String>,
+    /// The operation to match exactly, or `Any`.
     pub operation: Operation,
+    /// The permission type to match, or `Any`.
     pub permission: PermissionType,
 }
 
 impl AclBindingFilter {
-    /// Fits every ACL.
+    /// A filter that matches every ACL.
     pub const ANY: Self = AclBindingFilter {
         resource_type: ResourceType::Any,
         pattern_type: PatternType::Any,
@@ -196,14 +221,15 @@ impl AclBindingFilter {
         permission: PermissionType::Any,
     };
 
+    /// Returns whether this filter selects `acl`.
     pub fn matches(&self, acl: &AclBinding) -> bool {
         let AclBinding { pattern, entry } = acl;
         self.matches_pattern(pattern) && self.matches_entry(entry)
     }
 
     pub(crate) fn matches_entry(&self, entry: &AccessControlEntry) -> bool {
-        self.principal.as_ref().is_none_or(|wanted| entry.principal.is_written(wanted))
-            && self.host.as_ref().is_none_or(|wanted| *wanted == entry.host)
+        self.principal.as_ref().is_none_or(|expected| entry.principal.matches_str(expected))
+            && self.host.as_ref().is_none_or(|expected| *expected == entry.host)
             && (self.operation == Operation::Any || self.operation == entry.operation)
             && (self.permission == PermissionType::Any || self.permission == entry.permission)
     }
@@ -215,20 +241,21 @@ impl AclBindingFilter {
         let name = self.name.as_deref();
         match self.pattern_type {
             PatternType::Any => name.is_none_or(|name| name == pattern.name),
-            PatternType::Match => name.is_none_or(|name| pattern.is_about(name)),
+            PatternType::Match => name.is_none_or(|name| pattern.matches_name(name)),
             exact => exact == pattern.pattern_type && name.is_none_or(|name| name == pattern.name),
         }
     }
 }
 
-/// The host of an ACL as it is kept: of the many ways to write an address the one in which clients are known.
-pub fn host_as_kept(host: &str) -> String {
+/// Converts an ACL's host to the canonical form in which client IP addresses are compared. Text that is not an IP
+/// address, such as `*`, is returned unchanged.
+pub fn canonical_host(host: &str) -> String {
     host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |address| address.to_canonical().to_string())
 }
 
 impl ResourcePattern {
-    /// Whether a resource of this name, and of the same type, is among those that are meant.
-    pub fn is_about(&self, name: &str) -> bool {
+    /// Returns whether this pattern matches the resource name. The resource type is not checked.
+    pub fn matches_name(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),

@@ -1,4 +1,4 @@
-//! What a principal may do: the meaning of ACLs as Kafka's `StandardAuthorizer` has it.
+//! Evaluates ACLs with the same semantics as Kafka's `StandardAuthorizer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -11,56 +11,59 @@ use crate::acl::{
     ResourceType, WILDCARD,
 };
 
-/// No topic is called so, and no ACL names it: control characters are refused in both.
-const NO_NAME: &str = "\u{1}";
+/// A resource name that matches no real topic or literal ACL, because neither may contain control characters.
+const UNUSED_NAME: &str = "\u{1}";
 
-/// Whoever it is.
+/// The wildcard principal `User:*`.
 static EVERYONE: LazyLock<Principal> = LazyLock::new(|| Principal::user(WILDCARD));
 
-/// The entries about one pattern, by whom they are for: a request has to do with its own and with everyone's, however many there are.
+/// The entries of one resource pattern, grouped by principal, so that a check reads only the requester's entries and
+/// those of `User:*`.
 type Entries = BTreeMap<Principal, BTreeSet<AccessControlEntry>>;
 
-/// Whoever sends a request, from where.
+/// The principal and client address of a request that is being authorized.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
+    /// The authenticated principal.
     pub principal: &'a Principal,
-    /// An IP address, as ACLs have it.
+    /// The client's IP address in canonical form.
     pub host: &'a str,
 }
 
-/// What holds beside ACLs.
+/// The authorizer settings that apply in addition to the ACLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthorizerRules {
-    /// `super.users`: they may do everything.
+    /// The principals in `super.users`, which may perform every operation.
     pub super_users: BTreeSet<Principal>,
-    /// `allow.everyone.if.no.acl.found`: everyone may do everything to a resource that no ACL is about.
+    /// The value of `allow.everyone.if.no.acl.found`. If true, a resource that no ACL matches is open to all
+    /// principals.
     pub allow_everyone_if_no_acl_found: bool,
 }
 
-/// All ACLs. Copies share what is the same.
+/// An indexed set of ACLs. Clones are cheap because they share unchanged data.
 #[derive(Clone, Debug, Default)]
 pub struct Acls {
     by_pattern: OrdMap<Arc<ResourcePattern>, Arc<Entries>>,
-    /// The patterns that have entries for someone.
+    /// The patterns that have at least one entry for each principal.
     by_principal: OrdMap<Principal, OrdSet<Arc<ResourcePattern>>>,
-    /// By type, how long the names of its prefixed patterns are, and how many have that length: only prefixes of such lengths
-    /// are looked for.
+    /// The number of prefixed patterns by resource type and prefix length. A lookup tries only the prefix lengths that
+    /// exist.
     prefix_lengths: OrdMap<(ResourceType, usize), usize>,
     len: usize,
 }
 
-/// What the entries about a resource say.
+/// The combined effect of the ACL entries that match a resource.
 #[derive(Default)]
-struct Findings {
+struct AclMatches {
     any: bool,
     allowed: bool,
     denied: bool,
 }
 
-impl Findings {
-    fn add(&mut self, entries: &Entries, who: Requester<'_>, operation: Operation) {
+impl AclMatches {
+    fn add(&mut self, entries: &Entries, requester: Requester<'_>, operation: Operation) {
         self.any |= !entries.is_empty();
-        for entry in who.entries_in(entries) {
+        for entry in requester.entries_in(entries) {
             self.denied |= entry.denies(operation);
             self.allowed |= entry.allows(operation);
         }
@@ -79,27 +82,33 @@ impl AccessControlEntry {
 
 impl<'a> Requester<'a> {
     fn entries_in(self, entries: &'a Entries) -> impl Iterator<Item = &'a AccessControlEntry> {
-        let of = [self.principal, &*EVERYONE].map(|principal| entries.get(principal));
-        of.into_iter().flatten().flatten().filter(move |entry| entry.host == WILDCARD || entry.host == self.host)
+        let entry_sets = [self.principal, &*EVERYONE].map(|principal| entries.get(principal));
+        entry_sets
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(move |entry| entry.host == WILDCARD || entry.host == self.host)
     }
 }
 
 impl Acls {
-    /// How many there are.
+    /// Returns the number of ACLs.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Returns whether there are no ACLs.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
+    /// Returns whether the set contains exactly this ACL.
     pub fn contains(&self, acl: &AclBinding) -> bool {
         let entries = self.by_pattern.get(&acl.pattern).and_then(|entries| entries.get(&acl.entry.principal));
         entries.is_some_and(|entries| entries.contains(&acl.entry))
     }
 
-    /// Sorted by pattern.
+    /// Returns all ACLs, sorted by resource pattern.
     pub fn iter(&self) -> impl Iterator<Item = AclBinding> {
         self.by_pattern.iter().flat_map(|(pattern, entries)| {
             let entries = entries.values().flatten();
@@ -107,7 +116,7 @@ impl Acls {
         })
     }
 
-    /// Sorted by pattern. What does not match is passed over without being copied.
+    /// Returns the ACLs that match `filter`, sorted by resource pattern. Only matching ACLs are cloned.
     pub fn matching(&self, filter: &AclBindingFilter) -> impl Iterator<Item = AclBinding> {
         self.by_pattern.iter().filter(|(pattern, _)| filter.matches_pattern(pattern)).flat_map(|(pattern, entries)| {
             let matching = entries.values().flatten().filter(|entry| filter.matches_entry(entry));
@@ -115,11 +124,11 @@ impl Acls {
         })
     }
 
-    /// Whether it was not there before.
+    /// Adds an ACL. Returns false if it already existed.
     pub fn insert(&mut self, acl: AclBinding) -> bool {
         let AclBinding { pattern, entry } = acl;
         let pattern = match self.by_pattern.get_key_value(&pattern) {
-            Some((known, _)) => known.clone(),
+            Some((existing, _)) => existing.clone(),
             None => {
                 if pattern.pattern_type == PatternType::Prefixed {
                     *self.prefix_lengths.entry((pattern.resource_type, pattern.name.len())).or_default() += 1;
@@ -129,38 +138,38 @@ impl Acls {
         };
         let principal = entry.principal.clone();
         let entries = Arc::make_mut(self.by_pattern.entry(pattern.clone()).or_default());
-        let of_principal = entries.entry(principal.clone()).or_default();
-        if of_principal.is_empty() {
+        let principal_entries = entries.entry(principal.clone()).or_default();
+        if principal_entries.is_empty() {
             self.by_principal.entry(principal).or_default().insert(pattern);
         }
-        let is_new = of_principal.insert(entry);
+        let is_new = principal_entries.insert(entry);
         self.len += usize::from(is_new);
         is_new
     }
 
-    /// Whether it was there.
+    /// Removes an ACL. Returns false if it did not exist.
     pub fn remove(&mut self, acl: &AclBinding) -> bool {
         if !self.contains(acl) {
             return false;
         }
         let AclBinding { pattern, entry } = acl;
         let Some(entries) = self.by_pattern.get_mut(pattern).map(Arc::make_mut) else { return false };
-        let Some(of_principal) = entries.get_mut(&entry.principal) else { return false };
-        of_principal.remove(entry);
+        let Some(principal_entries) = entries.get_mut(&entry.principal) else { return false };
+        principal_entries.remove(entry);
         self.len -= 1;
-        if of_principal.is_empty() {
+        if principal_entries.is_empty() {
             entries.remove(&entry.principal);
-            let is_without = entries.is_empty();
-            self.forget_principal(&entry.principal, pattern);
-            if is_without {
+            let is_pattern_unused = entries.is_empty();
+            self.unindex_principal(&entry.principal, pattern);
+            if is_pattern_unused {
                 self.by_pattern.remove(pattern);
-                self.forget_prefix(pattern);
+                self.unindex_prefix(pattern);
             }
         }
         true
     }
 
-    fn forget_principal(&mut self, principal: &Principal, pattern: &ResourcePattern) {
+    fn unindex_principal(&mut self, principal: &Principal, pattern: &ResourcePattern) {
         let Some(patterns) = self.by_principal.get_mut(principal) else { return };
         patterns.remove(pattern);
         if patterns.is_empty() {
@@ -168,7 +177,7 @@ impl Acls {
         }
     }
 
-    fn forget_prefix(&mut self, pattern: &ResourcePattern) {
+    fn unindex_prefix(&mut self, pattern: &ResourcePattern) {
         let key = (pattern.resource_type, pattern.name.len());
         if pattern.pattern_type == PatternType::Prefixed
             && let Some(patterns) = self.prefix_lengths.get_mut(&key)
@@ -180,29 +189,31 @@ impl Acls {
         }
     }
 
-    /// Whether someone may do this to one resource: never where it is denied, also to those who are allowed to.
+    /// Returns whether the requester may perform `operation` on the named resource. Super users always may. For other
+    /// principals, a matching DENY entry overrides any ALLOW entry.
     pub fn allows(
         &self,
         rules: &AuthorizerRules,
-        who: Requester<'_>,
+        requester: Requester<'_>,
         operation: Operation,
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        if rules.super_users.contains(who.principal) {
+        if rules.super_users.contains(requester.principal) {
             return true;
         }
-        let mut found = Findings::default();
-        self.about(resource_type, name, |entries| found.add(entries, who, operation));
-        match found {
-            Findings { denied: true, .. } => false,
-            Findings { allowed: true, .. } => true,
-            Findings { any, .. } => !any && rules.allow_everyone_if_no_acl_found,
+        let mut matched = AclMatches::default();
+        self.for_each_match(resource_type, name, |entries| matched.add(entries, requester, operation));
+        match matched {
+            AclMatches { denied: true, .. } => false,
+            AclMatches { allowed: true, .. } => true,
+            AclMatches { any, .. } => !any && rules.allow_everyone_if_no_acl_found,
         }
     }
 
-    /// Whether an ACL for this very principal allows, or denies, it this from some host.
-    pub fn names(
+    /// Returns whether an ACL for exactly this principal, from any host, allows or denies the operation as `permission`
+    /// specifies. Entries for `User:*` count only if `principal` is `User:*`.
+    pub fn has_entry(
         &self,
         principal: &Principal,
         permission: PermissionType,
@@ -210,78 +221,82 @@ impl Acls {
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        let says = |entry: &AccessControlEntry| match permission {
+        let applies = |entry: &AccessControlEntry| match permission {
             PermissionType::Deny => entry.denies(operation),
             _ => entry.allows(operation),
         };
         let mut found = false;
-        self.about(resource_type, name, |entries| found |= entries.get(principal).into_iter().flatten().any(says));
+        self.for_each_match(resource_type, name, |entries| {
+            found |= entries.get(principal).into_iter().flatten().any(applies)
+        });
         found
     }
 
-    /// Looks at the entries of each pattern that a resource matches.
-    fn about(&self, resource_type: ResourceType, name: &str, mut see: impl FnMut(&Entries)) {
-        let mut look = |pattern_type, name: &str| {
+    /// Calls `visit` with the entries of each pattern that matches the resource.
+    fn for_each_match(&self, resource_type: ResourceType, name: &str, mut visit: impl FnMut(&Entries)) {
+        let mut visit_pattern = |pattern_type, name: &str| {
             let pattern = ResourcePattern { resource_type, pattern_type, name: name.to_owned() };
             if let Some(entries) = self.by_pattern.get(&pattern) {
-                see(entries);
+                visit(entries);
             }
         };
-        look(PatternType::Literal, name);
+        visit_pattern(PatternType::Literal, name);
         if name != WILDCARD {
-            look(PatternType::Literal, WILDCARD);
+            visit_pattern(PatternType::Literal, WILDCARD);
         }
         for ((_, length), _) in self.prefix_lengths.range((resource_type, 0)..=(resource_type, name.len())) {
             if let Some(prefix) = name.get(..*length) {
-                look(PatternType::Prefixed, prefix);
+                visit_pattern(PatternType::Prefixed, prefix);
             }
         }
     }
 
-    /// Whether there may be a resource of this type to which someone may do this (KIP-679).
+    /// Returns whether the requester may perform `operation` on at least one resource of this type, existing or not
+    /// (KIP-679).
     pub fn allows_any(
         &self,
         rules: &AuthorizerRules,
-        who: Requester<'_>,
+        requester: Requester<'_>,
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        let allows = |name: &str| self.allows(rules, who, operation, resource_type, name);
-        // Also where everyone may do what no ACL is about: below are only patterns that allow it.
-        if allows(NO_NAME) {
+        let allows = |name: &str| self.allows(rules, requester, operation, resource_type, name);
+        // This check covers wildcard ACLs and `allow.everyone.if.no.acl.found`. The code below considers only named and
+        // prefixed ALLOW patterns.
+        if allows(UNUSED_NAME) {
             return true;
         }
-        let has = |pattern: &ResourcePattern, says: fn(&AccessControlEntry, Operation) -> bool| {
-            let entries = self.by_pattern.get(pattern).into_iter().flat_map(|entries| who.entries_in(entries));
-            entries.into_iter().any(|entry| says(entry, operation))
+        let has_matching_entry = |pattern: &ResourcePattern, applies: fn(&AccessControlEntry, Operation) -> bool| {
+            let entries = self.by_pattern.get(pattern).into_iter().flat_map(|entries| requester.entries_in(entries));
+            entries.into_iter().any(|entry| applies(entry, operation))
         };
         let all = ResourcePattern { resource_type, pattern_type: PatternType::Literal, name: WILDCARD.to_owned() };
-        if has(&all, AccessControlEntry::denies) {
+        if has_matching_entry(&all, AccessControlEntry::denies) {
             return false;
         }
-        let allows_it = |pattern: &&Arc<ResourcePattern>| {
-            pattern.resource_type == resource_type && has(pattern, AccessControlEntry::allows)
+        let has_allow_entry = |pattern: &&Arc<ResourcePattern>| {
+            pattern.resource_type == resource_type && has_matching_entry(pattern, AccessControlEntry::allows)
         };
         let is_allowed = |pattern: &Arc<ResourcePattern>| match pattern.pattern_type {
-            // Some name that begins so, and that no literal pattern has.
-            PatternType::Prefixed => allows(&format!("{}{NO_NAME}", pattern.name)),
+            // Test a name that has this prefix but matches no literal pattern.
+            PatternType::Prefixed => allows(&format!("{}{UNUSED_NAME}", pattern.name)),
             _ => pattern.name != WILDCARD && allows(&pattern.name),
         };
-        let patterns = [who.principal, &*EVERYONE].map(|principal| self.by_principal.get(principal));
-        patterns.into_iter().flatten().flatten().filter(allows_it).any(is_allowed)
+        let patterns = [requester.principal, &*EVERYONE].map(|principal| self.by_principal.get(principal));
+        patterns.into_iter().flatten().flatten().filter(has_allow_entry).any(is_allowed)
     }
 
-    /// Bytes, about.
+    /// Returns the estimated memory usage in bytes.
     pub fn memory_bytes(&self) -> usize {
         let entry = |entry: &AccessControlEntry| {
             120 + entry.principal.kind.len() + entry.principal.name.len() + entry.host.len()
         };
-        let of_pattern = |(pattern, entries): (&Arc<ResourcePattern>, &Arc<Entries>)| {
-            let of_principal = |(principal, entries): (&Principal, &BTreeSet<_>)| {
+        let pattern_bytes = |(pattern, entries): (&Arc<ResourcePattern>, &Arc<Entries>)| {
+            let principal_bytes = |(principal, entries): (&Principal, &BTreeSet<_>)| {
                 96 + principal.kind.len() + principal.name.len() + entries.iter().map(entry).sum::<usize>()
             };
-            136 + pattern.name.len() + entries.iter().map(of_principal).sum::<usize>()
+            136 + pattern.name.len() + entries.iter().map(principal_bytes).sum::<usize>()
         };
-        self.by_pattern.iter().map(of_pattern).sum()
+        self.by_pattern.iter().map(pattern_bytes).sum()
     }
 }

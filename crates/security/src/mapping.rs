@@ -1,4 +1,4 @@
-//! Which user a certificate stands for: Kafka's `ssl.principal.mapping.rules`.
+//! Maps the subject of a client certificate to a user name according to `ssl.principal.mapping.rules` (KIP-371).
 
 use std::fmt;
 use std::iter::Peekable;
@@ -6,21 +6,23 @@ use std::str::Chars;
 
 use regex::{Captures, Regex};
 
-/// Rules that turn the subject of a client's certificate into a user's name. The first that fits counts.
+/// An ordered list of rules that map a certificate's distinguished name to a user name. The first matching rule
+/// applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MappingRules(Vec<Rule>);
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// The subject as it is.
+    /// Uses the subject unchanged.
     Default,
-    /// There where a pattern fits the whole subject. As in Java, every place is replaced that it fits then, which may be less.
-    Replace { whole: Regex, pattern: Regex, replacement: String, case: Case },
+    /// Applies if the pattern matches the entire subject. As with Java's `replaceAll`, every unanchored match is then
+    /// replaced, and such a match may be shorter than the subject.
+    Replace { anchored: Regex, pattern: Regex, replacement: String, case: Case },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Case {
-    Kept,
+    Unchanged,
     Lower,
     Upper,
 }
@@ -40,7 +42,7 @@ impl PartialEq for Rule {
 
 impl Eq for Rule {}
 
-/// Why rules are not taken.
+/// A syntax error in the mapping rules. Its text describes the expected syntax.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MalformedRules(String);
 
@@ -51,20 +53,21 @@ impl fmt::Display for MalformedRules {
 }
 
 impl MappingRules {
-    /// Reads rules separated by commas, each `DEFAULT` or `RULE:pattern/replacement/`, which an `L` or a `U` may follow. A slash within
-    /// them is written `\/`. No rules at all are `DEFAULT`.
+    /// Parses comma-separated rules. Each is `DEFAULT` or `RULE:pattern/replacement/`, optionally followed by `L`
+    /// (lowercase) or `U` (uppercase). A literal slash is written `\/`. Empty input is equivalent to `DEFAULT`.
     ///
     /// # Errors
-    /// Says what is expected instead.
+    ///
+    /// Returns [`MalformedRules`] if a rule has invalid syntax or an unsupported regular expression.
     pub fn parse(text: &str) -> Result<Self, MalformedRules> {
-        let mut signs = text.chars().peekable();
+        let mut chars = text.chars().peekable();
         let mut rules = Vec::new();
         loop {
-            while signs.next_if(|sign| sign.is_whitespace() || *sign == ',').is_some() {}
-            if signs.peek().is_none() {
+            while chars.next_if(|ch| ch.is_whitespace() || *ch == ',').is_some() {}
+            if chars.peek().is_none() {
                 break;
             }
-            rules.push(rule(&mut signs)?);
+            rules.push(parse_rule(&mut chars)?);
         }
         if rules.is_empty() {
             rules.push(Rule::Default);
@@ -72,15 +75,15 @@ impl MappingRules {
         Ok(MappingRules(rules))
     }
 
-    /// The name of the user whose certificate has this subject; `None` where no rule fits.
-    pub fn user(&self, subject: &str) -> Option<String> {
+    /// Returns the user name for a certificate subject, or `None` if no rule matches.
+    pub fn map_subject(&self, subject: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
-            Rule::Replace { whole, .. } if !whole.is_match(subject) => None,
+            Rule::Replace { anchored, .. } if !anchored.is_match(subject) => None,
             Rule::Replace { pattern, replacement, case, .. } => {
-                let name = pattern.replace_all(subject, |found: &Captures<'_>| expand(replacement, found));
+                let name = pattern.replace_all(subject, |captures: &Captures<'_>| expand(replacement, captures));
                 Some(match case {
-                    Case::Kept => name.into_owned(),
+                    Case::Unchanged => name.into_owned(),
                     Case::Lower => name.to_lowercase(),
                     Case::Upper => name.to_uppercase(),
                 })
@@ -95,72 +98,82 @@ impl Default for MappingRules {
     }
 }
 
-fn rule(signs: &mut Peekable<Chars<'_>>) -> Result<Rule, MalformedRules> {
-    let expected =
-        || MalformedRules("DEFAULT, or RULE:pattern/replacement/ with L or U after it, separated by commas".into());
+fn parse_rule(chars: &mut Peekable<Chars<'_>>) -> Result<Rule, MalformedRules> {
+    let expected = || {
+        MalformedRules(
+            "a comma-separated list of DEFAULT or RULE:pattern/replacement/ entries, each RULE optionally followed \
+             by L or U"
+                .into(),
+        )
+    };
     let mut word = String::new();
-    while let Some(sign) = signs.next_if(|sign| sign.is_ascii_uppercase()) {
-        word.push(sign);
+    while let Some(ch) = chars.next_if(|ch| ch.is_ascii_uppercase()) {
+        word.push(ch);
     }
     let rule = match word.as_str() {
         "DEFAULT" => Rule::Default,
-        "RULE" if signs.next() == Some(':') => {
-            let pattern = part(signs).ok_or_else(expected)?;
-            let replacement = part(signs).ok_or_else(expected)?;
-            let case = match signs.next_if(|sign| matches!(sign, 'L' | 'U')) {
+        "RULE" if chars.next() == Some(':') => {
+            let pattern = read_until_slash(chars).ok_or_else(expected)?;
+            let replacement = read_until_slash(chars).ok_or_else(expected)?;
+            let case = match chars.next_if(|ch| matches!(ch, 'L' | 'U')) {
                 Some('L') => Case::Lower,
                 Some(_) => Case::Upper,
-                None => Case::Kept,
+                None => Case::Unchanged,
             };
             let regex = |pattern: &str| {
-                let expected = |_| MalformedRules(format!("a regular expression that is known here, not {pattern:?}"));
+                let expected = |_| {
+                    MalformedRules(format!(
+                        "a valid regular expression without look-around or backreferences, not {pattern:?}"
+                    ))
+                };
                 Regex::new(pattern).map_err(expected)
             };
-            let (whole, pattern) = (regex(&format!("^(?:{pattern})$"))?, regex(&pattern)?);
-            Rule::Replace { whole, pattern, replacement, case }
+            let (anchored, pattern) = (regex(&format!("^(?:{pattern})$"))?, regex(&pattern)?);
+            Rule::Replace { anchored, pattern, replacement, case }
         }
         _ => return Err(expected()),
     };
-    while signs.next_if(|sign| sign.is_whitespace()).is_some() {}
-    if signs.peek().is_none_or(|sign| *sign == ',') { Ok(rule) } else { Err(expected()) }
+    while chars.next_if(|ch| ch.is_whitespace()).is_some() {}
+    if chars.peek().is_none_or(|ch| *ch == ',') { Ok(rule) } else { Err(expected()) }
 }
 
-/// Up to the next slash that no backslash precedes. Backslashes stay: the pattern and the replacement have a meaning for them.
-fn part(signs: &mut Peekable<Chars<'_>>) -> Option<String> {
+/// Reads up to the next unescaped slash. Backslashes are kept, because the pattern and the replacement interpret them
+/// later.
+fn read_until_slash(chars: &mut Peekable<Chars<'_>>) -> Option<String> {
     let mut part = String::new();
     loop {
-        match signs.next()? {
+        match chars.next()? {
             '/' => return Some(part),
-            '\\' => part.extend(['\\', signs.next()?]),
-            sign => part.push(sign),
+            '\\' => part.extend(['\\', chars.next()?]),
+            ch => part.push(ch),
         }
     }
 }
 
-/// As Java's replacements: `$1` is what the first group holds, a backslash takes the meaning from what follows. A group that there is not
-/// is no group.
-fn expand(replacement: &str, found: &Captures<'_>) -> String {
+/// Expands a replacement string as Java does: `$1` inserts the first capture group, and a backslash escapes the next
+/// character. A reference to a group that does not exist is kept as literal text.
+fn expand(replacement: &str, captures: &Captures<'_>) -> String {
     let mut name = String::new();
-    let mut signs = replacement.chars().peekable();
-    while let Some(sign) = signs.next() {
-        match sign {
-            '\\' => name.extend(signs.next()),
+    let mut chars = replacement.chars().peekable();
+    while let Some(ch) = chars.next() {
+        match ch {
+            '\\' => name.extend(chars.next()),
             '$' => {
                 let mut group = None;
-                while let Some(digit) = signs.peek().and_then(|sign| sign.to_digit(10)) {
+                while let Some(digit) = chars.peek().and_then(|ch| ch.to_digit(10)) {
                     let longer = group.unwrap_or(0) * 10 + digit as usize;
-                    if longer >= found.len() {
+                    if longer >= captures.len() {
                         break;
                     }
                     group = Some(longer);
-                    signs.next();
+                    chars.next();
                 }
                 match group {
-                    Some(group) => name.push_str(found.get(group).map_or("", |found| found.as_str())),
+                    Some(group) => name.push_str(captures.get(group).map_or("", |capture| capture.as_str())),
                     None => name.push('$'),
                 }
             }
-            sign => name.push(sign),
+            ch => name.push(ch),
         }
     }
     name
@@ -171,12 +184,12 @@ mod tests {
     use super::*;
 
     fn user(rules: &str, subject: &str) -> Option<String> {
-        MappingRules::parse(rules).unwrap_or_else(|e| panic!("{rules}: {e}")).user(subject)
+        MappingRules::parse(rules).unwrap_or_else(|e| panic!("{rules}: {e}")).map_subject(subject)
     }
 
-    /// Those that Kafka's documentation explains.
+    /// Uses the example rules from Kafka's documentation.
     #[test]
-    fn the_first_rule_that_fits_names_the_user() {
+    fn first_matching_rule_determines_the_user() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/,\
             RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
             RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L ,DEFAULT";
@@ -191,13 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn rules_mean_what_they_mean_in_java() {
+    fn rules_follow_java_regex_semantics() {
         let subject = "CN=Alice,O=a/b";
         for (rules, expected) in [
             ("", Some(subject)),
             ("DEFAULT", Some(subject)),
             ("RULE:CN=(.*?),.*/$1/U", Some("ALICE")),
-            // The whole subject, not a part.
+            // A rule must match the entire subject.
             ("RULE:CN=Alice/x/", None),
             ("RULE:CN=(.*?),.*?/$1-/", Some("Alice-O=a/b")),
             ("RULE:CN=(\\w+),O=a\\/(b)/$2\\/$1/", Some("b/Alice")),
@@ -209,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_rules_are_refused() {
+    fn malformed_rules_are_rejected() {
         for rules in
             ["default", "RULE:a/b", "RULE:a", "RULE:a/b/X", "RULE:a/b/L DEFAULT", "RULE:(/b/", "DEFAULTS", "RULE"]
         {

@@ -1,6 +1,8 @@
-//! OAUTHBEARER (RFC 7628, KIP-255, KIP-768): a client shows a JSON Web Token, which an identity provider has signed.
+//! Server-side SASL/OAUTHBEARER (RFC 7628, KIP-255, KIP-768): validates JSON Web Tokens (JWTs) signed by an identity
+//! provider.
 //!
-//! There is no way around the signature: unsigned tokens, and those signed with a shared secret, are never taken (CVE-2026-33557).
+//! A public-key signature is always required. Unsigned tokens and tokens signed with a shared secret are rejected
+//! (CVE-2026-33557).
 
 use std::sync::Arc;
 
@@ -9,121 +11,140 @@ use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, Validation};
 use serde_json::Value;
 
-/// Of an RSA key, as RFC 7518 asks.
+/// The minimum RSA modulus size. RFC 7518 requires 2048 bits.
 const MIN_MODULUS_BYTES: usize = 2048 / 8;
-/// Keys that one token is tried against: it need not name its own.
-const MAX_TRIES: usize = 8;
+/// The maximum number of keys tried for one token, because a token may omit its key ID.
+const MAX_KEYS_TRIED: usize = 8;
 
-/// What a token has to say.
+/// The requirements that a token's claims must meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expected {
-    /// `None`: whoever has the keys.
+pub struct ExpectedClaims {
+    /// The required `iss` claim, or `None` to accept any issuer.
     pub issuer: Option<String>,
-    /// It has to name one of them. Where there are none it must name none: it is meant for somebody else (RFC 7519, 4.1.3).
+    /// The accepted `aud` values, of which a token must contain at least one. If the list is empty, a token that has an
+    /// audience is rejected (RFC 7519, section 4.1.3).
     pub audiences: Vec<String>,
+    /// The tolerated clock difference in milliseconds when checking the `exp` and `nbf` claims.
     pub clock_skew_ms: i64,
-    /// The claim that has the name of the user.
+    /// The name of the claim that contains the user name, usually `sub`.
     pub subject_claim: String,
 }
 
-/// The keys by which an identity provider signs (JWKS, RFC 7517). By default none, so that nobody is let in.
+/// An identity provider's public signing keys (JSON Web Key Set, RFC 7517). The default set is empty and rejects every
+/// token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Jwks(Vec<Arc<Jwk>>);
 
-/// What a good token says.
+/// The identity and expiry time from a verified token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bearer {
+pub struct VerifiedToken {
+    /// The user name from the subject claim.
     pub subject: String,
-    /// Milliseconds since the Unix epoch, later than when it was verified.
+    /// The expiry time in milliseconds since the Unix epoch. It is always later than the time of verification.
     pub expiry_ms: i64,
     key: Arc<Jwk>,
 }
 
-/// Why a token is not taken. The texts are for the log, and have nothing of the token.
+/// The reason that a token was rejected. The messages are for the broker log and never include token contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BearerError {
-    #[error("a token that is malformed, or not signed")]
+    /// The token is not a well-formed signed JWT.
+    #[error("the OAuth token is malformed or unsigned")]
     Malformed,
-    #[error("a token signed by a key that the identity provider does not name")]
+    /// No key in the JWKS matches the token's key ID.
+    #[error("the OAuth token's signing key is not in the identity provider's JWKS")]
     UnknownKey,
-    #[error("a token with a wrong signature")]
+    /// The signature does not verify with any candidate key.
+    #[error("the OAuth token's signature is invalid")]
     Signature,
-    #[error("a token of another issuer than sasl.oauthbearer.expected.issuer")]
+    /// The `iss` claim differs from the expected issuer.
+    #[error("the OAuth token's issuer does not match sasl.oauthbearer.expected.issuer")]
     Issuer,
-    #[error("a token for another audience than sasl.oauthbearer.expected.audience")]
+    /// The `aud` claim contains none of the expected audiences.
+    #[error("the OAuth token's audience does not match sasl.oauthbearer.expected.audience")]
     Audience,
-    #[error("a token that has expired")]
+    /// The `exp` time has passed, even allowing for clock skew.
+    #[error("the OAuth token has expired")]
     Expired,
-    #[error("a token that is not valid yet")]
-    Early,
-    #[error("a token without the claim {0}")]
+    /// The `nbf` time is in the future, even allowing for clock skew.
+    #[error("the OAuth token is not valid yet")]
+    NotYetValid,
+    /// The named required claim is missing or blank.
+    #[error("the OAuth token is missing the required claim {0}")]
     MissingClaim(String),
 }
 
+/// The error for a document that is not a JSON object with a `keys` array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is no JSON Web Key Set")]
+#[error("the document is not a valid JSON Web Key Set")]
 pub struct MalformedJwks;
 
 impl Jwks {
-    /// Keys that are not public ones for signatures, too short, or of a kind not known here are passed over.
+    /// Parses a JWKS document. Skips keys that are symmetric, not meant for signatures, too short, or of an unsupported
+    /// type.
     ///
     /// # Errors
-    /// It is no JSON object with `keys`.
+    ///
+    /// Returns [`MalformedJwks`] if the input is not a JSON object with a `keys` array.
     pub fn parse(json: &[u8]) -> Result<Self, MalformedJwks> {
         let set: Value = serde_json::from_slice(json).map_err(|_| MalformedJwks)?;
         let keys = set["keys"].as_array().ok_or(MalformedJwks)?;
         let keys = keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok());
-        Ok(Jwks(keys.filter(verifies).map(Arc::new).collect()))
+        Ok(Jwks(keys.filter(is_usable_signing_key).map(Arc::new).collect()))
     }
 
+    /// Returns whether the set has no usable keys.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a token names a key that is not among these: it may be a new one.
-    pub fn lacks_key_of(&self, token: &str) -> bool {
-        jsonwebtoken::decode_header(token).is_ok_and(|header| self.named_by(&header).next().is_none())
+    /// Returns whether the token has a valid header but no key in this set matches it, in which case a JWKS refresh may
+    /// help.
+    pub fn is_missing_key_for(&self, token: &str) -> bool {
+        jsonwebtoken::decode_header(token).is_ok_and(|header| self.candidate_keys(&header).next().is_none())
     }
 
-    /// Whether the key that signed is still among these.
-    pub fn vouches_for(&self, bearer: &Bearer) -> bool {
+    /// Returns whether the key that signed `bearer` is still in this set.
+    pub fn has_signing_key(&self, bearer: &VerifiedToken) -> bool {
         self.0.iter().any(|key| key.algorithm == bearer.key.algorithm)
     }
 
-    /// `now_ms`: since the Unix epoch.
+    /// Verifies a token's signature and claims at `now_ms`, in milliseconds since the Unix epoch.
     ///
     /// # Errors
-    /// The token is not to be taken.
-    pub fn verify(&self, token: &str, expected: &Expected, now_ms: i64) -> Result<Bearer, BearerError> {
+    ///
+    /// Returns the [`BearerError`] for the first check that fails.
+    pub fn verify(&self, token: &str, expected: &ExpectedClaims, now_ms: i64) -> Result<VerifiedToken, BearerError> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| BearerError::Malformed)?;
-        let mut refused = BearerError::UnknownKey;
-        for key in self.named_by(&header).take(MAX_TRIES) {
-            match signed_claims(token, &header, key, expected) {
-                Err(BearerError::Signature) => refused = BearerError::Signature,
-                claims => return bearer(&claims?, key, expected, now_ms),
+        let mut error = BearerError::UnknownKey;
+        for key in self.candidate_keys(&header).take(MAX_KEYS_TRIED) {
+            match verify_and_decode(token, &header, key, expected) {
+                Err(BearerError::Signature) => error = BearerError::Signature,
+                claims => return check_claims(&claims?, key, expected, now_ms),
             }
         }
-        Err(refused)
+        Err(error)
     }
 
-    fn named_by<'a>(&'a self, header: &'a Header) -> impl Iterator<Item = &'a Arc<Jwk>> {
+    fn candidate_keys<'a>(&'a self, header: &'a Header) -> impl Iterator<Item = &'a Arc<Jwk>> {
         self.0.iter().filter(|key| header.kid.is_none() || key.common.key_id == header.kid)
     }
 }
 
-fn verifies(jwk: &Jwk) -> bool {
+fn is_usable_signing_key(jwk: &Jwk) -> bool {
     let Ok(key) = DecodingKey::from_jwk(jwk) else { return false };
     let is_weak = matches!(key.kind(), DecodingKeyKind::RsaModulusExponent { n, .. } if n.len() < MIN_MODULUS_BYTES);
     let is_for_signatures = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
     is_for_signatures && !is_weak && key.family() != AlgorithmFamily::Hmac
 }
 
-fn signed_claims(token: &str, header: &Header, key: &Jwk, expected: &Expected) -> Result<Value, BearerError> {
-    // The key says what kind of signature it makes, not the token.
+fn verify_and_decode(token: &str, header: &Header, key: &Jwk, expected: &ExpectedClaims) -> Result<Value, BearerError> {
+    // The key's type restricts the algorithm, so a token cannot choose a different one in its header (algorithm
+    // confusion).
     let key = DecodingKey::from_jwk(key).ok().filter(|key| key.family().algorithms().contains(&header.alg));
     let key = key.ok_or(BearerError::Signature)?;
     let mut validation = Validation::new(header.alg);
-    // The library would ask the system's clock.
+    // The library would read the system clock, so `check_claims` checks the expiry against the caller's time instead.
     validation.validate_exp = false;
     if let Some(issuer) = &expected.issuer {
         validation.set_issuer(&[issuer]);
@@ -142,29 +163,37 @@ fn signed_claims(token: &str, header: &Header, key: &Jwk, expected: &Expected) -
     })
 }
 
-fn bearer(claims: &Value, key: &Arc<Jwk>, expected: &Expected, now_ms: i64) -> Result<Bearer, BearerError> {
+fn check_claims(
+    claims: &Value,
+    key: &Arc<Jwk>,
+    expected: &ExpectedClaims,
+    now_ms: i64,
+) -> Result<VerifiedToken, BearerError> {
     let time_ms = |claim: &Value| claim.as_f64().map(|seconds| (seconds * 1e3) as i64).ok_or(BearerError::Malformed);
     let not_before_ms = claims.get("nbf").map_or(Ok(i64::MIN), time_ms)?;
     if not_before_ms > now_ms.saturating_add(expected.clock_skew_ms) {
-        return Err(BearerError::Early);
+        return Err(BearerError::NotYetValid);
     }
-    // The skew lets in who seems to be late, and prolongs nobody else's session.
-    let said_ms = time_ms(&claims["exp"])?;
-    let ends = [said_ms, said_ms.saturating_add(expected.clock_skew_ms)];
+    // The clock skew is added only for a token that already appears expired, so it does not extend the sessions of
+    // other tokens.
+    let exp_ms = time_ms(&claims["exp"])?;
+    let ends = [exp_ms, exp_ms.saturating_add(expected.clock_skew_ms)];
     let expiry_ms = ends.into_iter().find(|end_ms| *end_ms > now_ms).ok_or(BearerError::Expired)?;
     let subject = claims[&expected.subject_claim].as_str().filter(|subject| !subject.trim().is_empty());
     let subject = subject.ok_or_else(|| BearerError::MissingClaim(expected.subject_claim.clone()))?;
-    Ok(Bearer { subject: subject.to_owned(), expiry_ms, key: key.clone() })
+    Ok(VerifiedToken { subject: subject.to_owned(), expiry_ms, key: key.clone() })
 }
 
-/// All that a client says (RFC 7628, 3.1). Its extensions (KIP-342) mean nothing here.
+/// The initial client response of OAUTHBEARER (RFC 7628, section 3.1). SASL extensions (KIP-342) are ignored.
 pub struct ClientMessage<'a> {
-    /// Whom it wants to act for; empty: the subject of the token.
+    /// The identity that the client asks to act as. If empty, it is the token's subject.
     pub authorization_id: &'a str,
+    /// The bearer token, without the `Bearer` prefix.
     pub token: &'a str,
 }
 
 impl<'a> ClientMessage<'a> {
+    /// Parses an initial client response. Returns `None` if it is malformed or has no bearer token.
     pub fn parse(message: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?.strip_suffix("\x01\x01")?;
         let (authorization, pairs) = text.strip_prefix("n,")?.split_once(",\x01")?;
@@ -173,8 +202,8 @@ impl<'a> ClientMessage<'a> {
         scheme.eq_ignore_ascii_case("bearer").then_some(ClientMessage { authorization_id, token: token.trim() })
     }
 
-    /// What a client says that has this token.
-    pub fn of(token: &str) -> Vec<u8> {
+    /// Encodes the initial client response for `token`.
+    pub fn encode(token: &str) -> Vec<u8> {
         format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes()
     }
 }

@@ -1,35 +1,39 @@
-//! Who a request comes from, as ACLs, quotas and super users name them.
+//! The identity of a client, as used by ACLs, quotas and `super.users`.
 
 use std::fmt;
 
-/// Kafka's `KafkaPrincipal`. Displayed as its ACLs have it: `User:alice`.
+/// The equivalent of Kafka's `KafkaPrincipal`. It is displayed as `Type:name`, for example `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
-    /// `User`, the only type that Kafka itself gives.
+    /// The principal type. Built-in authentication always produces `User`.
     pub kind: String,
+    /// The principal's name, such as a SASL user name or a certificate subject.
     pub name: String,
 }
 
 impl Principal {
+    /// The type of user principals.
     pub const USER: &str = "User";
 
+    /// Creates the principal `User:<name>`.
     pub fn user(name: impl Into<String>) -> Self {
         Principal { kind: Self::USER.to_owned(), name: name.into() }
     }
 
-    /// Whoever nobody has authenticated.
+    /// Returns `User:ANONYMOUS`, the principal of unauthenticated clients.
     pub fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
 
-    /// Reads `User:alice`. Neither part may be empty; the name may hold colons.
+    /// Parses `Type:name`, such as `User:alice`. The name may contain colons. Returns `None` if there is no colon or
+    /// either part is empty.
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':')?;
         (!kind.is_empty() && !name.is_empty()).then(|| Principal { kind: kind.to_owned(), name: name.to_owned() })
     }
 
-    /// Whether it is displayed as this text.
-    pub fn is_written(&self, text: &str) -> bool {
+    /// Returns whether `text` is this principal in `Type:name` form.
+    pub fn matches_str(&self, text: &str) -> bool {
         text.split_once(':') == Some((&self.kind, &self.name))
     }
 }
@@ -45,11 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_is_read_as_it_is_written() {
+    fn principal_round_trips_through_its_string_form() {
         for text in ["User:alice", "User:CN=a,O=b:c", "Group:x"] {
             let principal = Principal::parse(text).expect(text);
             assert_eq!(principal.to_string(), text);
-            assert!(principal.is_written(text) && !principal.is_written("User:other"));
+            assert!(principal.matches_str(text) && !principal.matches_str("User:other"));
         }
         for text in ["alice", "User:", ":alice", ""] {
             assert_eq!(Principal::parse(text), None, "{text}");

@@ -1,8 +1,8 @@
-//! SCRAM (RFC 5802, RFC 7677), both sides, without channel binding. Like Kafka, and unlike the RFC, names and passwords are taken as
-//! they are, without SASLprep.
+//! SCRAM (RFC 5802, RFC 7677) for servers and clients, without channel binding. As in Kafka, user names and passwords
+//! are not normalized with SASLprep.
 //!
-//! Written here rather than taken from a library: a user who does not exist has to get the same salt at every try, and delegation
-//! tokens come as an extension of the client's first message (KIP-48).
+//! This is implemented here instead of using a library for two reasons: an unknown user must receive the same salt on
+//! every attempt, and delegation tokens use an extension in the client-first message (KIP-48).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,19 +10,23 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
-/// Bytes of a salt that is made here. All their bits are random, as those that a user who does not exist is asked by.
+/// The length in bytes of the salts that Chronik generates. All bits must be random, so that real salts look like the
+/// decoy salts of unknown users.
 pub const SALT_BYTES: usize = 16;
-/// Iterations where nobody says how many: those of Kafka's tools.
-pub const USUAL_ITERATIONS: u32 = 4096;
+/// The default PBKDF2 iteration count, which is the same as in Kafka's tools.
+pub const DEFAULT_ITERATIONS: u32 = 4096;
 
-/// The hash that a mechanism is named after.
+/// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Hash {
+    /// SHA-256, used by `SCRAM-SHA-256`.
     Sha256,
+    /// SHA-512, used by `SCRAM-SHA-512`.
     Sha512,
 }
 
 impl Hash {
+    /// All supported hash functions.
     pub const ALL: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
 
     pub(crate) fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
@@ -39,7 +43,7 @@ impl Hash {
         }
     }
 
-    /// Kafka's number of the mechanism that is named after it (KIP-554).
+    /// Returns the Kafka protocol's code for this hash function's SCRAM mechanism (KIP-554).
     pub fn mechanism_number(self) -> i8 {
         match self {
             Hash::Sha256 => 1,
@@ -47,12 +51,12 @@ impl Hash {
         }
     }
 
-    /// That of the mechanism with this number.
-    pub fn of_mechanism(number: i8) -> Option<Self> {
+    /// Returns the hash function for a Kafka SCRAM mechanism code, or `None` if the code is unknown.
+    pub fn from_mechanism_number(number: i8) -> Option<Self> {
         Hash::ALL.into_iter().find(|hash| hash.mechanism_number() == number)
     }
 
-    /// How many bytes it gives.
+    /// Returns the digest length in bytes.
     pub fn size(self) -> usize {
         match self {
             Hash::Sha256 => 32,
@@ -60,7 +64,7 @@ impl Hash {
         }
     }
 
-    /// PBKDF2. Takes some milliseconds: it is meant to.
+    /// Derives the salted password with PBKDF2. This is deliberately slow and takes milliseconds.
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let mut salted = vec![0; self.size()];
         match self {
@@ -72,21 +76,26 @@ impl Hash {
 }
 
 fn mac<M: Mac + KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
-    let mut mac = <M as KeyInit>::new_from_slice(key).expect("HMAC takes keys of any length");
+    let mut mac = <M as KeyInit>::new_from_slice(key).expect("HMAC should accept a key of any length");
     mac.update(message);
     mac.finalize().into_bytes().to_vec()
 }
 
-/// What a server keeps of a password. Whoever has it can pose as the server, not as the user.
+/// The SCRAM credential that a server stores instead of a password. A stolen copy is enough to impersonate the server,
+/// but not the user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
+    /// The salt for PBKDF2.
     pub salt: Vec<u8>,
+    /// The `StoredKey` of RFC 5802, which verifies the client's proof.
     pub stored_key: Vec<u8>,
+    /// The `ServerKey` of RFC 5802, which signs the server-final message.
     pub server_key: Vec<u8>,
+    /// The PBKDF2 iteration count.
     pub iterations: u32,
 }
 
-/// Secrets are not printed.
+/// Omits the salt and keys, so that secrets do not reach the logs.
 impl std::fmt::Debug for Credential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Credential({} iterations)", self.iterations)
@@ -94,66 +103,70 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Credential {
-    /// As clients send it to be kept (KIP-554).
+    /// Derives a credential from a salted password, as sent in an AlterUserScramCredentials request (KIP-554).
     pub fn from_salted_password(hash: Hash, salt: Vec<u8>, salted_password: &[u8], iterations: u32) -> Self {
         let client_key = hash.hmac(salted_password, b"Client Key");
         let server_key = hash.hmac(salted_password, b"Server Key");
         Credential { salt, stored_key: hash.digest(&client_key), server_key, iterations }
     }
 
+    /// Derives a credential from a plaintext password. This runs PBKDF2 and takes milliseconds.
     pub fn new(hash: Hash, password: &str, salt: Vec<u8>, iterations: u32) -> Self {
         let salted_password = hash.salted_password(password, &salt, iterations);
         Self::from_salted_password(hash, salt, &salted_password, iterations)
     }
 
+    /// Returns the salt format and iteration count, which any client can learn by starting an exchange as this user.
     pub fn kind(&self) -> CredentialKind {
-        CredentialKind { shape: SaltShape::of(&self.salt), iterations: self.iterations }
+        CredentialKind { format: SaltFormat::detect(&self.salt), iterations: self.iterations }
     }
 
-    /// What a user who does not exist is asked by, so that nobody learns who does: the same at each try, as `secret` is, and met by no
-    /// password. It is, by the name, of one of the `kinds` of those who do exist; without any, as those made here. So it changes only
-    /// when a new kind comes, or the last credential of one goes.
-    pub fn of_nobody(hash: Hash, secret: &[u8], user: &str, kinds: &[CredentialKind]) -> Self {
-        let chance = hash.hmac(secret, user.as_bytes());
-        let place = usize::from(chance[hash.size() - 1]) % kinds.len().max(1);
-        let ours = CredentialKind { shape: SaltShape::Bytes(SALT_BYTES), iterations: USUAL_ITERATIONS };
-        let CredentialKind { shape, iterations } = kinds.get(place).copied().unwrap_or(ours);
-        let salt = match shape {
-            SaltShape::Java => as_java_writes(&chance[..=SALT_BYTES]),
-            SaltShape::Bytes(count) => {
-                (0..u32::MAX).flat_map(|block| hash.hmac(&chance, &block.to_be_bytes())).take(count).collect()
+    /// Returns a decoy credential for an unknown user, which prevents user enumeration. No password matches it.
+    ///
+    /// The decoy is derived from `secret` and `user`, so it is the same on every attempt. It imitates one of `kinds`,
+    /// the salt formats and iteration counts of the real users, or Chronik's default if `kinds` is empty. It changes
+    /// only if `kinds` or `secret` changes.
+    pub fn decoy(hash: Hash, secret: &[u8], user: &str, kinds: &[CredentialKind]) -> Self {
+        let seed = hash.hmac(secret, user.as_bytes());
+        let index = usize::from(seed[hash.size() - 1]) % kinds.len().max(1);
+        let default_kind = CredentialKind { format: SaltFormat::Bytes(SALT_BYTES), iterations: DEFAULT_ITERATIONS };
+        let CredentialKind { format, iterations } = kinds.get(index).copied().unwrap_or(default_kind);
+        let salt = match format {
+            SaltFormat::Java => java_style_salt(&seed[..=SALT_BYTES]),
+            SaltFormat::Bytes(count) => {
+                (0..u32::MAX).flat_map(|block| hash.hmac(&seed, &block.to_be_bytes())).take(count).collect()
             }
         };
         Credential { salt, stored_key: Vec::new(), server_key: vec![0; hash.size()], iterations }
     }
 }
 
-/// What anybody learns of a credential by asking for its user, but for the salt itself.
+/// The properties of a credential, other than the salt's value, that an unauthenticated client can observe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CredentialKind {
-    shape: SaltShape,
+    format: SaltFormat,
     iterations: u32,
 }
 
-/// What a salt tells of the tool that made it.
+/// The format of a salt, which reveals the tool that generated it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum SaltShape {
-    /// So many random ones.
+enum SaltFormat {
+    /// This many random bytes.
     Bytes(usize),
-    /// The digits of a random number, as Apache Kafka's tools have it.
+    /// A random number written in base 36, as generated by Apache Kafka's tools.
     Java,
 }
 
-impl SaltShape {
-    fn of(salt: &[u8]) -> Self {
+impl SaltFormat {
+    fn detect(salt: &[u8]) -> Self {
         let is_number = salt.iter().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase());
-        if is_number && (20..=26).contains(&salt.len()) { SaltShape::Java } else { SaltShape::Bytes(salt.len()) }
+        if is_number && (20..=26).contains(&salt.len()) { SaltFormat::Java } else { SaltFormat::Bytes(salt.len()) }
     }
 }
 
-/// 130 of these 136 bits as a number to the base 36.
-fn as_java_writes(chance: &[u8]) -> Vec<u8> {
-    let (mut number, mut digits) = (chance.to_vec(), Vec::new());
+/// Formats the low 130 bits of a 17-byte seed as a base-36 number, like the salts of Apache Kafka's tools.
+fn java_style_salt(seed: &[u8]) -> Vec<u8> {
+    let (mut number, mut digits) = (seed.to_vec(), Vec::new());
     number[0] %= 4;
     while number.iter().any(|byte| *byte > 0) {
         let rest = number.iter_mut().fold(0, |rest, byte| {
@@ -166,28 +179,35 @@ fn as_java_writes(chance: &[u8]) -> Vec<u8> {
     digits
 }
 
-/// Why an exchange fails. The texts are for logs: a client that does not know a password is told no more than that.
+/// The reason that a SCRAM exchange failed. The messages are for logs; a server sends clients only a generic
+/// authentication error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    #[error("a malformed message")]
+    /// A message has invalid syntax, is too long, or has an iteration count outside the accepted range.
+    #[error("malformed SCRAM message")]
     Malformed,
-    #[error("channel binding is not offered")]
+    /// The client requested channel binding, or its final message does not repeat its original GS2 header.
+    #[error("SCRAM channel binding is not supported")]
     ChannelBinding,
-    #[error("another nonce than the one that was agreed on")]
+    /// The peer's nonce does not belong to this exchange, or the server added nothing to the client's nonce.
+    #[error("SCRAM nonce does not match the one for this exchange")]
     Nonce,
-    #[error("a wrong password")]
+    /// The client's proof is invalid, because the password is wrong or the user does not exist.
+    #[error("invalid user name or password")]
     WrongPassword,
-    #[error("the server does not know the password either")]
-    WrongServer,
+    /// The server's signature is invalid, so the server may be an impostor.
+    #[error("invalid SCRAM server signature: the server could not prove that it has this user's credential")]
+    InvalidServerSignature,
 }
 
-/// The first message of a client: who it is.
+/// A parsed SCRAM client-first message, which names the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFirst {
-    /// Whom it wants to act for; empty: the user.
+    /// The identity that the client asks to act as. If empty, it is `user`.
     pub authorization_id: String,
+    /// The user name, or the token ID if `is_token` is set.
     pub user: String,
-    /// `tokenauth=true`: the name and password are those of a delegation token.
+    /// Whether the client sent the `tokenauth=true` extension to authenticate with a delegation token (KIP-48).
     pub is_token: bool,
     header: String,
     bare: String,
@@ -195,10 +215,15 @@ pub struct ClientFirst {
 }
 
 impl ClientFirst {
+    /// Parses a client-first message.
+    ///
     /// # Errors
-    /// It is malformed, or asks for channel binding.
+    ///
+    /// Returns [`ScramError::ChannelBinding`] if the client requires channel binding, and [`ScramError::Malformed`] if
+    /// the message is invalid or longer than 4096 bytes.
     pub fn parse(token: &[u8]) -> Result<Self, ScramError> {
-        /// It is kept several times, for a stranger.
+        /// The size limit of the message. It is small because the server keeps several copies for a client that is not
+        /// yet authenticated.
         const MAX_BYTES: usize = 4096;
         let text =
             std::str::from_utf8(token).ok().filter(|text| text.len() <= MAX_BYTES).ok_or(ScramError::Malformed)?;
@@ -212,12 +237,12 @@ impl ClientFirst {
         }
         let authorization_id = match authorization {
             "" => String::new(),
-            _ => unescaped(authorization.strip_prefix("a=").ok_or(ScramError::Malformed)?)?,
+            _ => unescape_name(authorization.strip_prefix("a=").ok_or(ScramError::Malformed)?)?,
         };
         let mut attributes = bare.split(',');
         let mut attribute =
             |name| attributes.next().and_then(|text| text.strip_prefix(name)).ok_or(ScramError::Malformed);
-        let user = unescaped(attribute("n=")?)?;
+        let user = unescape_name(attribute("n=")?)?;
         let nonce = attribute("r=")?.to_owned();
         if user.is_empty() || !is_nonce(&nonce) {
             return Err(ScramError::Malformed);
@@ -232,12 +257,13 @@ impl ClientFirst {
         })
     }
 
-    /// The server's answer, and what it then expects. `nonce` is random and printable.
+    /// Returns the server-first message and the state needed to verify the client's reply. `nonce` must be random and
+    /// printable.
     pub fn challenge(self, hash: Hash, credential: Credential, nonce: &str) -> (Vec<u8>, Challenge) {
         let nonce = format!("{}{nonce}", self.nonce);
         let first = server_first(&nonce, &credential.salt, credential.iterations);
-        let said = format!("{},{first}", self.bare);
-        (first.into_bytes(), Challenge { hash, credential, header: BASE64.encode(self.header), nonce, said })
+        let auth_message = format!("{},{first}", self.bare);
+        (first.into_bytes(), Challenge { hash, credential, header: BASE64.encode(self.header), nonce, auth_message })
     }
 }
 
@@ -245,21 +271,23 @@ fn server_first(nonce: &str, salt: &[u8], iterations: u32) -> String {
     format!("r={nonce},s={},i={iterations}", BASE64.encode(salt))
 }
 
-/// What a server expects of a client that it has answered once.
+/// The server's state between sending the server-first message and receiving the client-final message.
 #[derive(Debug)]
 pub struct Challenge {
     hash: Hash,
     credential: Credential,
     header: String,
     nonce: String,
-    said: String,
+    auth_message: String,
 }
 
 impl Challenge {
-    /// The server's last message, by which it proves itself in turn.
+    /// Verifies the client-final message and returns the server-final message, which contains the server's signature.
     ///
     /// # Errors
-    /// The client does not know the password, or does not keep to the exchange.
+    ///
+    /// Returns [`ScramError::WrongPassword`] if the proof is invalid, or another variant if the message is malformed or
+    /// does not match this exchange.
     pub fn verify(self, token: &[u8]) -> Result<Vec<u8>, ScramError> {
         let text = std::str::from_utf8(token).map_err(|_| ScramError::Malformed)?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(ScramError::Malformed)?;
@@ -269,53 +297,57 @@ impl Challenge {
         if attribute("c=")? != self.header {
             return Err(ScramError::ChannelBinding);
         }
-        // librdkafka before 2.6.1, as distributions have it, writes its own nonce before it once more. What is new each time is in it.
+        // librdkafka before 2.6.1, which Linux distributions still ship, prepends its own nonce a second time. A suffix
+        // match is safe because the suffix includes the server's fresh nonce.
         if !attribute("r=")?.ends_with(&self.nonce) {
             return Err(ScramError::Nonce);
         }
         let proof = BASE64.decode(proof).map_err(|_| ScramError::Malformed)?;
-        let said = format!("{},{without_proof}", self.said);
-        let signature = self.hash.hmac(&self.credential.stored_key, said.as_bytes());
+        let auth_message = format!("{},{without_proof}", self.auth_message);
+        let signature = self.hash.hmac(&self.credential.stored_key, auth_message.as_bytes());
         let client_key = xor(&proof, &signature).ok_or(ScramError::Malformed)?;
-        // Of nobody's credential the stored key is empty, which no digest is.
+        // A decoy credential has an empty stored key, which never equals a digest.
         if !bool::from(self.hash.digest(&client_key).ct_eq(&self.credential.stored_key)) {
             return Err(ScramError::WrongPassword);
         }
-        let proof = self.hash.hmac(&self.credential.server_key, said.as_bytes());
+        let proof = self.hash.hmac(&self.credential.server_key, auth_message.as_bytes());
         Ok(format!("v={}", BASE64.encode(proof)).into_bytes())
     }
 }
 
-/// The client's side.
+/// The client side of a SCRAM exchange, after it has sent the client-first message.
 #[derive(Debug)]
-pub struct Login {
+pub struct ScramClient {
     hash: Hash,
     bare: String,
     nonce: String,
 }
 
-impl Login {
-    /// And the first message. `nonce` is random and printable.
+impl ScramClient {
+    /// Starts an exchange and returns it with the client-first message. `nonce` must be random and printable.
     pub fn begin(hash: Hash, user: &str, nonce: &str) -> (Vec<u8>, Self) {
-        Login::with_extensions(hash, user, nonce, "")
+        ScramClient::with_extensions(hash, user, nonce, "")
     }
 
-    /// As [`Login::begin`], by a delegation token.
+    /// Starts an exchange that authenticates with a delegation token. Otherwise the same as [`ScramClient::begin`].
     pub fn begin_delegated(hash: Hash, token_id: &str, nonce: &str) -> (Vec<u8>, Self) {
-        Login::with_extensions(hash, token_id, nonce, ",tokenauth=true")
+        ScramClient::with_extensions(hash, token_id, nonce, ",tokenauth=true")
     }
 
     fn with_extensions(hash: Hash, user: &str, nonce: &str, extensions: &str) -> (Vec<u8>, Self) {
         let bare = format!("n={},r={nonce}{extensions}", user.replace('=', "=3D").replace(',', "=2C"));
-        (format!("n,,{bare}").into_bytes(), Login { hash, bare, nonce: nonce.to_owned() })
+        (format!("n,,{bare}").into_bytes(), ScramClient { hash, bare, nonce: nonce.to_owned() })
     }
 
-    /// The answer to the server's first message, and what the server has to say last.
+    /// Processes the server-first message. Returns the client-final message and the signature that the server must send
+    /// next.
     ///
     /// # Errors
-    /// The server does not keep to the exchange, or wants fewer than 4096 iterations or more than a million.
-    pub fn answer(self, password: &str, token: &[u8]) -> Result<(Vec<u8>, Expected), ScramError> {
-        /// Fewer would let a false server guess passwords cheaply.
+    ///
+    /// Returns [`ScramError::Nonce`] if the server's nonce does not extend the client's. Returns
+    /// [`ScramError::Malformed`] if the message is invalid or its iteration count is outside 4,096 to 1,000,000.
+    pub fn respond(self, password: &str, token: &[u8]) -> Result<(Vec<u8>, ServerSignature), ScramError> {
+        /// The accepted iteration counts. A lower count would let a malicious server guess the password cheaply.
         const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
         let first = std::str::from_utf8(token).map_err(|_| ScramError::Malformed)?;
         let mut attributes = first.split(',');
@@ -330,24 +362,27 @@ impl Login {
         let salted = self.hash.salted_password(password, &salt, iterations.ok_or(ScramError::Malformed)?);
         let client_key = self.hash.hmac(&salted, b"Client Key");
         let without_proof = format!("c={},r={nonce}", BASE64.encode("n,,"));
-        let said = format!("{},{first},{without_proof}", self.bare);
-        let signature = self.hash.hmac(&self.hash.digest(&client_key), said.as_bytes());
-        let proof = xor(&client_key, &signature).expect("both are as long as the hash");
+        let auth_message = format!("{},{first},{without_proof}", self.bare);
+        let signature = self.hash.hmac(&self.hash.digest(&client_key), auth_message.as_bytes());
+        let proof = xor(&client_key, &signature).expect("client key and signature should both have the digest length");
         let server_key = self.hash.hmac(&salted, b"Server Key");
-        let expected = format!("v={}", BASE64.encode(self.hash.hmac(&server_key, said.as_bytes())));
-        Ok((format!("{without_proof},p={}", BASE64.encode(proof)).into_bytes(), Expected(expected)))
+        let expected = format!("v={}", BASE64.encode(self.hash.hmac(&server_key, auth_message.as_bytes())));
+        Ok((format!("{without_proof},p={}", BASE64.encode(proof)).into_bytes(), ServerSignature(expected)))
     }
 }
 
-/// What a server says that knows the password.
+/// The server-final message that a client expects from a server that has the user's credential.
 #[derive(Debug)]
-pub struct Expected(String);
+pub struct ServerSignature(String);
 
-impl Expected {
+impl ServerSignature {
+    /// Compares the server-final message with the expected one in constant time.
+    ///
     /// # Errors
-    /// It does not.
+    ///
+    /// Returns [`ScramError::InvalidServerSignature`] if they differ.
     pub fn verify(&self, token: &[u8]) -> Result<(), ScramError> {
-        if bool::from(token.ct_eq(self.0.as_bytes())) { Ok(()) } else { Err(ScramError::WrongServer) }
+        if bool::from(token.ct_eq(self.0.as_bytes())) { Ok(()) } else { Err(ScramError::InvalidServerSignature) }
     }
 }
 
@@ -359,17 +394,17 @@ fn is_nonce(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic() && b != b',')
 }
 
-/// A name, in which a comma is written `=2C` and `=` as `=3D`.
-fn unescaped(text: &str) -> Result<String, ScramError> {
+/// Decodes a SCRAM user name, in which `=2C` stands for a comma and `=3D` for an equals sign.
+fn unescape_name(text: &str) -> Result<String, ScramError> {
     let mut parts = text.split('=');
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (sign, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
+        let (ch, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
             (Some(rest), _) => (',', rest),
             (_, Some(rest)) => ('=', rest),
             _ => return Err(ScramError::Malformed),
         };
-        name.push(sign);
+        name.push(ch);
         name.push_str(rest);
     }
     Ok(name)
@@ -381,108 +416,118 @@ mod tests {
 
     use super::*;
 
-    /// The example of RFC 7677, which was made by another program.
+    /// Uses the test vector from RFC 7677, which is independent of this implementation.
     #[test]
-    fn the_example_of_the_rfc_holds_on_both_sides() {
-        let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("it is base64");
+    fn client_and_server_match_the_rfc_7677_example() {
+        let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("salt should be valid Base64");
         let credential = Credential::new(Hash::Sha256, "pencil", salt, 4096);
-        let (first, login) = Login::begin(Hash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
+        let (first, client) = ScramClient::begin(Hash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
         assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
-        let parsed = ClientFirst::parse(&first).expect("it is well formed");
-        let (challenge, expects) = parsed.challenge(Hash::Sha256, credential, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
+        let parsed = ClientFirst::parse(&first).expect("client-first message should parse");
+        let (challenge, server) = parsed.challenge(Hash::Sha256, credential, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
         assert_eq!(
             challenge,
             b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
         );
-        let (proof, expected) = login.answer("pencil", &challenge).expect("the server keeps to it");
+        let (proof, expected) = client.respond("pencil", &challenge).expect("server-first message should be valid");
         assert_eq!(
             proof,
             b"c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="
         );
-        let last = expects.verify(&proof).expect("the password is right");
+        let last = server.verify(&proof).expect("proof should be accepted");
         assert_eq!(last, b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
         assert_eq!(expected.verify(&last), Ok(()));
-        assert_eq!(expected.verify(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5="), Err(ScramError::WrongServer));
+        assert_eq!(
+            expected.verify(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5="),
+            Err(ScramError::InvalidServerSignature)
+        );
     }
 
     fn attempt(credential: Credential, password: &str, nonce: &str) -> Result<(), ScramError> {
         let hash = Hash::Sha512;
-        let (first, login) = Login::begin(hash, "CN=a,O=b", "abc");
+        let (first, client) = ScramClient::begin(hash, "CN=a,O=b", "abc");
         let first = ClientFirst::parse(&first)?;
         assert_eq!((first.user.as_str(), first.is_token), ("CN=a,O=b", false));
-        let (challenge, expects) = first.challenge(hash, credential, nonce);
-        let (proof, expected) = login.answer(password, &challenge)?;
-        expected.verify(&expects.verify(&proof)?)
+        let (challenge, server) = first.challenge(hash, credential, nonce);
+        let (proof, expected) = client.respond(password, &challenge)?;
+        expected.verify(&server.verify(&proof)?)
     }
 
     #[test]
-    fn only_the_password_opens() {
+    fn only_the_correct_password_is_accepted() {
         let credential = Credential::new(Hash::Sha512, "päss", vec![1, 2, 3], 4096);
         assert_eq!(attempt(credential.clone(), "päss", "x"), Ok(()));
         assert_eq!(attempt(credential.clone(), "pass", "x"), Err(ScramError::WrongPassword));
         assert_eq!(attempt(credential, "", "x"), Err(ScramError::WrongPassword));
-        let of_nobody = || Credential::of_nobody(Hash::Sha512, b"secret", "eve", &[]);
-        assert_eq!(of_nobody(), of_nobody());
-        assert_eq!(attempt(of_nobody(), "", "x"), Err(ScramError::WrongPassword));
+        let decoy = || Credential::decoy(Hash::Sha512, b"secret", "eve", &[]);
+        assert_eq!(decoy(), decoy());
+        assert_eq!(attempt(decoy(), "", "x"), Err(ScramError::WrongPassword));
     }
 
     #[test]
-    fn the_salt_of_nobody_looks_as_those_of_the_users() {
+    fn decoy_salts_imitate_the_salts_of_real_users() {
         let user =
             |salt: &[u8], iterations| Credential::from_salted_password(Hash::Sha256, salt.to_vec(), b"", iterations);
-        let nobodies = |users: &[Credential]| {
+        let decoys = |users: &[Credential]| {
             let kinds = Vec::from_iter(BTreeSet::from_iter(users.iter().map(Credential::kind)));
-            Vec::from_iter(
-                (0..100).map(|name| Credential::of_nobody(Hash::Sha256, b"secret", &name.to_string(), &kinds)),
-            )
+            Vec::from_iter((0..100).map(|name| Credential::decoy(Hash::Sha256, b"secret", &name.to_string(), &kinds)))
         };
         let kinds = |users: &[Credential]| {
-            let length =
-                |of: &Credential| if of.salt.is_ascii() && of.salt.len() > 20 { None } else { Some(of.salt.len()) };
-            Vec::from_iter(BTreeSet::from_iter(nobodies(users).iter().map(|of| (length(of), of.iterations))))
+            let length = |credential: &Credential| {
+                if credential.salt.is_ascii() && credential.salt.len() > 20 {
+                    None
+                } else {
+                    Some(credential.salt.len())
+                }
+            };
+            Vec::from_iter(BTreeSet::from_iter(
+                decoys(users).iter().map(|credential| (length(credential), credential.iterations)),
+            ))
         };
-        let (ours, of_java) = (user(&[200; 16], 4096), user(b"1x2y3z4a5b6c7d8e9f0g1h2i3", 8192));
+        let (chronik_user, java_user) = (user(&[200; 16], 4096), user(b"1x2y3z4a5b6c7d8e9f0g1h2i3", 8192));
         assert_eq!(kinds(&[]), [(Some(16), 4096)]);
-        assert_eq!(kinds(std::slice::from_ref(&ours)), [(Some(16), 4096)]);
-        assert_eq!(kinds(std::slice::from_ref(&of_java)), [(None, 8192)]);
-        let mut users = vec![ours, of_java, user(&[200; 64], 5000)];
+        assert_eq!(kinds(std::slice::from_ref(&chronik_user)), [(Some(16), 4096)]);
+        assert_eq!(kinds(std::slice::from_ref(&java_user)), [(None, 8192)]);
+        let mut users = vec![chronik_user, java_user, user(&[200; 64], 5000)];
         assert_eq!(kinds(&users), [(None, 8192), (Some(16), 4096), (Some(64), 5000)]);
-        let before = nobodies(&users);
+        let before = decoys(&users);
         users.push(user(b"zzzzzzzzzzzzzzzzzzzzzzzz", 8192));
-        assert_eq!(nobodies(&users), before, "one more of a kind changes no salt");
+        assert_eq!(decoys(&users), before, "adding a user of an existing kind should not change any decoy");
     }
 
-    /// A server that adds nothing to the client's nonce could replay what it once heard (CVE-2024-56128).
+    /// If the server added nothing to the client's nonce, or did not check it, a recorded exchange could be replayed
+    /// (CVE-2024-56128).
     #[test]
     fn nonces_are_checked_on_both_sides() {
         let credential = || Credential::new(Hash::Sha512, "a", vec![1], 4096);
         assert_eq!(attempt(credential(), "a", ""), Err(ScramError::Nonce));
         let challenge = |nonce: &str| {
-            let first = ClientFirst::parse(b"n,,n=a,r=abc").expect("it is well formed");
+            let first = ClientFirst::parse(b"n,,n=a,r=abc").expect("client-first message should parse");
             first.challenge(Hash::Sha512, credential(), nonce).1
         };
-        let (_, login) = Login::begin(Hash::Sha512, "a", "abc");
-        let (proof, _) = login.answer("a", b"r=abcold,s=AQ==,i=4096").expect("it is well formed");
+        let (_, client) = ScramClient::begin(Hash::Sha512, "a", "abc");
+        let (proof, _) = client.respond("a", b"r=abcold,s=AQ==,i=4096").expect("server-first message should be valid");
         assert_eq!(challenge("new").verify(&proof), Err(ScramError::Nonce));
         assert_eq!(challenge("old").verify(&proof).map(drop), Ok(()));
     }
 
-    /// librdkafka does so before 2.6.1.
+    /// librdkafka before 2.6.1 repeats its own nonce in the client-final message.
     #[test]
-    fn a_client_may_write_its_nonce_twice() {
+    fn duplicated_client_nonce_is_accepted() {
         let hash = Hash::Sha512;
-        let first = ClientFirst::parse(b"n,,n=a,r=abc").expect("it is well formed");
-        let (challenge, expects) = first.challenge(hash, Credential::new(hash, "a", vec![1], 4096), "new");
+        let first = ClientFirst::parse(b"n,,n=a,r=abc").expect("client-first message should parse");
+        let (challenge, server) = first.challenge(hash, Credential::new(hash, "a", vec![1], 4096), "new");
         let without_proof = "c=biws,r=abcabcnew";
-        let said = format!("n=a,r=abc,{},{without_proof}", String::from_utf8_lossy(&challenge));
+        let auth_message = format!("n=a,r=abc,{},{without_proof}", String::from_utf8_lossy(&challenge));
         let client_key = hash.hmac(&hash.salted_password("a", &[1], 4096), b"Client Key");
-        let signature = hash.hmac(&hash.digest(&client_key), said.as_bytes());
-        let proof = BASE64.encode(xor(&client_key, &signature).expect("both are as long as the hash"));
-        assert!(expects.verify(format!("{without_proof},p={proof}").as_bytes()).is_ok());
+        let signature = hash.hmac(&hash.digest(&client_key), auth_message.as_bytes());
+        let proof = BASE64
+            .encode(xor(&client_key, &signature).expect("client key and signature should both have the digest length"));
+        assert!(server.verify(format!("{without_proof},p={proof}").as_bytes()).is_ok());
     }
 
     #[test]
-    fn malformed_messages_are_refused() {
+    fn malformed_messages_are_rejected() {
         for text in [
             &format!("n,,n=a,r={}", "b".repeat(5_000)),
             "",
@@ -499,13 +544,13 @@ mod tests {
             assert_eq!(ClientFirst::parse(text.as_bytes()), Err(ScramError::Malformed), "{text}");
         }
         assert_eq!(ClientFirst::parse(b"p=tls-unique,,n=a,r=b"), Err(ScramError::ChannelBinding));
-        let token = ClientFirst::parse(b"n,a=b,n=a,r=b,tokenauth=true").expect("it is well formed");
+        let token = ClientFirst::parse(b"n,a=b,n=a,r=b,tokenauth=true").expect("client-first message should parse");
         assert!(token.is_token && token.authorization_id == "b");
         for text in
             ["", "r=abcd", "r=abcd,s=!,i=1", "r=abcd,s=AQ==,i=0", "r=abcd,s=AQ==,i=2000000", "r=abcd,s=AQ==,i=x"]
         {
-            let (_, login) = Login::begin(Hash::Sha256, "a", "abc");
-            assert_eq!(login.answer("a", text.as_bytes()).map(drop), Err(ScramError::Malformed), "{text}");
+            let (_, client) = ScramClient::begin(Hash::Sha256, "a", "abc");
+            assert_eq!(client.respond("a", text.as_bytes()).map(drop), Err(ScramError::Malformed), "{text}");
         }
     }
 }

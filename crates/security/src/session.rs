@@ -1,143 +1,178 @@
-//! Who the client of one connection is: nobody, until an exchange has ended well; then the same principal for good, until what it has
-//! proven is revoked, or it has not authenticated again in time (KIP-368). Times are milliseconds of a clock that never goes back.
+//! The SASL state of one connection, including re-authentication (KIP-368).
+//!
+//! A connection is unauthenticated until an exchange succeeds, and its principal never changes afterward. The session
+//! ends if its credential is revoked or the client does not re-authenticate in time. All times are milliseconds on a
+//! monotonic clock.
 
 use std::sync::Arc;
 
 use crate::Principal;
-use crate::sasl::{Accounts, Exchange, Mechanism, Proof, Proven, Refused};
+use crate::sasl::{Accounts, AuthenticatedUser, Mechanism, SaslError, ServerExchange, VerifiedCredential};
 
-/// A client may authenticate again at most this often, as with Kafka.
-const AGAIN_AFTER_MS: u64 = 1_000;
-/// How late a request may be read that was sent in time: clients count from when they read our answer, and leave a twentieth.
+/// The minimum time between two authentications on one connection, as in Kafka.
+const MIN_REAUTH_INTERVAL_MS: u64 = 1_000;
+/// The time for which requests are still accepted after a session expires. Clients measure the lifetime from when they
+/// receive the response and leave a margin of as little as 5%, so a request that was sent in time can arrive late.
 pub const GRACE_MS: u64 = 5_000;
 
+/// The server-side SASL state machine of one connection.
 #[derive(Debug, Default)]
-pub struct Session {
-    exchange: Option<Exchange>,
-    /// Stays while the client authenticates again.
+pub struct SaslSession {
+    exchange: Option<ServerExchange>,
+    /// The last authenticated identity. It is kept during re-authentication.
     identity: Option<Identity>,
-    /// After any error: a connection has one try.
-    is_over: bool,
+    /// Whether an exchange has failed. A connection gets no second attempt.
+    has_failed: bool,
 }
 
+/// The identity that a client has authenticated as.
 #[derive(Debug)]
 pub struct Identity {
+    /// The authenticated principal.
     pub principal: Arc<Principal>,
+    /// The SASL mechanism that the client used. Re-authentication must use the same one.
     pub mechanism: Mechanism,
-    pub proof: Proof,
-    since_ms: u64,
+    /// The credential that the client authenticated with, for revocation checks.
+    pub proof: VerifiedCredential,
+    authenticated_at_ms: u64,
     lifetime_ms: Option<u64>,
 }
 
-/// What a client is told during an exchange.
+/// The server's response to one SASL token.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct SaslReply {
+    /// The token to send to the client, which may be empty.
     pub token: Vec<u8>,
-    /// With the last one: within what time it has to authenticate again, if ever.
+    /// The milliseconds within which the client must re-authenticate. It is `None` if the exchange is incomplete or the
+    /// session does not expire.
     pub lifetime_ms: Option<u64>,
 }
 
-/// Why a connection ends.
+/// A SASL error that closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
+    /// The client's credentials or SASL token were rejected.
     #[error(transparent)]
-    Refused(#[from] Refused),
-    #[error("a request is out of turn in an authentication")]
-    OutOfTurn,
-    #[error("a client cannot change from {before} to {now}")]
-    AnotherMechanism { before: Mechanism, now: Mechanism },
-    #[error("{0} has not authenticated again in time")]
-    Lapsed(Arc<Principal>),
-    #[error("the credential of {0} has expired, or was changed or revoked")]
+    AuthenticationFailed(#[from] SaslError),
+    /// A request arrived that is not allowed at this point of the authentication.
+    #[error("the request is not valid in the current SASL authentication state")]
+    IllegalState,
+    /// The client tried to re-authenticate with a different mechanism.
+    #[error("the client authenticated with {before} and cannot re-authenticate with {now}")]
+    MechanismChanged {
+        /// The mechanism of the previous authentication.
+        before: Mechanism,
+        /// The mechanism requested for re-authentication.
+        now: Mechanism,
+    },
+    /// The session lifetime passed without re-authentication.
+    #[error("the SASL session of {0} expired because the client did not re-authenticate in time")]
+    Expired(Arc<Principal>),
+    /// The credential that the client authenticated with is no longer valid.
+    #[error("the credential of {0} has expired, changed or been revoked")]
     Revoked(Arc<Principal>),
 }
 
-impl Session {
-    /// Who was let in last, whether or not that still holds.
+impl SaslSession {
+    /// Returns the last authenticated identity, even if it has since expired or been revoked.
     pub fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
     }
 
-    /// The mechanism of the exchange that is under way.
-    pub fn exchanging(&self) -> Option<Mechanism> {
-        self.exchange.as_ref().map(Exchange::mechanism)
+    /// Returns the mechanism of the exchange in progress, or `None` if there is none.
+    pub fn pending_mechanism(&self) -> Option<Mechanism> {
+        self.exchange.as_ref().map(ServerExchange::mechanism)
     }
 
-    /// Whether an exchange may begin.
+    /// Returns whether an exchange may start: none is in progress, none has failed, and the last authentication was at
+    /// least one second ago.
     pub fn may_begin(&self, now_ms: u64) -> bool {
-        let is_due = |known: &Identity| now_ms >= known.since_ms + AGAIN_AFTER_MS;
-        !self.is_over && self.exchange.is_none() && self.identity.as_ref().is_none_or(is_due)
+        let is_due = |identity: &Identity| now_ms >= identity.authenticated_at_ms + MIN_REAUTH_INTERVAL_MS;
+        !self.has_failed && self.exchange.is_none() && self.identity.as_ref().is_none_or(is_due)
     }
 
-    /// The client has chosen one of the mechanisms that are offered.
+    /// Starts an exchange. The caller must have checked that `mechanism` is enabled.
     ///
     /// # Errors
-    /// It is out of turn, or another one than before.
+    ///
+    /// Returns [`SessionError::IllegalState`] if an exchange may not start now, and [`SessionError::MechanismChanged`]
+    /// if the client previously used a different mechanism.
     pub fn begin(&mut self, mechanism: Mechanism, now_ms: u64) -> Result<(), SessionError> {
-        let refused = match &self.identity {
-            _ if !self.may_begin(now_ms) => SessionError::OutOfTurn,
-            Some(known) if known.mechanism != mechanism => {
-                SessionError::AnotherMechanism { before: known.mechanism, now: mechanism }
+        let error = match &self.identity {
+            _ if !self.may_begin(now_ms) => SessionError::IllegalState,
+            Some(identity) if identity.mechanism != mechanism => {
+                SessionError::MechanismChanged { before: identity.mechanism, now: mechanism }
             }
             _ => {
-                self.exchange = Some(Exchange::new(mechanism));
+                self.exchange = Some(ServerExchange::new(mechanism));
                 return Ok(());
             }
         };
-        Err(self.end(refused))
+        Err(self.fail(error))
     }
 
-    /// Takes what the client says next.
+    /// Processes the client's next SASL token.
     ///
     /// # Errors
-    /// It is not let in.
-    pub fn step(&mut self, token: &[u8], accounts: &impl Accounts, now_ms: u64) -> Result<Answer, SessionError> {
-        let Some(exchange) = &mut self.exchange else { return Err(self.end(SessionError::OutOfTurn)) };
+    ///
+    /// Returns [`SessionError::IllegalState`] if no exchange is in progress. Returns
+    /// [`SessionError::AuthenticationFailed`] if the credentials are invalid or belong to a different principal than
+    /// before.
+    pub fn step(&mut self, token: &[u8], accounts: &impl Accounts, now_ms: u64) -> Result<SaslReply, SessionError> {
+        let Some(exchange) = &mut self.exchange else { return Err(self.fail(SessionError::IllegalState)) };
         let mechanism = exchange.mechanism();
-        let step = exchange.step(token, accounts).map_err(|refused| self.end(refused.into()))?;
-        let Some(Proven { principal, proof }) = step.proven else {
-            return Ok(Answer { token: step.token, lifetime_ms: None });
+        let step = exchange.step(token, accounts).map_err(|error| self.fail(error.into()))?;
+        let Some(AuthenticatedUser { principal, proof }) = step.authenticated else {
+            return Ok(SaslReply { token: step.token, lifetime_ms: None });
         };
-        let before = self.identity.as_ref().map(|known| known.principal.clone());
+        let before = self.identity.as_ref().map(|identity| identity.principal.clone());
         if let Some(before) = before.filter(|before| **before != principal) {
-            // As a wrong password: or those of others could be tried here, where no limit for strangers holds.
-            let reason = format!("{before} cannot become {principal} on the same connection");
-            return Err(self.end(Refused { mechanism, claimed: Some(principal), reason }.into()));
+            // Report this like a wrong password. Otherwise an authenticated client could test other users' passwords
+            // here and bypass the rate limit on unauthenticated connections.
+            let reason = format!("a connection authenticated as {before} cannot re-authenticate as {principal}");
+            return Err(self.fail(SaslError { mechanism, claimed: Some(principal), reason }.into()));
         }
         let lifetime_ms = accounts.lifetime_ms(mechanism, &proof);
         let principal = Arc::new(principal);
-        self.identity = Some(Identity { principal, mechanism, proof, since_ms: now_ms, lifetime_ms });
+        self.identity = Some(Identity { principal, mechanism, proof, authenticated_at_ms: now_ms, lifetime_ms });
         self.exchange = None;
-        Ok(Answer { token: step.token, lifetime_ms })
+        Ok(SaslReply { token: step.token, lifetime_ms })
     }
 
-    /// Who asks for what comes now.
+    /// Returns the identity under which to handle the next request.
     ///
     /// # Errors
-    /// Nobody may.
+    ///
+    /// Fails if authentication is incomplete or has failed, the session has expired, or the credential was revoked.
     pub fn requester(&self, accounts: &impl Accounts, now_ms: u64) -> Result<&Identity, SessionError> {
-        let known = self.identity.as_ref().filter(|_| !self.is_over && self.exchange.is_none());
-        let known = known.ok_or(SessionError::OutOfTurn)?;
-        if known.lifetime_ms.is_some_and(|lifetime_ms| now_ms >= lifetime_ms.saturating_add(known.since_ms + GRACE_MS))
+        let identity = self.identity.as_ref().filter(|_| !self.has_failed && self.exchange.is_none());
+        let identity = identity.ok_or(SessionError::IllegalState)?;
+        if identity
+            .lifetime_ms
+            .is_some_and(|lifetime_ms| now_ms >= lifetime_ms.saturating_add(identity.authenticated_at_ms + GRACE_MS))
         {
-            return Err(SessionError::Lapsed(known.principal.clone()));
+            return Err(SessionError::Expired(identity.principal.clone()));
         }
-        self.check_revocation(accounts).map(|()| known)
+        self.check_revocation(accounts).map(|()| identity)
     }
 
-    /// Also for a client that asks for nothing. One whose time is merely up is let be: Java's authenticates again before its next request.
+    /// Checks that the client's credential is still valid. It is also called for idle connections, so it ignores
+    /// session expiry: the Java client re-authenticates only before its next request.
     ///
     /// # Errors
-    /// What it has proven holds no longer.
+    ///
+    /// Returns [`SessionError::Revoked`] if the credential has expired, changed or been revoked.
     pub fn check_revocation(&self, accounts: &impl Accounts) -> Result<(), SessionError> {
         match &self.identity {
-            Some(known) if !accounts.holds(&known.proof) => Err(SessionError::Revoked(known.principal.clone())),
+            Some(identity) if !accounts.is_still_valid(&identity.proof) => {
+                Err(SessionError::Revoked(identity.principal.clone()))
+            }
             _ => Ok(()),
         }
     }
 
-    fn end(&mut self, error: SessionError) -> SessionError {
-        (self.exchange, self.is_over) = (None, true);
+    fn fail(&mut self, error: SessionError) -> SessionError {
+        (self.exchange, self.has_failed) = (None, true);
         error
     }
 }

@@ -1,8 +1,8 @@
-//! The authorizer against a naive reading of the rules, on random ACLs and requests.
+//! Compares the authorizer with a naive reference implementation on random ACLs and requests.
 
 use std::collections::BTreeSet;
 
-use chronik_protocol::dice::Dice;
+use chronik_protocol::rng::Rng;
 use chronik_security::acl::{
     AccessControlEntry, AclBinding, Operation, PatternType, PermissionType, ResourcePattern, ResourceType,
 };
@@ -22,62 +22,64 @@ const OPERATIONS: &[Operation] = &[
     Operation::AlterConfigs,
 ];
 
-fn any_acl(dice: &mut Dice) -> AclBinding {
-    let pattern_type = *dice.pick(&[PatternType::Literal, PatternType::Prefixed]);
+fn random_acl(rng: &mut Rng) -> AclBinding {
+    let pattern_type = *rng.pick(&[PatternType::Literal, PatternType::Prefixed]);
     AclBinding {
-        pattern: ResourcePattern {
-            resource_type: *dice.pick(TYPES),
-            pattern_type,
-            name: (*dice.pick(NAMES)).to_owned(),
-        },
+        pattern: ResourcePattern { resource_type: *rng.pick(TYPES), pattern_type, name: (*rng.pick(NAMES)).to_owned() },
         entry: AccessControlEntry {
-            principal: Principal::user(*dice.pick(USERS)),
-            host: (*dice.pick(HOSTS)).to_owned(),
-            operation: *dice.pick(OPERATIONS),
-            permission: *dice.pick(&[PermissionType::Allow, PermissionType::Allow, PermissionType::Deny]),
+            principal: Principal::user(*rng.pick(USERS)),
+            host: (*rng.pick(HOSTS)).to_owned(),
+            operation: *rng.pick(OPERATIONS),
+            permission: *rng.pick(&[PermissionType::Allow, PermissionType::Allow, PermissionType::Deny]),
         },
     }
 }
 
-/// The rules as one would read them out.
-fn naive(acls: &BTreeSet<AclBinding>, rules: &AuthorizerRules, user: &str, host: &str, request: Request) -> bool {
+/// Evaluates the authorization rules by scanning every ACL.
+fn reference_allows(
+    acls: &BTreeSet<AclBinding>,
+    rules: &AuthorizerRules,
+    user: &str,
+    host: &str,
+    request: Request,
+) -> bool {
     let (operation, kind, name) = request;
     let principal = Principal::user(user);
     if rules.super_users.contains(&principal) {
         return true;
     }
-    let about = |acl: &&AclBinding| acl.pattern.resource_type == kind && acl.pattern.is_about(name);
-    let mine = |acl: &&AclBinding| {
+    let matches_resource = |acl: &&AclBinding| acl.pattern.resource_type == kind && acl.pattern.matches_name(name);
+    let matches_requester = |acl: &&AclBinding| {
         (acl.entry.principal.name == "*" || acl.entry.principal == principal)
             && (acl.entry.host == "*" || acl.entry.host == host)
     };
-    let relevant: Vec<_> = acls.iter().filter(about).filter(mine).collect();
-    let says = |permission, fits: &dyn Fn(Operation) -> bool| {
-        relevant.iter().any(|acl| acl.entry.permission == permission && fits(acl.entry.operation))
+    let relevant: Vec<_> = acls.iter().filter(matches_resource).filter(matches_requester).collect();
+    let has_entry = |permission, covers: &dyn Fn(Operation) -> bool| {
+        relevant.iter().any(|acl| acl.entry.permission == permission && covers(acl.entry.operation))
     };
-    if says(PermissionType::Deny, &|found| found == operation || found == Operation::All) {
+    if has_entry(PermissionType::Deny, &|granted| granted == operation || granted == Operation::All) {
         return false;
     }
     let describe = [Operation::Read, Operation::Write, Operation::Delete, Operation::Alter];
-    says(PermissionType::Allow, &|found| {
-        found == operation
-            || found == Operation::All
-            || (operation == Operation::Describe && describe.contains(&found))
-            || (operation == Operation::DescribeConfigs && found == Operation::AlterConfigs)
-    }) || (rules.allow_everyone_if_no_acl_found && !acls.iter().any(|acl| about(&acl)))
+    has_entry(PermissionType::Allow, &|granted| {
+        granted == operation
+            || granted == Operation::All
+            || (operation == Operation::Describe && describe.contains(&granted))
+            || (operation == Operation::DescribeConfigs && granted == Operation::AlterConfigs)
+    }) || (rules.allow_everyone_if_no_acl_found && !acls.iter().any(|acl| matches_resource(&acl)))
 }
 
 type Request = (Operation, ResourceType, &'static str);
 
 #[test]
-fn it_decides_as_a_naive_reading_of_the_rules_does() {
+fn authorizer_matches_the_reference_implementation() {
     let (mut allowed, mut denied) = (0, 0);
     for seed in 1..=20_000 {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let (mut acls, mut model) = (Acls::default(), BTreeSet::new());
-        for _ in 0..*dice.pick(&[0, 1, 3, 8, 20]) {
-            let acl = any_acl(&mut dice);
-            if *dice.pick(&[true, true, true, false]) {
+        for _ in 0..*rng.pick(&[0, 1, 3, 8, 20]) {
+            let acl = random_acl(&mut rng);
+            if *rng.pick(&[true, true, true, false]) {
                 assert_eq!(acls.insert(acl.clone()), model.insert(acl), "seed {seed}");
             } else {
                 assert_eq!(acls.remove(&acl), model.remove(&acl), "seed {seed}");
@@ -86,38 +88,38 @@ fn it_decides_as_a_naive_reading_of_the_rules_does() {
         assert_eq!(acls.iter().collect::<BTreeSet<_>>(), model, "seed {seed}");
         assert_eq!(acls.len(), model.len(), "seed {seed}");
         let rules = AuthorizerRules {
-            super_users: if *dice.pick(&[true, false, false]) { [Principal::user("bob")].into() } else { [].into() },
-            allow_everyone_if_no_acl_found: *dice.pick(&[true, false]),
+            super_users: if *rng.pick(&[true, false, false]) { [Principal::user("bob")].into() } else { [].into() },
+            allow_everyone_if_no_acl_found: *rng.pick(&[true, false]),
         };
         for _ in 0..50 {
-            let (user, host) = (*dice.pick(&["ann", "bob", "eve"]), *dice.pick(&["10.0.0.1", "10.0.0.3"]));
+            let (user, host) = (*rng.pick(&["ann", "bob", "eve"]), *rng.pick(&["10.0.0.1", "10.0.0.3"]));
             let request =
-                (*dice.pick(&OPERATIONS[1..]), *dice.pick(TYPES), *dice.pick(&["a", "ab", "abcd", "b", "c", "éab"]));
+                (*rng.pick(&OPERATIONS[1..]), *rng.pick(TYPES), *rng.pick(&["a", "ab", "abcd", "b", "c", "éab"]));
             let principal = Principal::user(user);
-            let who = Requester { principal: &principal, host };
-            let found = acls.allows(&rules, who, request.0, request.1, request.2);
-            let expected = naive(&model, &rules, user, host, request);
-            assert_eq!(found, expected, "seed {seed}: {user} from {host}: {request:?} with {model:#?}, {rules:?}");
-            *if found { &mut allowed } else { &mut denied } += 1;
+            let requester = Requester { principal: &principal, host };
+            let actual = acls.allows(&rules, requester, request.0, request.1, request.2);
+            let expected = reference_allows(&model, &rules, user, host, request);
+            assert_eq!(actual, expected, "seed {seed}: {user} from {host}: {request:?} with {model:#?}, {rules:?}");
+            *if actual { &mut allowed } else { &mut denied } += 1;
             if let Some(name) = NAMES[1..]
                 .iter()
                 .chain(&["c", "abcd"])
-                .find(|name| naive(&model, &rules, user, host, (request.0, request.1, name)))
+                .find(|name| reference_allows(&model, &rules, user, host, (request.0, request.1, name)))
             {
-                assert!(acls.allows_any(&rules, who, request.0, request.1), "seed {seed}: {request:?}, {name}");
+                assert!(acls.allows_any(&rules, requester, request.0, request.1), "seed {seed}: {request:?}, {name}");
             }
-            if found {
-                assert!(acls.allows_any(&rules, who, request.0, request.1), "seed {seed}: {request:?}");
+            if actual {
+                assert!(acls.allows_any(&rules, requester, request.0, request.1), "seed {seed}: {request:?}");
             }
         }
     }
     assert!(allowed > 100_000 && denied > 100_000, "{allowed} allowed, {denied} denied");
 }
 
-/// Whoever asks for a producer id may do so because of any topic (KIP-679): no look at what others may do, nor at each right that is
-/// denied as a whole.
+/// InitProducerId requires Write permission on any topic (KIP-679). That check must not scan other principals' ACLs, or
+/// every ALLOW entry of a principal that has a wildcard DENY.
 #[test]
-fn whether_anything_is_allowed_takes_no_look_at_all_acls() {
+fn allows_any_does_not_scan_all_acls() {
     let mut acls = Acls::default();
     let mut add = |principal: &Principal, name: &str, permission| {
         acls.insert(AclBinding {
@@ -142,15 +144,19 @@ fn whether_anything_is_allowed_takes_no_look_at_all_acls() {
     add(&ann, "topic-49999", PermissionType::Allow);
     add(&eve, "*", PermissionType::Deny);
     let rules = AuthorizerRules::default();
-    let began = std::time::Instant::now();
+    let start = std::time::Instant::now();
     for _ in 0..1_000 {
         for (principal, expected) in [(&ann, true), (&bob, true), (&eve, false), (&Principal::user("nobody"), false)] {
-            let who = Requester { principal, host: "10.0.0.1" };
-            assert_eq!(acls.allows_any(&rules, who, Operation::Write, ResourceType::Topic), expected, "{principal}");
+            let requester = Requester { principal, host: "10.0.0.1" };
+            assert_eq!(
+                acls.allows_any(&rules, requester, Operation::Write, ResourceType::Topic),
+                expected,
+                "{principal}"
+            );
         }
     }
-    // A look at all of them takes a thousand times as long.
-    let taken = began.elapsed();
-    assert!(taken.as_secs() < 10, "{taken:?}");
-    println!("{taken:?} for 4,000 answers among {} ACLs", acls.len());
+    // A full scan would take about a thousand times longer.
+    let elapsed = start.elapsed();
+    assert!(elapsed.as_secs() < 10, "{elapsed:?}");
+    println!("4,000 checks took {elapsed:?} with {} ACLs", acls.len());
 }

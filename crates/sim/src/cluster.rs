@@ -1,7 +1,7 @@
-//! Several brokers in one simulated world, and all that can happen to each of them by itself and to the links between any two ends.
+//! A set of simulated brokers, with operations that inject faults into individual brokers and network links.
 //!
-//! Until brokers form a cluster each is alone in its own. Each has a machine and a disk, a name that the others can look up, and a link
-//! to every one of them.
+//! Each broker has its own machine, disk and resolvable host name, and a link to every other host. Brokers are
+//! standalone unless their settings configure a quorum.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -12,56 +12,67 @@ use std::time::Duration;
 use chronik_broker::{Broker, NoLoggers};
 use chronik_env::Env;
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_quorum::ControllerHandle;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::subscriber::DefaultGuard;
 
-use crate::checks::metadata::Published;
-use crate::machine::{Kind, Machine};
+use crate::checks::metadata::MetadataChecker;
+use crate::machine::{Machine, TaskKind};
 use crate::settings;
 use crate::trace::Trace;
-use crate::watchdog::{REAL_PATIENCE, Watchdog};
+use crate::watchdog::{DEFAULT_STEP_TIMEOUT, Watchdog};
 
-/// Where brokers listen.
+/// The port on which every simulated broker listens for Kafka clients.
 pub const PORT: u16 = 9092;
-/// How far apart clocks may be, in milliseconds. Records that are dated more than an hour ahead are refused.
-const CLOCKS_MS: u64 = 30 * 60 * 1000;
-/// Lines of a node's that a report of what is stuck ends with.
-const LAST_LINES: usize = 5;
+/// The maximum offset of a broker's clocks from true time, in milliseconds. It must stay below one hour, because
+/// brokers reject records with timestamps further in the future.
+const MAX_CLOCK_SKEW_MS: u64 = 30 * 60 * 1000;
+/// The number of recent trace lines per node to include in a stall report.
+const REPORT_LINES: usize = 5;
 
-/// What a simulation is made of.
+/// The parameters of a simulation.
 pub struct Options<'a> {
-    /// For messages.
+    /// The name that identifies the simulation in failure messages.
     pub name: String,
-    /// Of the network's chance.
+    /// The RNG seed for the simulated network. [`simulate`](crate::script::simulate) also derives the disk and broker
+    /// seeds from it.
     pub seed: u64,
-    /// Settings of all brokers, beside the usual ones.
+    /// Settings for all brokers, which extend or override the simulator's defaults.
     pub settings: &'a [(&'a str, &'a str)],
-    /// The longest way of a message.
+    /// The maximum one-way network latency.
     pub max_latency: Duration,
-    /// When all clients must be done, in simulated time.
-    pub limit: Duration,
-    /// How long one step may take, in real time.
-    pub real_patience: Duration,
+    /// The simulated time within which all clients must finish.
+    pub time_limit: Duration,
+    /// The real time that one simulation step may take before the watchdog exits the process.
+    pub step_timeout: Duration,
 }
 
 impl Options<'_> {
-    pub fn of(name: impl Into<String>) -> Self {
-        let (max_latency, limit) = (Duration::from_millis(2), Duration::from_secs(600));
-        Options { name: name.into(), seed: 1, settings: &[], max_latency, limit, real_patience: REAL_PATIENCE }
+    /// Returns the default options: seed 1, no extra settings, up to 2 ms of latency and a time limit of 10 simulated
+    /// minutes.
+    pub fn new(name: impl Into<String>) -> Self {
+        let (max_latency, time_limit) = (Duration::from_millis(2), Duration::from_secs(600));
+        Options {
+            name: name.into(),
+            seed: 1,
+            settings: &[],
+            max_latency,
+            time_limit,
+            step_timeout: DEFAULT_STEP_TIMEOUT,
+        }
     }
 }
 
-/// What a broker on this machine, with this disk, sees of the world. Asked anew at each start.
-pub type World = dyn Fn(&Machine, &SimDisk) -> Env;
+/// A function that builds the `Env` for a broker from its machine and disk. It is called each time the broker starts.
+pub type EnvFactory = dyn Fn(&Machine, &SimDisk) -> Env;
 
-/// A broker's machine and what runs on it. Clones are the same.
+/// A broker's machine, disk and process. Clones share the same state.
 #[derive(Clone)]
 struct Node {
     machine: Machine,
-    /// Another one, once it was replaced.
+    /// The current disk. It is behind a mutex because a fault can replace it.
     disk: Arc<Mutex<SimDisk>>,
     process: Arc<Mutex<Process>>,
     stop: watch::Sender<bool>,
@@ -71,36 +82,36 @@ struct Node {
 struct Process {
     broker: Weak<Broker>,
     starts: u64,
-    /// Why it did not start.
-    refusal: Option<String>,
+    /// The error that prevented the broker from starting, if any.
+    start_error: Option<String>,
     has_stopped: bool,
 }
 
-/// The simulated world, from outside. Brokers are counted from 0.
+/// A running simulation, controlled from outside the simulated hosts. Brokers are identified by a zero-based index.
 pub struct Cluster {
     sim: turmoil::Sim<'static>,
     nodes: Vec<Node>,
-    /// Those that have metadata which are not their own.
-    unjudged: BTreeSet<usize>,
+    /// The nodes that are excluded from metadata checks because their metadata log was deliberately replaced.
+    unchecked: BTreeSet<usize>,
     clients: Vec<String>,
     trace: Trace,
-    published: Arc<Mutex<Published>>,
-    limit: Duration,
+    checker: Arc<Mutex<MetadataChecker>>,
+    time_limit: Duration,
     watchdog: Watchdog,
-    _listening: DefaultGuard,
+    _log_guard: DefaultGuard,
 }
 
-/// As a broker is known to the others and to clients. Its `node.id` counts from 1, too.
+/// Returns the host name of the broker with index `node`. Host names and `node.id` both count from 1.
 pub fn name(node: usize) -> String {
     format!("broker-{}", node + 1)
 }
 
 impl Cluster {
-    /// One broker a disk; all start at the first step.
-    pub fn new(options: Options<'_>, disks: Vec<SimDisk>, world: Rc<World>) -> Self {
+    /// Creates a simulation with one broker per disk. The brokers start on the first step.
+    pub fn new(options: Options<'_>, disks: Vec<SimDisk>, make_env: Rc<EnvFactory>) -> Self {
         let sim = turmoil::Builder::new()
             .rng_seed(options.seed)
-            // The limit is kept here, where it can be said who waits.
+            // `step` enforces the time limit instead of turmoil, so that it can report which tasks are waiting.
             .simulation_duration(Duration::MAX)
             .tick_duration(Duration::from_millis(1))
             .min_message_latency(Duration::from_millis(1))
@@ -113,38 +124,40 @@ impl Cluster {
         let mut cluster = Cluster {
             sim,
             nodes,
-            unjudged: BTreeSet::new(),
+            unchecked: BTreeSet::new(),
             clients: Vec::new(),
-            published: Arc::default(),
-            limit: options.limit,
-            watchdog: Watchdog::new(options.name, machines, options.real_patience),
-            _listening: trace.listen(),
+            checker: Arc::default(),
+            time_limit: options.time_limit,
+            watchdog: Watchdog::new(options.name, machines, options.step_timeout),
+            _log_guard: trace.capture_logs(),
             trace,
         };
         for node in 0..cluster.nodes.len() {
-            cluster.add_host(node, settings::owned(options.settings), world.clone());
+            cluster.add_host(node, settings::owned(options.settings), make_env.clone());
         }
         cluster
     }
 
-    fn add_host(&mut self, node: usize, mut settings: Vec<(String, String)>, world: Rc<World>) {
+    fn add_host(&mut self, node: usize, mut settings: Vec<(String, String)>, make_env: Rc<EnvFactory>) {
         settings.push(("node.id".to_owned(), (node + 1).to_string()));
         if self.nodes.len() > 1 {
-            // By its name, as others find it.
+            // An empty host makes the broker advertise its host name, which the other hosts can resolve.
             settings.push(("advertised.listeners".to_owned(), format!("PLAINTEXT://:{PORT}")));
         }
         let (node, trace) = (self.nodes[node].clone(), self.trace.clone());
         self.sim.host(node.machine.name().to_owned(), move || {
-            let (node, settings, world, trace) = (node.clone(), settings.clone(), world.clone(), trace.clone());
+            let (node, settings, make_env, trace) = (node.clone(), settings.clone(), make_env.clone(), trace.clone());
             async move {
-                let env = world(&node.machine, &node.disk.lock());
-                let life = live(node.clone(), env, settings, trace);
-                node.machine.task(Kind::Task, Box::pin(life)).await;
+                let env = make_env(&node.machine, &node.disk.lock());
+                let lifecycle = run_broker(node.clone(), env, settings, trace);
+                node.machine.task(TaskKind::Task, Box::pin(lifecycle)).await;
                 std::future::pending().await
             }
         });
     }
 
+    /// Adds a client that runs on its own simulated host, called `name`. The simulation ends when all clients have
+    /// finished.
     pub fn add_client(&mut self, name: String, client: impl Future<Output = ()> + 'static) {
         self.sim.client(name.as_str(), async move {
             client.await;
@@ -153,78 +166,83 @@ impl Cluster {
         self.clients.push(name);
     }
 
-    /// One simulated millisecond, and a look at all that the nodes show then. Whether all clients are done.
+    /// Advances the simulation by one millisecond and checks the metadata of every node. Returns whether all clients
+    /// have finished.
     ///
     /// # Errors
-    /// They will not be: who waits for what.
+    ///
+    /// Returns a liveness (L1) violation if a simulated host fails, a task is in a busy loop, or the time limit is
+    /// exceeded. In the last case, the message lists the waiting tasks.
     pub fn step(&mut self) -> Result<bool, String> {
         let is_over = self.sim.step().map_err(|e| format!("L1: {e}"))?;
         self.watchdog.step();
         self.trace.set_time(self.now_ms());
-        self.look();
-        if let Some((node, runaway)) = self.nodes.iter().find_map(|node| Some((node, node.machine.runaway()?))) {
-            return Err(format!("L1: {}: {runaway}", node.machine.name()));
+        self.check_metadata();
+        if let Some((node, busy_loop)) = self.nodes.iter().find_map(|node| Some((node, node.machine.busy_loop()?))) {
+            return Err(format!("L1: {}: {busy_loop}", node.machine.name()));
         }
-        if !is_over && self.sim.elapsed() > self.limit {
-            return Err(format!("L1: not over after {:?}\n{}", self.limit, self.report()));
+        if !is_over && self.sim.elapsed() > self.time_limit {
+            return Err(format!("L1: simulation did not finish within {:?}\n{}", self.time_limit, self.report()));
         }
         Ok(is_over)
     }
 
-    /// Each node: what runs on it, and what it said last.
+    /// Returns a diagnostic report with the tasks and the most recent trace lines of each node.
     pub fn report(&self) -> String {
-        let of = |node: &Node| {
+        let describe = |node: &Node| {
             let name = node.machine.name();
-            format!("{}\n  said last: {}", node.machine, self.trace.last(LAST_LINES, name).join("\n    "))
+            format!("{}\n  last trace lines: {}", node.machine, self.trace.last(REPORT_LINES, name).join("\n    "))
         };
-        self.nodes.iter().map(of).collect::<Vec<_>>().join("\n")
+        self.nodes.iter().map(describe).collect::<Vec<_>>().join("\n")
     }
 
-    fn look(&self) {
-        for node in self.judged() {
+    fn check_metadata(&self) {
+        for node in self.checked_nodes() {
             let (broker, starts) = {
                 let process = node.process.lock();
                 (process.broker.upgrade(), process.starts)
             };
             if let Some(broker) = broker {
-                let (log, name, mut published) =
-                    (broker.controller().log(), node.machine.name(), self.published.lock());
-                let (leader, mut problems) = (log.leader(), published.read(&**log));
-                problems.extend(published.look(name, starts, &log.image()));
-                if leader.is_here {
-                    problems.extend(published.leads(name, leader.epoch));
+                let (log, name, mut checker) = (broker.controller().log(), node.machine.name(), self.checker.lock());
+                let (leader, mut violations) = (log.leader(), checker.read_log(&**log));
+                violations.extend(checker.observe(name, starts, &log.image()));
+                if leader.is_active_leader {
+                    violations.extend(checker.observe_leader(name, leader.epoch));
                 }
-                problems.into_iter().for_each(|problem| self.trace.violate(problem));
+                violations.into_iter().for_each(|violation| self.trace.report_violation(violation));
             }
         }
     }
 
-    /// All faults are over, and the clients done: nothing that was ever published may be missing.
-    pub fn settle(&self) {
-        for node in self.judged() {
-            let missing = self.published.lock().settled(node.machine.name());
-            missing.into_iter().for_each(|problem| self.trace.violate(problem));
+    /// Reports a violation for each node that has not caught up with its cluster's newest metadata. Call this after all
+    /// faults have ended and all clients have finished.
+    pub fn check_caught_up(&self) {
+        for node in self.checked_nodes() {
+            let missing = self.checker.lock().check_caught_up(node.machine.name());
+            missing.into_iter().for_each(|violation| self.trace.report_violation(violation));
         }
     }
 
-    fn judged(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().enumerate().filter(|(index, _)| !self.unjudged.contains(index)).map(|(_, node)| node)
+    fn checked_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().enumerate().filter(|(index, _)| !self.unchecked.contains(index)).map(|(_, node)| node)
     }
 
+    /// Returns the simulated time since the start of the simulation, in milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.sim.elapsed().as_millis() as u64
     }
 
+    /// Returns the trace, which collects broker logs, client events and violations.
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    /// What the nodes have shown. No node knows.
-    pub fn published(&self) -> &Arc<Mutex<Published>> {
-        &self.published
+    /// Returns the checker that holds the metadata history of all nodes.
+    pub fn checker(&self) -> &Arc<Mutex<MetadataChecker>> {
+        &self.checker
     }
 
-    /// The ways to the controller that the brokers have which serve when it is asked for them.
+    /// Returns a function that lists the controller handles of the brokers that are running when it is called.
     pub fn controllers(&self) -> impl Fn() -> Vec<ControllerHandle> + use<> {
         let nodes = self.nodes.clone();
         move || {
@@ -233,178 +251,191 @@ impl Cluster {
         }
     }
 
+    /// Returns a handle to the broker's current disk.
     pub fn disk(&self, node: usize) -> SimDisk {
         self.nodes[node].disk.lock().clone()
     }
 
-    /// How often the brokers have come to serve.
+    /// Returns the total number of successful broker starts.
     pub fn starts(&self) -> u64 {
         self.nodes.iter().map(|node| node.process.lock().starts).sum()
     }
 
-    /// Whether the broker serves, or why it does not start; `None` while it does neither.
-    pub fn started(&self, node: usize) -> Option<Result<(), String>> {
+    /// Returns `Some(Ok(()))` if the broker is running, `Some(Err(_))` with the reason if it failed to start, and
+    /// `None` if it is down or still starting.
+    pub fn start_result(&self, node: usize) -> Option<Result<(), String>> {
         let process = self.nodes[node].process.lock();
-        match &process.refusal {
-            Some(refusal) => Some(Err(refusal.clone())),
+        match &process.start_error {
+            Some(start_error) => Some(Err(start_error.clone())),
             None => process.broker.upgrade().map(|_| Ok(())),
         }
     }
 
-    /// Ends the broker, with its machine unless only the process is cut: what the disk keeps is what `cut` leaves. Nobody is told: the
-    /// links go first, as when the power does. (Which of the broker's tasks is dropped first, and with it whose connection is reset
-    /// first, is the one thing here that would not replay.)
-    pub fn crash(&mut self, node: usize, cut: Cut) {
+    /// Crashes the broker. `cut` selects a process crash or a power loss, and determines which unflushed writes
+    /// survive.
+    ///
+    /// The broker is isolated first, so its peers see no connection resets. This keeps the run deterministic, because
+    /// the order in which the broker's tasks and connections are dropped is not reproducible.
+    pub fn crash(&mut self, node: usize, cut: CrashMode) {
         self.isolate(node);
         let Node { machine, disk, process, stop, .. } = &self.nodes[node];
         self.sim.crash(machine.name());
         machine.resume();
         stop.send_replace(false);
-        process.lock().ended();
+        process.lock().reset();
         let disk = disk.lock();
-        disk.heal();
+        disk.clear_faults();
         disk.crash(cut);
     }
 
-    /// Starts the broker of a machine that crashed, whom everybody reaches again.
+    /// Restarts a crashed broker and restores its network links.
     pub fn start(&mut self, node: usize) {
         self.rejoin(node);
-        self.restart(node);
+        self.start_isolated(node);
     }
 
-    /// As [`Cluster::start`], and nobody reaches it yet.
-    pub fn restart(&mut self, node: usize) {
+    /// Restarts a crashed broker like [`Cluster::start`], but leaves it isolated.
+    pub fn start_isolated(&mut self, node: usize) {
         self.sim.bounce(name(node));
     }
 
-    /// Asks the broker to stop, as an operator does. [`Cluster::has_stopped`] tells when it has.
+    /// Requests a clean shutdown of the broker. [`Cluster::has_stopped`] reports when it is complete.
     pub fn stop(&mut self, node: usize) {
         self.nodes[node].stop.send_replace(true);
     }
 
+    /// Returns whether the broker has finished shutting down, either on request or after a disk failure.
     pub fn has_stopped(&self, node: usize) -> bool {
         self.nodes[node].process.lock().has_stopped
     }
 
-    /// The broker gets no time until [`Cluster::resume`], and does not notice but by its clocks.
+    /// Suspends all of the broker's tasks until [`Cluster::resume`] is called. Its clocks keep running.
     pub fn pause(&mut self, node: usize) {
         self.nodes[node].machine.pause();
     }
 
+    /// Resumes a broker that was suspended by [`Cluster::pause`].
     pub fn resume(&mut self, node: usize) {
         self.nodes[node].machine.resume();
     }
 
-    /// Gives a crashed machine another disk: an empty one, or a copy from earlier. Alone, it is the end of all that its cluster knew
-    /// since, and no fault of the broker's.
+    /// Replaces the disk of a crashed standalone broker with an empty disk or an older copy. The checker forgets the
+    /// cluster's history, because the resulting data loss is not a broker bug.
     pub fn replace_disk(&mut self, node: usize, disk: SimDisk) {
-        self.published.lock().forget_cluster_of(&name(node));
+        self.checker.lock().forget_cluster_of(&name(node));
         *self.nodes[node].disk.lock() = disk;
     }
 
-    /// The same where others have all that its cluster knew.
+    /// Replaces the disk of a crashed member of a multi-node cluster. The checker keeps the cluster's history, because
+    /// the other nodes still have it.
     pub fn replace_disk_of_member(&mut self, node: usize, disk: SimDisk) {
-        self.published.lock().forget_node(&name(node));
+        self.checker.lock().forget_node(&name(node));
         *self.nodes[node].disk.lock() = disk;
     }
 
+    /// Returns the broker's simulated machine, which controls its clock offset and disk latency.
     pub fn machine(&self, node: usize) -> &Machine {
         &self.nodes[node].machine
     }
 
-    /// Whether the broker is judged by what it shows from now on: not while it has metadata that are not its own.
-    pub fn judge(&mut self, node: usize, is_judged: bool) {
-        if is_judged {
-            self.unjudged.remove(&node)
+    /// Includes the broker in metadata checks or excludes it. A broker must be excluded while it runs with a
+    /// deliberately replaced metadata log.
+    pub fn set_checked(&mut self, node: usize, is_checked: bool) {
+        if is_checked {
+            self.unchecked.remove(&node)
         } else {
-            self.unjudged.insert(node)
+            self.unchecked.insert(node)
         };
     }
 
-    /// Two ends do not hear each other until [`Cluster::mend`].
-    pub fn cut(&self, one: &str, other: &str) {
+    /// Drops all traffic between two hosts until [`Cluster::heal_link`] is called.
+    pub fn partition(&self, one: &str, other: &str) {
         self.sim.partition(one, other);
     }
 
-    /// Nothing arrives that `from` sends to `to`.
-    pub fn cut_one_way(&self, from: &str, to: &str) {
+    /// Drops all traffic from `from` to `to`, without affecting the opposite direction.
+    pub fn partition_one_way(&self, from: &str, to: &str) {
         self.sim.partition_oneway(from, to);
     }
 
-    pub fn mend(&self, one: &str, other: &str) {
+    /// Restores traffic in both directions between two hosts.
+    pub fn heal_link(&self, one: &str, other: &str) {
         self.sim.repair(one, other);
     }
 
-    /// Whatever two ends send each other takes so long from now on.
+    /// Sets the latency of the link between two hosts.
     pub fn set_latency(&self, one: &str, other: &str, latency: Duration) {
         self.sim.set_link_latency(one, other, latency);
     }
 
-    /// Nobody reaches the node any more.
+    /// Partitions the node from all other brokers and clients.
     pub fn isolate(&self, node: usize) {
-        for other in self.others(node) {
-            self.cut(&name(node), &other);
+        for other in self.other_hosts(node) {
+            self.partition(&name(node), &other);
         }
     }
 
-    /// Everybody reaches the node again.
+    /// Restores the node's links to all other brokers and clients.
     pub fn rejoin(&self, node: usize) {
-        for other in self.others(node) {
-            self.mend(&name(node), &other);
+        for other in self.other_hosts(node) {
+            self.heal_link(&name(node), &other);
         }
     }
 
-    /// The names of all ends but this node.
-    fn others(&self, node: usize) -> Vec<String> {
+    /// Returns the names of all hosts except `node`.
+    fn other_hosts(&self, node: usize) -> Vec<String> {
         let nodes = (0..self.nodes.len()).filter(|other| *other != node).map(name);
         nodes.chain(self.clients.iter().cloned()).collect()
     }
 }
 
-/// A broker's process, from its start until it has stopped.
-async fn live(node: Node, env: Env, settings: Vec<(String, String)>, trace: Trace) {
+/// Runs a broker process: starts the broker, waits for a stop request or a disk failure, and shuts it down.
+async fn run_broker(node: Node, env: Env, settings: Vec<(String, String)>, trace: Trace) {
     let name = node.machine.name().to_owned();
-    let (settings, config) = settings::with(&settings);
+    let (settings, config) = settings::resolve(&settings);
     match Broker::start(env, Arc::new(NoLoggers), settings, config).await {
         Ok(broker) => {
-            node.process.lock().started(&broker);
+            node.process.lock().on_start(&broker);
             trace.note(format_args!("{name} ready"));
             let mut stop = node.stop.subscribe();
             tokio::select! {
                 biased;
-                // An error means that the world has ended.
+                // An error means that the sender was dropped because the simulation has ended.
                 _ = stop.wait_for(|stops| *stops) => {}
-                () = broker.disk_failed() => {}
+                () = broker.wait_for_disk_failure() => {}
             }
             broker.shutdown().await;
             node.process.lock().has_stopped = true;
         }
-        // A failing disk may refuse it.
+        // An injected disk fault can legitimately prevent the broker from starting.
         Err(e) => {
-            trace.note(format_args!("{name} did not start: {e}"));
-            node.process.lock().refusal = Some(e.to_string());
+            trace.note(format_args!("{name} failed to start: {e}"));
+            node.process.lock().start_error = Some(e.to_string());
         }
     }
 }
 
 impl Process {
-    fn started(&mut self, broker: &Arc<Broker>) {
+    fn on_start(&mut self, broker: &Arc<Broker>) {
         self.broker = Arc::downgrade(broker);
         self.starts += 1;
     }
 
-    fn ended(&mut self) {
+    fn reset(&mut self) {
         *self = Process { starts: self.starts, ..Process::default() };
     }
 }
 
 impl Node {
-    /// The first one's clocks are right.
+    /// Creates a node. Node 0 has accurate clocks, and every other node has clock offsets derived from its index.
     fn new(index: usize, disk: SimDisk) -> Self {
-        let chance = Random::from_seed(index as u64);
+        let rng = Random::from_seed(index as u64);
         let (wall, monotonic) = match index {
             0 => (0, 0),
-            _ => ((chance.next_u64() % (2 * CLOCKS_MS)) as i64 - CLOCKS_MS as i64, chance.next_u64() % CLOCKS_MS),
+            _ => (
+                (rng.next_u64() % (2 * MAX_CLOCK_SKEW_MS)) as i64 - MAX_CLOCK_SKEW_MS as i64,
+                rng.next_u64() % MAX_CLOCK_SKEW_MS,
+            ),
         };
         Node {
             machine: Machine::new(&name(index), wall, monotonic),

@@ -1,13 +1,13 @@
-//! What goes wrong in a simulated history, and when.
+//! Generates the random fault schedule for simulations of standalone brokers.
 
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Call, Cut, Failure};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
 
-/// How long faults go on, in simulated milliseconds.
-pub const FAULTS_MS: u64 = 12_000;
-/// Of so many seeds, one has brokers started with other metadata.
-const SEEDS_WITH_OTHER_METADATA: u64 = 8;
-/// Clients that may be cut off. Those after the first six are there where there are several brokers.
+/// The duration of the fault phase, in simulated milliseconds.
+pub const FAULT_PHASE_MS: u64 = 12_000;
+/// One in this many seeds restarts crashed brokers with a replaced metadata log.
+const REPLACED_METADATA_PERIOD: u64 = 8;
+/// The clients that network faults can target. The last four exist only in simulations with more than one broker.
 const CLIENTS: [&str; 10] = [
     "producer-1",
     "producer-2",
@@ -20,98 +20,107 @@ const CLIENTS: [&str; 10] = [
     "configurer",
     "watcher",
 ];
-/// The clients of a lone broker.
-const CLIENTS_OF_ONE: usize = 6;
+/// The number of leading entries of `CLIENTS` that exist in a single-broker simulation.
+const SINGLE_BROKER_CLIENTS: usize = 6;
 
-/// Something that goes wrong with one broker, or between it and one of its clients.
+/// A fault that affects one broker, or its link to one of its clients. Durations are in simulated milliseconds.
 #[derive(Clone, Debug)]
 pub enum Fault {
-    /// The machine stops and comes back after a while.
-    Crash { cut: Cut, down_ms: u64 },
-    /// A client and the broker do not hear each other for a while.
-    Partition { client: &'static str, for_ms: u64 },
-    /// As a crash, but first the broker is started with metadata from earlier, cut short or gone, and nobody reaches it. Then the newest
-    /// is put back.
-    OtherMetadata(Metadata),
-    /// The next call of this kind on a data log fails; the broker is restarted a while later.
-    Disk { call: Call, failure: Failure },
-    /// The broker is stopped cleanly and started again.
+    /// The broker crashes and restarts after `down_ms`.
+    Crash { cut: CrashMode, down_ms: u64 },
+    /// A client is partitioned from the broker for `duration_ms`.
+    Partition { client: &'static str, duration_ms: u64 },
+    /// The broker crashes and restarts in isolation with an outdated, truncated or missing metadata log. The real log
+    /// is then restored.
+    ReplaceMetadata(MetadataFault),
+    /// One of the next four calls of this type on a `.log` file fails. The broker is restarted by a later fault or at
+    /// the end of the fault phase.
+    Disk { call: DiskCall, failure: Failure },
+    /// The broker shuts down cleanly and restarts after `down_ms`.
     Stop { down_ms: u64 },
-    /// The broker gets no time for a while.
-    Pause { for_ms: u64 },
-    /// Of a client and the broker, only one hears the other.
-    OneWay { client: &'static str, is_heard: bool, for_ms: u64 },
-    /// What a client and the broker send each other takes long from now on.
+    /// The broker's tasks are suspended for `duration_ms`.
+    Pause { duration_ms: u64 },
+    /// Traffic between a client and the broker is dropped in one direction: responses if `drops_responses` is set,
+    /// otherwise requests.
+    OneWay { client: &'static str, drops_responses: bool, duration_ms: u64 },
+    /// The link between a client and the broker has a latency of `latency_ms` until the fault phase ends.
     Slow { client: &'static str, latency_ms: u64 },
-    /// The machine stops and comes back with another disk.
-    OtherDisk { is_empty: bool, down_ms: u64 },
+    /// The broker crashes and restarts with an empty disk or an earlier copy of its disk.
+    ReplaceDisk { is_empty: bool, down_ms: u64 },
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Metadata {
-    Earlier,
-    CutShort,
-    Gone,
+pub enum MetadataFault {
+    Outdated,
+    Truncated,
+    Missing,
 }
 
-/// When what happens to which of so many brokers, in order.
-pub fn plan(seed: u64, brokers: usize, random: &Random) -> Vec<(u64, usize, Fault)> {
-    let mut faults = usual_faults(brokers, random);
-    if seed % SEEDS_WITH_OTHER_METADATA == SEEDS_WITH_OTHER_METADATA - 1 {
+/// Returns the fault schedule as (time in milliseconds, broker index, fault), in time order.
+pub fn schedule(seed: u64, brokers: usize, random: &Random) -> Vec<(u64, usize, Fault)> {
+    let mut faults = base_schedule(brokers, random);
+    if seed % REPLACED_METADATA_PERIOD == REPLACED_METADATA_PERIOD - 1 {
         for (at, _, fault) in &mut faults {
             if let Fault::Crash { down_ms, .. } = fault {
-                let kinds = [Metadata::Earlier, Metadata::CutShort, Metadata::Gone];
-                *fault = Fault::OtherMetadata(kinds[((*at + *down_ms) % 3) as usize]);
+                let kinds = [MetadataFault::Outdated, MetadataFault::Truncated, MetadataFault::Missing];
+                *fault = Fault::ReplaceMetadata(kinds[((*at + *down_ms) % 3) as usize]);
             }
         }
     }
     faults
 }
 
-fn usual_faults(brokers: usize, random: &Random) -> Vec<(u64, usize, Fault)> {
+fn base_schedule(brokers: usize, random: &Random) -> Vec<(u64, usize, Fault)> {
     let mut faults = Vec::new();
     let mut at = 500;
-    // Some seeds are calm and deep, others violent.
-    let pace = 300 + random.next_u64() % 4_000;
+    // The interval between faults varies by seed, so that some runs make long progress between faults and other runs
+    // have frequent faults.
+    let max_interval_ms = 300 + random.next_u64() % 4_000;
     loop {
-        at += random.next_u64() % pace / brokers as u64 + 100;
-        if at >= FAULTS_MS {
+        at += random.next_u64() % max_interval_ms / brokers as u64 + 100;
+        if at >= FAULT_PHASE_MS {
             return faults;
         }
         if brokers == 1 {
-            faults.push((at, 0, fault(random, CLIENTS_OF_ONE)));
+            faults.push((at, 0, basic_fault(random, SINGLE_BROKER_CLIENTS)));
         } else {
             let node = (random.next_u64() % brokers as u64) as usize;
-            let is_of_any = random.next_u64().is_multiple_of(2);
-            faults.push((at, node, if is_of_any { fault(random, CLIENTS.len()) } else { fault_of_one(random) }));
+            let is_basic = random.next_u64().is_multiple_of(2);
+            faults.push((
+                at,
+                node,
+                if is_basic { basic_fault(random, CLIENTS.len()) } else { multi_broker_fault(random) },
+            ));
         }
     }
 }
 
-/// Faults of any broker. Seeds that found something rest on how these are drawn for a lone one.
-fn fault(random: &Random, clients: usize) -> Fault {
+/// Returns a random crash, network partition or disk fault. Regression seeds depend on the exact sequence of RNG calls
+/// in a single-broker run, so do not change it.
+fn basic_fault(random: &Random, clients: usize) -> Fault {
     let pick = |n: u64| random.next_u64() % n;
     match pick(10) {
         0..=4 => {
-            let cuts = [Cut::Process, Cut::Mixed].into_iter().chain(Cut::POWER).collect::<Vec<_>>();
+            let cuts =
+                [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).collect::<Vec<_>>();
             Fault::Crash { cut: cuts[pick(cuts.len() as u64) as usize], down_ms: pick(1_500) }
         }
-        5..=7 => Fault::Partition { client: CLIENTS[pick(clients as u64) as usize], for_ms: 100 + pick(3_000) },
-        8 => Fault::Disk { call: Call::SyncData, failure: Failure::Eio },
-        _ => Fault::Disk { call: Call::Write, failure: if pick(2) == 0 { Failure::Eio } else { Failure::NoSpace } },
+        5..=7 => Fault::Partition { client: CLIENTS[pick(clients as u64) as usize], duration_ms: 100 + pick(3_000) },
+        8 => Fault::Disk { call: DiskCall::SyncData, failure: Failure::Eio },
+        _ => Fault::Disk { call: DiskCall::Write, failure: if pick(2) == 0 { Failure::Eio } else { Failure::NoSpace } },
     }
 }
 
-/// Faults of one broker among several.
-fn fault_of_one(random: &Random) -> Fault {
+/// Returns a random fault of a type that is only used in simulations with more than one broker.
+fn multi_broker_fault(random: &Random) -> Fault {
     let pick = |n: u64| random.next_u64() % n;
     let client = CLIENTS[pick(CLIENTS.len() as u64) as usize];
     match pick(12) {
         0..=2 => Fault::Stop { down_ms: pick(1_000) },
-        3..=5 => Fault::Pause { for_ms: 100 + pick(4_000) },
-        6..=8 => Fault::OneWay { client, is_heard: pick(2) == 0, for_ms: 100 + pick(3_000) },
+        3..=5 => Fault::Pause { duration_ms: 100 + pick(4_000) },
+        6..=8 => Fault::OneWay { client, drops_responses: pick(2) == 0, duration_ms: 100 + pick(3_000) },
         9..=10 => Fault::Slow { client, latency_ms: 20 + pick(300) },
-        // Its clients are done with it: not too often.
-        _ => Fault::OtherDisk { is_empty: pick(2) == 0, down_ms: pick(1_000) },
+        // Disk replacement is rare because it permanently stops the broker's clients.
+        _ => Fault::ReplaceDisk { is_empty: pick(2) == 0, down_ms: pick(1_000) },
     }
 }

@@ -1,4 +1,4 @@
-//! Directories put aside and put back, as backups are.
+//! Helpers that back up and restore a directory on a simulated disk.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,29 +6,33 @@ use std::path::Path;
 use chronik_env::fs::{Disk, OpenMode, read_file};
 use chronik_env::sim_disk::SimDisk;
 
-/// The files of a directory by name. It has no directories of its own.
+/// The contents of a flat directory, keyed by file name.
 pub type Files = BTreeMap<String, Vec<u8>>;
 
-/// What a directory holds; nothing where there is none.
+/// Returns all files in `dir`, or an empty map if the directory does not exist.
 ///
 /// # Panics
-/// The disk fails.
+///
+/// Panics if a disk operation fails.
 pub fn read_files(disk: &SimDisk, dir: &str) -> Files {
     let dir = Path::new(dir);
-    if !disk.exists(dir).expect("a healthy disk") {
+    if !disk.exists(dir).expect("the disk should be healthy") {
         return Files::new();
     }
     let read = |name: String| {
-        let contents = read_file(disk, &dir.join(&name), u64::MAX).expect("a healthy disk").expect("it was listed");
+        let contents = read_file(disk, &dir.join(&name), u64::MAX)
+            .expect("the disk should be healthy")
+            .expect("a listed file should exist");
         (name, contents)
     };
-    disk.names(dir).expect("a healthy disk").into_iter().map(read).collect()
+    disk.names(dir).expect("the disk should be healthy").into_iter().map(read).collect()
 }
 
-/// Puts files in the place of a directory, durably; no files, no directory.
+/// Replaces the contents of `dir` with `files` and flushes the result. If `files` is empty, removes the directory.
 ///
 /// # Panics
-/// The disk fails.
+///
+/// Panics if a disk operation fails.
 pub fn write_files(disk: &SimDisk, dir: &str, files: &Files) {
     let dir = Path::new(dir);
     let write = || {
@@ -46,5 +50,5 @@ pub fn write_files(disk: &SimDisk, dir: &str, files: &Files) {
         }
         disk.sync_dir(dir.parent().unwrap_or(Path::new("/")))
     };
-    write().expect("a healthy disk");
+    write().expect("the disk should be healthy");
 }

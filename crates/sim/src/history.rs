@@ -1,39 +1,39 @@
-//! What the clients of one cluster have done and were told.
+//! The operations and results that the clients of one cluster have recorded.
 
 use std::collections::BTreeMap;
 
 use crate::checks::groups::GroupHistory;
-use crate::checks::records::Records;
+use crate::checks::records::RecordChecker;
 use crate::checks::register::Register;
-use crate::world::elapsed_ms;
+use crate::sim_env::elapsed_ms;
 
 #[derive(Default)]
 pub struct History {
-    pub records: Records,
+    pub records: RecordChecker,
     pub group: GroupHistory,
-    /// Of a config of each of some topics: its value, which somebody raises.
+    /// The register that tracks `retention.ms` for each topic of the config workload.
     pub configs: BTreeMap<String, Register>,
     pub topics_created: Vec<String>,
     pub acked_batches: u64,
     pub failed_calls: u64,
-    /// By client: what it asks, and since when.
-    asking: BTreeMap<String, (&'static str, u64)>,
+    /// The in-flight request of each client: its type name and the simulated time in milliseconds at which it was sent.
+    in_flight: BTreeMap<String, (&'static str, u64)>,
 }
 
 impl History {
-    pub fn asks(&mut self, client: &str, question: &'static str) {
-        self.asking.insert(client.to_owned(), (question, elapsed_ms()));
+    pub fn begin_request(&mut self, client: &str, request_name: &'static str) {
+        self.in_flight.insert(client.to_owned(), (request_name, elapsed_ms()));
     }
 
-    pub fn was_answered(&mut self, client: &str) {
-        self.asking.remove(client);
+    pub fn end_request(&mut self, client: &str) {
+        self.in_flight.remove(client);
     }
 
-    /// Who waits for what.
-    pub fn asking(&self) -> impl Iterator<Item = String> {
-        let text = |(client, (question, since)): (&String, &(&str, u64))| {
-            format!("{client}: waits since {since} ms for the answer to its {question}")
+    /// Returns a description of each in-flight request, for stall reports.
+    pub fn describe_in_flight(&self) -> impl Iterator<Item = String> {
+        let text = |(client, (request_name, since)): (&String, &(&str, u64))| {
+            format!("{client}: waiting for a response to the {request_name} sent at {since} ms")
         };
-        self.asking.iter().map(text)
+        self.in_flight.iter().map(text)
     }
 }

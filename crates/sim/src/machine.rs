@@ -1,7 +1,8 @@
-//! A simulated machine beside its disk and its links: a name, clocks of its own, and tasks that get their turns unless it is paused.
+//! A simulated machine: a host name, clock offsets, and a set of tasks that can be paused.
 //!
-//! It knows at any time whose turn it is and who waits, so that whatever does not go on can be named. And it says in which order tasks go
-//! on that were woken together: for some of what they wait for, as a `watch` channel, that is left to chance.
+//! The machine tracks which task is running and which are waiting, so that a stalled simulation can be diagnosed. It
+//! also determines the order of tasks that are woken during the same poll, because some primitives, such as Tokio's
+//! `watch` channel, wake their waiters in a nondeterministic order.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::RefCell;
@@ -14,30 +15,30 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use chronik_env::net::BoxFuture;
-use chronik_protocol::dice::Dice;
+use chronik_protocol::rng::Rng;
 use parking_lot::Mutex;
 
-use crate::world::elapsed_ms;
+use crate::sim_env::elapsed_ms;
 
-/// Turns that the tasks of a machine may take within one simulated millisecond. Who takes more goes round in a circle: time stands
-/// still meanwhile, and all others with it.
-const MOST_TURNS: u64 = 1_000_000;
-/// Tasks that a report names one by one.
-const MOST_NAMED: usize = 20;
+/// The maximum number of task polls per machine within one simulated millisecond. More polls indicate a busy loop,
+/// which would prevent simulated time from advancing.
+const MAX_POLLS_PER_MS: u64 = 1_000_000;
+/// The maximum number of waiting tasks listed in a report.
+const MAX_REPORTED_TASKS: usize = 20;
 
 thread_local! {
     static RUNNING: RefCell<Option<Machine>> = const { RefCell::new(None) };
 }
 
-/// Clones are the same machine.
+/// A handle to a simulated machine. Clones share the same state.
 #[derive(Clone)]
 pub struct Machine(Arc<Inner>);
 
 struct Inner {
     name: String,
-    /// How far its wall clock is ahead, in milliseconds.
+    /// The offset of the wall clock from true time, in milliseconds. Positive values are ahead.
     wall_offset_ms: i64,
-    /// What its monotonic clock showed when the simulation began.
+    /// The reading of the monotonic clock at the start of the simulation, in milliseconds.
     monotonic_offset_ms: u64,
     state: Mutex<State>,
 }
@@ -45,47 +46,47 @@ struct Inner {
 #[derive(Default)]
 struct State {
     is_paused: bool,
-    /// Tasks whose turn came while the machine was paused.
-    held_up: Vec<Waker>,
+    /// The wakers of tasks that were polled while the machine was paused.
+    suspended: Vec<Waker>,
     tasks: BTreeMap<u64, Task>,
     last_task: u64,
-    /// Whose turn it is.
+    /// The ID of the task that is being polled.
     running: Option<u64>,
-    /// Tasks that were woken since that turn began. Theirs come after it.
+    /// The tasks woken during the current poll. Their wakeups are deferred until the poll ends.
     woken: BTreeMap<u64, Waker>,
-    /// What decides which of them is first.
-    chance: u64,
-    /// The simulated millisecond in which turns are counted, and their number.
-    turns: (u64, u64),
-    runaway: Option<String>,
-    /// By how much its wall clock has jumped, in milliseconds.
-    jumped_ms: i64,
-    /// How much longer than usual its disk takes for everything.
+    /// The state of the RNG that shuffles the deferred wakeups.
+    rng_state: u64,
+    /// The current simulated millisecond and the number of polls within it.
+    polls: (u64, u64),
+    busy_loop: Option<String>,
+    /// The injected wall clock jump, in milliseconds.
+    jump_ms: i64,
+    /// The extra latency added to every blocking job, to simulate a slow disk.
     disk_delay: Duration,
 }
 
-/// What a task is there for.
+/// The type of a task: an async task or a blocking job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum TaskKind {
     Task,
-    /// Work that may block a thread.
+    /// Work that runs on the blocking thread pool in a real broker.
     Job,
 }
 
 struct Task {
-    kind: Kind,
-    began_ms: u64,
+    kind: TaskKind,
+    started_ms: u64,
     spawned_by: Backtrace,
 }
 
 impl Machine {
-    /// With clocks that are ahead by so many milliseconds.
+    /// Creates a machine whose wall clock and monotonic clock are ahead by the given offsets, in milliseconds.
     pub fn new(name: &str, wall_offset_ms: i64, monotonic_offset_ms: u64) -> Self {
         let state = Mutex::default();
         Machine(Arc::new(Inner { name: name.to_owned(), wall_offset_ms, monotonic_offset_ms, state }))
     }
 
-    /// The machine whose turn it is on this thread.
+    /// Returns the machine whose task is being polled on this thread, if any.
     pub fn running() -> Option<Machine> {
         RUNNING.with_borrow(Clone::clone)
     }
@@ -95,12 +96,12 @@ impl Machine {
     }
 
     pub fn wall_offset_ms(&self) -> i64 {
-        self.0.wall_offset_ms + self.0.state.lock().jumped_ms
+        self.0.wall_offset_ms + self.0.state.lock().jump_ms
     }
 
-    /// Sets its wall clock so many milliseconds off what it would show.
-    pub fn set_clock_jump(&self, jumped_ms: i64) {
-        self.0.state.lock().jumped_ms = jumped_ms;
+    /// Shifts the wall clock by `jump_ms` milliseconds, replacing any previous jump. Zero restores the original time.
+    pub fn set_clock_jump(&self, jump_ms: i64) {
+        self.0.state.lock().jump_ms = jump_ms;
     }
 
     pub fn disk_delay(&self) -> Duration {
@@ -115,76 +116,79 @@ impl Machine {
         self.0.monotonic_offset_ms
     }
 
-    /// Nothing runs on the machine until [`Machine::resume`]; time goes on, and what others send arrives.
+    /// Suspends all tasks until [`Machine::resume`] is called. Time keeps advancing and network traffic still arrives.
     pub fn pause(&self) {
         self.0.state.lock().is_paused = true;
     }
 
     pub fn resume(&self) {
-        let held_up = {
+        let suspended = {
             let mut state = self.0.state.lock();
             state.is_paused = false;
-            std::mem::take(&mut state.held_up)
+            std::mem::take(&mut state.suspended)
         };
-        held_up.into_iter().for_each(Waker::wake);
+        suspended.into_iter().for_each(Waker::wake);
     }
 
-    /// The task that took more turns than any may while time stood still.
-    pub fn runaway(&self) -> Option<String> {
-        self.0.state.lock().runaway.clone()
+    /// Returns a description of the task that exceeded the poll limit within one simulated millisecond, if any.
+    pub fn busy_loop(&self) -> Option<String> {
+        self.0.state.lock().busy_loop.clone()
     }
 
-    /// A future that runs when the machine does.
-    pub fn task<T>(&self, kind: Kind, future: BoxFuture<'static, T>) -> OnMachine<T> {
+    /// Wraps `future` so that it is tracked by this machine and only runs while the machine is not paused.
+    pub fn task<T>(&self, kind: TaskKind, future: BoxFuture<'static, T>) -> MachineTask<T> {
         let mut state = self.0.state.lock();
         state.last_task += 1;
         let id = state.last_task;
-        // Free of cost unless RUST_BACKTRACE asks for it.
-        let task = Task { kind, began_ms: elapsed_ms(), spawned_by: Backtrace::capture() };
+        // Capturing a backtrace is free unless `RUST_BACKTRACE` is set.
+        let task = Task { kind, started_ms: elapsed_ms(), spawned_by: Backtrace::capture() };
         state.tasks.insert(id, task);
-        let alarm = Arc::new(Alarm { machine: self.clone(), id, waker: Mutex::new(Waker::noop().clone()) });
-        OnMachine { alarm, future }
+        let task_waker = Arc::new(TaskWaker { machine: self.clone(), id, waker: Mutex::new(Waker::noop().clone()) });
+        MachineTask { task_waker, future }
     }
 
-    /// Whether this task may go on now; its waker is kept if not.
-    fn begin_turn(&self, id: u64, waker: &Waker) -> bool {
+    /// Returns whether the task may be polled now. If the machine is paused, saves the waker so that `resume` can wake
+    /// the task.
+    fn begin_poll(&self, id: u64, waker: &Waker) -> bool {
         let mut state = self.0.state.lock();
         if state.is_paused {
-            state.held_up.push(waker.clone());
+            state.suspended.push(waker.clone());
             return false;
         }
         let now_ms = elapsed_ms();
-        let turns = if state.turns.0 == now_ms { state.turns.1 + 1 } else { 1 };
-        state.turns = (now_ms, turns);
-        if turns > MOST_TURNS {
+        let polls = if state.polls.0 == now_ms { state.polls.1 + 1 } else { 1 };
+        state.polls = (now_ms, polls);
+        if polls > MAX_POLLS_PER_MS {
             let task = state.tasks.get(&id).map(|task| describe(id, task)).unwrap_or_default();
-            state.runaway.get_or_insert(format!("{task} took {turns} turns while time stood still"));
+            state.busy_loop.get_or_insert(format!(
+                "{task} is in a busy loop: the machine reached {polls} polls without simulated time advancing"
+            ));
             return false;
         }
         state.running = Some(id);
         true
     }
 
-    fn end_turn(&self) {
+    fn end_poll(&self) {
         let mut state = self.0.state.lock();
         state.running = None;
         let mut woken: Vec<_> = std::mem::take(&mut state.woken).into_values().collect();
-        let mut dice = Dice(state.chance);
-        let order: Vec<_> = (0..woken.len()).rev().map(|left| dice.below(left as u64 + 1) as usize).collect();
-        state.chance = dice.0;
+        let mut rng = Rng(state.rng_state);
+        let order: Vec<_> = (0..woken.len()).rev().map(|left| rng.below(left as u64 + 1) as usize).collect();
+        state.rng_state = rng.0;
         drop(state);
         order.into_iter().for_each(|next| woken.swap_remove(next).wake());
     }
 }
 
-/// What wakes a task of a machine.
-struct Alarm {
+/// A task's waker. It defers the wakeup while a task of the same machine is being polled.
+struct TaskWaker {
     machine: Machine,
     id: u64,
     waker: Mutex<Waker>,
 }
 
-impl Wake for Alarm {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         let waker = self.waker.lock().clone();
         let mut state = self.machine.0.state.lock();
@@ -197,80 +201,81 @@ impl Wake for Alarm {
     }
 }
 
-/// Who runs, and who waits: for tests that hang.
+/// Lists the running and waiting tasks, for diagnosing tests that hang.
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.0.state.lock();
-        let jobs = state.tasks.values().filter(|task| task.kind == Kind::Job).count();
+        let jobs = state.tasks.values().filter(|task| task.kind == TaskKind::Job).count();
         let paused = if state.is_paused { "paused, " } else { "" };
         write!(f, "{}: {paused}{} tasks and {jobs} jobs", self.0.name, state.tasks.len() - jobs)?;
         if let Some((id, task)) = state.running.and_then(|id| state.tasks.get_key_value(&id)) {
-            write!(f, "\n  runs, and does not end its turn: {}", describe(*id, task))?;
+            write!(f, "\n  running and has not yielded: {}", describe(*id, task))?;
         }
-        for (id, task) in state.tasks.iter().filter(|(id, _)| state.running != Some(**id)).take(MOST_NAMED) {
-            write!(f, "\n  waits: {}", describe(*id, task))?;
+        for (id, task) in state.tasks.iter().filter(|(id, _)| state.running != Some(**id)).take(MAX_REPORTED_TASKS) {
+            write!(f, "\n  waiting: {}", describe(*id, task))?;
         }
         Ok(())
     }
 }
 
 fn describe(id: u64, task: &Task) -> String {
-    let kind = if task.kind == Kind::Job { "job" } else { "task" };
-    let by = match task.spawned_by.status() {
-        BacktraceStatus::Captured => spawner(&task.spawned_by.to_string()).to_owned(),
-        _ => "RUST_BACKTRACE=1 tells by whom".to_owned(),
+    let kind = if task.kind == TaskKind::Job { "job" } else { "task" };
+    let location = match task.spawned_by.status() {
+        BacktraceStatus::Captured => spawn_location(&task.spawned_by.to_string()).to_owned(),
+        _ => "set RUST_BACKTRACE=1 to see where it was spawned".to_owned(),
     };
-    format!("{kind} {id}, begun at {} ms ({by})", task.began_ms)
+    format!("{kind} {id}, started at {} ms ({location})", task.started_ms)
 }
 
-/// The innermost place of a backtrace that is neither in a door to the world nor in the world itself.
-fn spawner(backtrace: &str) -> &str {
-    let mut places = backtrace.lines().filter_map(|line| line.trim().strip_prefix("at "));
-    let is_theirs =
-        |place: &&str| place.contains("/crates/") && !place.contains("/crates/env/") && !place.contains("/crates/sim/");
-    places.find(is_theirs).unwrap_or("the simulation")
+/// Returns the innermost source location in `backtrace` that is in a workspace crate other than `env` and `sim`.
+fn spawn_location(backtrace: &str) -> &str {
+    let mut locations = backtrace.lines().filter_map(|line| line.trim().strip_prefix("at "));
+    let is_broker_code = |location: &&str| {
+        location.contains("/crates/") && !location.contains("/crates/env/") && !location.contains("/crates/sim/")
+    };
+    locations.find(is_broker_code).unwrap_or("the simulation")
 }
 
-/// A future of a machine.
-pub struct OnMachine<T> {
-    alarm: Arc<Alarm>,
+/// A future that is scheduled by a simulated machine.
+pub struct MachineTask<T> {
+    task_waker: Arc<TaskWaker>,
     future: BoxFuture<'static, T>,
 }
 
-impl<T> Future for OnMachine<T> {
+impl<T> Future for MachineTask<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let alarm = self.alarm.clone();
-        if !alarm.machine.begin_turn(alarm.id, cx.waker()) {
+        let task_waker = self.task_waker.clone();
+        if !task_waker.machine.begin_poll(task_waker.id, cx.waker()) {
             return Poll::Pending;
         }
-        let _turn = Turn::of(&alarm.machine);
-        alarm.waker.lock().clone_from(cx.waker());
-        self.future.as_mut().poll(&mut Context::from_waker(&Waker::from(alarm.clone())))
+        let _guard = PollGuard::new(&task_waker.machine);
+        task_waker.waker.lock().clone_from(cx.waker());
+        self.future.as_mut().poll(&mut Context::from_waker(&Waker::from(task_waker.clone())))
     }
 }
 
-impl<T> Drop for OnMachine<T> {
+impl<T> Drop for MachineTask<T> {
     fn drop(&mut self) {
-        self.alarm.machine.0.state.lock().tasks.remove(&self.alarm.id);
+        self.task_waker.machine.0.state.lock().tasks.remove(&self.task_waker.id);
     }
 }
 
-/// Ends with the poll, even if that panics.
-struct Turn(Machine);
+/// A guard that marks a machine as running for the duration of one poll, and clears the mark even if the poll panics.
+struct PollGuard(Machine);
 
-impl Turn {
-    fn of(machine: &Machine) -> Self {
+impl PollGuard {
+    fn new(machine: &Machine) -> Self {
         RUNNING.set(Some(machine.clone()));
-        Turn(machine.clone())
+        PollGuard(machine.clone())
     }
 }
 
-impl Drop for Turn {
+impl Drop for PollGuard {
     fn drop(&mut self) {
         RUNNING.set(None);
-        self.0.end_turn();
+        self.0.end_poll();
     }
 }
 
@@ -282,47 +287,47 @@ mod tests {
 
     use super::*;
 
-    /// A task that counts its turns, and how often it has had one.
-    fn counting(machine: &Machine) -> (OnMachine<()>, Arc<AtomicU64>) {
-        let turns = Arc::new(AtomicU64::new(0));
-        let counted = turns.clone();
+    /// Returns a task that never completes, and a counter of how often it has been polled.
+    fn counting_task(machine: &Machine) -> (MachineTask<()>, Arc<AtomicU64>) {
+        let polls = Arc::new(AtomicU64::new(0));
+        let counted = polls.clone();
         let count = std::future::poll_fn(move |_| {
             counted.fetch_add(1, Ordering::Relaxed);
             Poll::Pending
         });
-        (machine.task(Kind::Task, Box::pin(count)), turns)
+        (machine.task(TaskKind::Task, Box::pin(count)), polls)
     }
 
     #[test]
-    fn nothing_runs_on_a_paused_machine() {
+    fn paused_machine_does_not_poll_tasks() {
         let machine = Machine::new("m", 0, 0);
-        let (task, turns) = counting(&machine);
+        let (task, polls) = counting_task(&machine);
         let (mut task, mut cx) = (pin!(task), Context::from_waker(Waker::noop()));
         machine.pause();
         assert!(task.as_mut().poll(&mut cx).is_pending());
-        assert_eq!(turns.load(Ordering::Relaxed), 0);
+        assert_eq!(polls.load(Ordering::Relaxed), 0);
         machine.resume();
         assert!(task.as_mut().poll(&mut cx).is_pending());
-        assert_eq!(turns.load(Ordering::Relaxed), 1);
+        assert_eq!(polls.load(Ordering::Relaxed), 1);
     }
 
     #[test]
-    fn who_goes_round_in_a_circle_is_stopped_and_named() {
+    fn busy_loop_is_stopped_and_reported() {
         let machine = Machine::new("m", 0, 0);
-        let (task, turns) = counting(&machine);
+        let (task, polls) = counting_task(&machine);
         let (mut task, mut cx) = (pin!(task), Context::from_waker(Waker::noop()));
-        for _ in 0..MOST_TURNS + 5 {
+        for _ in 0..MAX_POLLS_PER_MS + 5 {
             assert!(task.as_mut().poll(&mut cx).is_pending());
         }
-        assert_eq!(turns.load(Ordering::Relaxed), MOST_TURNS);
-        assert!(machine.runaway().expect("it ran away").starts_with("task 1, "));
+        assert_eq!(polls.load(Ordering::Relaxed), MAX_POLLS_PER_MS);
+        assert!(machine.busy_loop().expect("the busy loop should be detected").starts_with("task 1, "));
     }
 
     #[test]
-    fn a_task_is_known_by_who_spawned_it() {
+    fn spawn_location_skips_env_and_sim_frames() {
         let backtrace = "   0: task\n             at ./src/machine.rs:1:2\n   1: spawn\n             at /home/crates/env/src/task.rs:3:4\n   \
                          2: accept\n             at /home/crates/broker/src/network/listener.rs:5:6\n";
-        assert_eq!(spawner(backtrace), "/home/crates/broker/src/network/listener.rs:5:6");
-        assert_eq!(spawner(""), "the simulation");
+        assert_eq!(spawn_location(backtrace), "/home/crates/broker/src/network/listener.rs:5:6");
+        assert_eq!(spawn_location(""), "the simulation");
     }
 }

@@ -1,4 +1,4 @@
-//! Scripts: what one client does to some brokers and to the world around them, step by step.
+//! Runs scripted tests, in which a single client sends requests to the brokers and injects faults step by step.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,98 +15,110 @@ use chronik_env::sim_disk::SimDisk;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{self, Cluster, Options, PORT, World};
-use crate::world::{self, SimNet};
+use crate::cluster::{self, Cluster, EnvFactory, Options, PORT};
+use crate::sim_env::{self, SimNet};
 
-/// A script's name on the network.
+/// The host name and client ID of the script.
 pub const SCRIPT: &str = "script";
 /// How long a script waits for a broker to listen or to stop, in simulated time.
-const PATIENCE: Duration = Duration::from_secs(30);
-const RETRY_AFTER: Duration = Duration::from_millis(10);
+const BROKER_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
-type Change = Box<dyn FnOnce(&mut Cluster)>;
+type ClusterAction = Box<dyn FnOnce(&mut Cluster)>;
 
-/// The brokers as a script sees them. They are counted from 0.
+/// A script's handle to the simulated brokers, which are identified by a zero-based index.
 #[derive(Clone, Default)]
 pub struct Brokers {
-    changes: Rc<RefCell<VecDeque<Change>>>,
+    actions: Rc<RefCell<VecDeque<ClusterAction>>>,
 }
 
 impl Brokers {
-    /// Does something to the world from outside, between two steps.
+    /// Runs `action` on the [`Cluster`] between two simulation steps and returns its result.
     ///
     /// # Panics
-    /// The world has ended.
-    pub async fn change<T: 'static>(&self, change: impl FnOnce(&mut Cluster) -> T + 'static) -> T {
+    ///
+    /// Panics if the simulation has ended.
+    pub async fn with_cluster<T: 'static>(&self, action: impl FnOnce(&mut Cluster) -> T + 'static) -> T {
         let (done, result) = oneshot::channel();
-        let change = |cluster: &mut Cluster| {
-            // A script that no longer waits has the change all the same.
-            let _ = done.send(change(cluster));
+        let action = |cluster: &mut Cluster| {
+            // The action is applied even if the script has stopped waiting for its result.
+            let _ = done.send(action(cluster));
         };
-        self.changes.borrow_mut().push_back(Box::new(change));
-        result.await.expect("the world goes on")
+        self.actions.borrow_mut().push_back(Box::new(action));
+        result.await.expect("the simulation should still be running")
     }
 
-    /// Waits until a broker serves.
+    /// Waits until a broker has started.
     ///
     /// # Errors
-    /// Why it does not start.
-    pub async fn started(&self, node: usize) -> Result<(), String> {
+    ///
+    /// Returns the startup error if the broker fails to start.
+    pub async fn wait_for_start(&self, node: usize) -> Result<(), String> {
         loop {
-            if let Some(started) = self.change(move |cluster| cluster.started(node)).await {
+            if let Some(started) = self.with_cluster(move |cluster| cluster.start_result(node)).await {
                 return started;
             }
         }
     }
 
-    /// A new connection to a broker, as soon as it listens.
+    /// Opens a Kafka connection to a broker, waiting until it is listening.
     ///
     /// # Panics
-    /// It does not listen within half a simulated minute.
+    ///
+    /// Panics if the broker is not listening within 30 simulated seconds.
     pub async fn connect(&self, node: usize) -> Connection {
-        listening(node, PORT, |address| Connection::connect(&SimNet, address, SCRIPT)).await
+        connect_with_retry(node, PORT, |address| Connection::connect(&SimNet, address, SCRIPT)).await
     }
 
-    /// As [`Brokers::connect`], to any port and for a script that sends what no client would.
+    /// Opens a raw stream to any port of a broker, for scripts that send HTTP or malformed requests.
     ///
     /// # Panics
-    /// Nobody listens there within half a simulated minute.
+    ///
+    /// Panics if the port is not listening within 30 simulated seconds.
     pub async fn dial(&self, node: usize, port: u16) -> Box<dyn Stream> {
-        listening(node, port, |address| SimNet.connect(address)).await
+        connect_with_retry(node, port, |address| SimNet.connect(address)).await
     }
 
-    /// Stops a broker cleanly, and waits until it has stopped.
+    /// Shuts a broker down cleanly and waits for the shutdown to complete.
     ///
     /// # Panics
-    /// It does not stop within half a simulated minute.
+    ///
+    /// Panics if the broker does not stop within 30 simulated seconds.
     pub async fn stop(&self, node: usize) {
-        self.change(move |cluster| cluster.stop(node)).await;
-        let stopped = async { while !self.change(move |cluster| cluster.has_stopped(node)).await {} };
-        timeout(PATIENCE, stopped).await.unwrap_or_else(|_| panic!("{} does not stop", cluster::name(node)));
+        self.with_cluster(move |cluster| cluster.stop(node)).await;
+        let stopped = async { while !self.with_cluster(move |cluster| cluster.has_stopped(node)).await {} };
+        timeout(BROKER_WAIT_TIMEOUT, stopped)
+            .await
+            .unwrap_or_else(|_| panic!("timed out waiting for {} to stop", cluster::name(node)));
     }
 }
 
-async fn listening<T, F: Future<Output = io::Result<T>>>(
+async fn connect_with_retry<T, F: Future<Output = io::Result<T>>>(
     node: usize,
     port: u16,
     connect: impl Fn(SocketAddr) -> F,
 ) -> T {
     let name = cluster::name(node);
-    let tries = async {
+    let attempts = async {
         loop {
             if let Ok(connected) = connect(SocketAddr::new(turmoil::lookup(name.as_str()), port)).await {
                 return connected;
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
         }
     };
-    timeout(PATIENCE, tries).await.unwrap_or_else(|_| panic!("{name} does not listen"))
+    timeout(BROKER_WAIT_TIMEOUT, attempts)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for {name} to accept connections"))
 }
 
-/// Runs a script against so many brokers with empty disks. The same brokers, settings and script run the same way. Returns the trace.
+/// Runs `script` against `brokers` brokers with empty disks and returns the trace. The run is deterministic for given
+/// arguments.
 ///
 /// # Errors
-/// The script is not over in time, and who waits for what; or what the brokers showed cannot be.
+///
+/// Returns a report of the waiting tasks if the script does not finish in time, or the violations if an invariant is
+/// violated.
 pub fn simulate<F>(
     brokers: usize,
     options: Options<'_>,
@@ -117,22 +129,23 @@ where
 {
     let random = Random::from_seed(options.seed);
     let disks = (0..brokers).map(|_| SimDisk::new(random.next_u64())).collect();
-    let world = move |machine: &_, disk: &_| world::env(machine, disk, random.next_u64());
-    run(options, disks, Rc::new(world), script).map(|((), trace)| trace)
+    let make_env = move |machine: &_, disk: &_| sim_env::env(machine, disk, random.next_u64());
+    run(options, disks, Rc::new(make_env), script).map(|((), trace)| trace)
 }
 
-/// As [`simulate`], with these disks and in this world. Returns the script's result as well.
+/// Runs a script like [`simulate`], but with the given disks and environment factory. Returns the script's result and
+/// the trace.
 pub(crate) fn run<T, F>(
     options: Options<'_>,
     disks: Vec<SimDisk>,
-    world: Rc<World>,
+    make_env: Rc<EnvFactory>,
     script: impl FnOnce(Brokers) -> F,
 ) -> Result<(T, Vec<String>), String>
 where
     T: 'static,
     F: Future<Output = T> + 'static,
 {
-    let mut cluster = Cluster::new(options, disks, world);
+    let mut cluster = Cluster::new(options, disks, make_env);
     let brokers = Brokers::default();
     let result = Rc::new(RefCell::new(None));
     let (script, slot) = (script(brokers.clone()), result.clone());
@@ -141,12 +154,12 @@ where
         *slot.borrow_mut() = Some(value);
     });
     while !cluster.step()? {
-        while let Some(change) = { brokers.changes.borrow_mut().pop_front() } {
-            change(&mut cluster);
+        while let Some(action) = { brokers.actions.borrow_mut().pop_front() } {
+            action(&mut cluster);
         }
     }
     match cluster.trace().violations().as_slice() {
-        [] => Ok((result.take().expect("a script that is over has left its result"), cluster.trace().take())),
+        [] => Ok((result.take().expect("a finished script should have stored its result"), cluster.trace().take())),
         violations => Err(violations.join("\n")),
     }
 }

@@ -1,8 +1,8 @@
-//! What simulated brokers are configured with.
+//! The configuration of simulated brokers.
 
-use chronik_config::{BrokerConfig, Entry, Layer, Origin, Place, Settings};
+use chronik_config::{BrokerConfig, ConfigOrigin, Entry, EntryLocation, Layer, Settings};
 
-const USUAL: [(&str, &str); 6] = [
+const DEFAULTS: [(&str, &str); 6] = [
     ("listeners", "PLAINTEXT://0.0.0.0:9092"),
     ("allow.insecure.listeners", "true"),
     ("http.listener", ""),
@@ -11,14 +11,17 @@ const USUAL: [(&str, &str); 6] = [
     ("auto.create.topics.enable", "false"),
 ];
 
-/// The usual settings, and those given in addition or instead.
-pub fn with<S: AsRef<str>>(others: &[(S, S)]) -> (Settings, BrokerConfig) {
-    let others: Vec<_> = others.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();
-    let usual = USUAL.into_iter().filter(|(key, _)| others.iter().all(|(other, _)| other != key));
-    let entries = usual.chain(others.iter().copied()).map(|(key, value)| Entry::new(key, value, Place::Unknown));
-    let (settings, _) =
-        Settings::parse(&[Layer::new(Origin::Flag, entries.collect())]).expect("these settings are valid");
-    let config = BrokerConfig::resolve(&settings).expect("these settings are valid");
+/// Returns the simulator's default settings, extended or overridden by `overrides`, and the resolved broker
+/// configuration.
+pub fn resolve<S: AsRef<str>>(overrides: &[(S, S)]) -> (Settings, BrokerConfig) {
+    let overrides: Vec<_> = overrides.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();
+    let defaults = DEFAULTS.into_iter().filter(|(key, _)| overrides.iter().all(|(other, _)| other != key));
+    let entries =
+        defaults.chain(overrides.iter().copied()).map(|(key, value)| Entry::new(key, value, EntryLocation::Unknown));
+    let (settings, _) = Settings::parse(&[Layer::new(ConfigOrigin::Flag, entries.collect())])
+        .expect("the simulation settings should parse");
+    let config =
+        BrokerConfig::resolve(&settings).expect("the simulation settings should form a valid broker configuration");
     (settings, config)
 }
 

@@ -1,4 +1,5 @@
-//! One broker on a simulated disk among real threads and loopback sockets, where the order of things is not chosen.
+//! Runs one broker on a simulated disk but with real threads and loopback sockets, for concurrency tests. These runs
+//! are not deterministic.
 
 use std::future::Future;
 use std::io;
@@ -16,61 +17,71 @@ use tokio::sync::oneshot;
 
 use crate::settings;
 
-/// Threads of the broker. Connections take turns on them: one that is held up keeps none of the next few.
+/// The number of broker worker threads. Connections are assigned round-robin, so a blocked connection does not block
+/// the next few.
 pub const WORKERS: usize = 4;
 
-/// The broker as a script sees it.
+/// A script's handle to a broker that runs on real threads.
 pub struct Threaded {
+    /// The running broker.
     pub broker: Arc<Broker>,
     tasks: Arc<dyn Tasks>,
     blocking_threads: usize,
 }
 
 impl Threaded {
+    /// Opens a Kafka connection to the broker over the loopback interface.
+    ///
+    /// # Errors
+    ///
+    /// Returns the I/O error if the TCP connection cannot be established.
     pub async fn connect(&self) -> io::Result<Connection> {
         let port = self.broker.addresses()[0].port();
         let net: &dyn Net = &RealNet;
         Connection::connect(net, SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port), "threaded").await
     }
 
-    /// Holds every thread that may block, until what is returned is dropped.
+    /// Occupies every thread of the blocking pool until the returned senders are dropped.
     ///
     /// # Panics
-    /// The threads have ended.
-    pub async fn hold_blocking_threads(&self) -> Vec<oneshot::Sender<()>> {
-        let mut held = Vec::new();
+    ///
+    /// Panics if the blocking pool has shut down.
+    pub async fn occupy_blocking_threads(&self) -> Vec<oneshot::Sender<()>> {
+        let mut guards = Vec::new();
         for _ in 0..self.blocking_threads {
-            let (entered, is_held) = oneshot::channel();
+            let (entered, has_entered) = oneshot::channel();
             let (release, released) = oneshot::channel::<()>();
             self.tasks.run_blocking(Box::new(move || {
                 _ = entered.send(());
                 _ = released.blocking_recv();
             }));
-            is_held.await.expect("the thread runs");
-            held.push(release);
+            has_entered.await.expect("the blocking job should start");
+            guards.push(release);
         }
-        held
+        guards
     }
 }
 
-/// Runs a script against a broker on real threads, with settings beside the usual ones. The script has a thread of its own: it
-/// goes on while the broker's are held up.
+/// Runs `script` against a broker on real threads and returns the script's result. `overrides` extend or replace the
+/// simulator's default settings. The script runs on the calling thread, so it makes progress while broker threads are
+/// blocked.
 ///
 /// # Panics
-/// The broker does not start, or the script panics.
-pub fn on_threads<T, F>(disk: &SimDisk, entries: &[(&str, &str)], script: impl FnOnce(Threaded) -> F) -> T
+///
+/// Panics if the broker fails to start or the script panics.
+pub fn on_threads<T, F>(disk: &SimDisk, overrides: &[(&str, &str)], script: impl FnOnce(Threaded) -> F) -> T
 where
     F: Future<Output = T>,
 {
     let options = real::Options { workers: WORKERS, ..real::Options::default() };
-    let (mut env, tasks) = real::env(&options).expect("threads to run on");
+    let (mut env, tasks) = real::env(&options).expect("failed to create the broker's threads");
     env.disk = Arc::new(disk.clone());
     let shared = env.tasks.clone();
     let listener = [("listeners", "PLAINTEXT://127.0.0.1:0")];
-    let (settings, config) = settings::with(&[&listener, entries].concat());
+    let (settings, config) = settings::resolve(&[&listener, overrides].concat());
     let started = tasks.run(async move { Broker::start(env, Arc::new(NoLoggers), settings, config).await });
-    let broker = started.expect("the threads run").expect("the broker starts");
-    let runtime = Builder::new_current_thread().enable_all().build().expect("a thread to run on");
+    let broker = started.expect("the broker's threads should be running").expect("the broker should start");
+    let runtime = Builder::new_current_thread().enable_all().build().expect("failed to create the script's runtime");
     let result =
         runtime.block_on(script(Threaded { broker, tasks: shared, blocking_threads: options.blocking_threads }));
     tasks.shutdown();

@@ -1,4 +1,4 @@
-//! What the brokers say and what happens to them, in one list of lines: the trace of a simulation.
+//! The trace of a simulation: broker log lines, client events, faults and violations in one ordered list.
 
 use std::fmt::{self, Write};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tracing::{Event, Metadata, Subscriber};
 
 use crate::machine::Machine;
 
-/// The lines so far. Clones are the same trace.
+/// A handle to a simulation's trace. Clones share the same lines.
 #[derive(Clone, Default)]
 pub struct Trace(Arc<Mutex<Lines>>);
 
@@ -24,7 +24,7 @@ struct Lines {
 }
 
 impl Trace {
-    /// What is noted from now on happens at this simulated time.
+    /// Sets the simulated time, in milliseconds, that prefixes subsequent lines.
     pub fn set_time(&self, now_ms: u64) {
         self.0.lock().now_ms = now_ms;
     }
@@ -35,8 +35,8 @@ impl Trace {
         trace.lines.push(line);
     }
 
-    /// Notes what cannot be. It begins with the invariant's id.
-    pub fn violate(&self, text: String) {
+    /// Records an invariant violation. `text` should start with the invariant's ID.
+    pub fn report_violation(&self, text: String) {
         self.note(format_args!("VIOLATION {text}"));
         self.0.lock().violations.push(text);
     }
@@ -49,47 +49,50 @@ impl Trace {
         std::mem::take(&mut self.0.lock().lines)
     }
 
-    /// The last lines that contain this, oldest first.
+    /// Returns the last `count` lines that contain `containing`, oldest first.
     pub fn last(&self, count: usize, containing: &str) -> Vec<String> {
         let trace = self.0.lock();
-        let of = trace.lines.iter().rev().filter(|line| line.contains(containing));
-        let mut last: Vec<_> = of.take(count).cloned().collect();
+        let matching = trace.lines.iter().rev().filter(|line| line.contains(containing));
+        let mut last: Vec<_> = matching.take(count).cloned().collect();
         last.reverse();
         last
     }
 
-    /// From now on, and until what is returned is dropped, all that brokers log on this thread is noted with the machine's name.
-    pub fn listen(&self) -> DefaultGuard {
-        tracing::subscriber::set_default(Listener(self.clone()))
+    /// Adds all broker log events on this thread to the trace, prefixed with the machine's name, until the returned
+    /// guard is dropped.
+    pub fn capture_logs(&self) -> DefaultGuard {
+        tracing::subscriber::set_default(TraceSubscriber(self.clone()))
     }
 }
 
-struct Listener(Trace);
+struct TraceSubscriber(Trace);
 
-/// The same for each listener and at any time: `tracing` remembers the answer.
-fn is_heard(metadata: &Metadata<'_>) -> bool {
+/// Returns whether an event belongs in the trace. The result must depend only on `metadata`, because `tracing` caches
+/// it per call site across subscribers.
+fn is_captured(metadata: &Metadata<'_>) -> bool {
     metadata.is_event() && *metadata.level() <= tracing::Level::INFO && metadata.target().starts_with("chronik")
 }
 
-impl Subscriber for Listener {
+impl Subscriber for TraceSubscriber {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if is_heard(metadata) { Interest::always() } else { Interest::never() }
+        if is_captured(metadata) { Interest::always() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        is_heard(metadata)
+        is_captured(metadata)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
         Some(LevelFilter::INFO)
     }
 
-    /// What is dropped with its machine, in whatever order, says nothing any more.
+    /// Records an event only if a machine's task is being polled. Events logged while a crashed machine's tasks are
+    /// dropped are ignored, because their order is nondeterministic.
     fn event(&self, event: &Event<'_>) {
         if let Some(machine) = Machine::running() {
-            let mut said = Said(String::new());
-            event.record(&mut said);
-            self.0.note(format_args!("{} {}{}", machine.name(), event.metadata().level(), said.0));
+            let mut text = EventText(String::new());
+            event.record(&mut text);
+            self.0.note(format_args!("{} {}{}", machine.name(), event.metadata().level(), text.0));
         }
     }
 
@@ -106,14 +109,14 @@ impl Subscriber for Listener {
     fn exit(&self, _: &Id) {}
 }
 
-struct Said(String);
+struct EventText(String);
 
-impl Visit for Said {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let written = match field.name() {
             "message" => write!(self.0, " {value:?}"),
             name => write!(self.0, " {name}={value:?}"),
         };
-        written.expect("a string takes all");
+        written.expect("writing to a String cannot fail");
     }
 }

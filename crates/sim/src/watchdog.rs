@@ -1,5 +1,5 @@
-//! Ends the process when a simulation does not get on, and says what holds it up: everything runs on one thread, so that whoever
-//! blocks it blocks the world, and nobody in it could tell.
+//! Exits the process with a diagnostic report if a simulation step hangs. A simulation runs on one thread, so a task
+//! that blocks that thread can only be detected from another thread.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -11,49 +11,50 @@ use std::time::Duration;
 
 use crate::machine::Machine;
 
-/// How long a step may take in real time. It takes microseconds, and machines are slow and busy, but not so.
-pub const REAL_PATIENCE: Duration = Duration::from_secs(60);
-/// What a failed test exits with.
-const FAILED: i32 = 101;
+/// The default real-time limit for one simulation step. A step normally takes microseconds, so this leaves ample margin
+/// for a slow or busy host.
+pub const DEFAULT_STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The exit code of a failed Rust test binary.
+const TEST_FAILURE_EXIT_CODE: i32 = 101;
 
-/// Watches from a thread of its own until it is dropped.
+/// A background thread that monitors the simulation's progress until this value is dropped.
 pub struct Watchdog {
     steps: Arc<AtomicU64>,
-    _over: mpsc::Sender<()>,
+    _stop: mpsc::Sender<()>,
 }
 
 impl Watchdog {
-    /// Expects a step within each `patience`, in real time.
-    pub fn new(name: String, machines: Vec<Machine>, patience: Duration) -> Self {
+    /// Starts a watchdog that expects at least one step in every `step_timeout` of real time.
+    pub fn new(name: String, machines: Vec<Machine>, step_timeout: Duration) -> Self {
         let steps = Arc::new(AtomicU64::new(0));
-        let (over, is_over) = mpsc::channel::<()>();
+        let (stop, stopped) = mpsc::channel::<()>();
         let watched = steps.clone();
         thread::spawn(move || {
             let mut seen = 0;
-            while is_over.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(step_timeout) == Err(RecvTimeoutError::Timeout) {
                 let now = watched.load(Ordering::Relaxed);
                 if now == seen {
-                    give_up(&name, &machines, now, patience);
+                    report_and_exit(&name, &machines, now, step_timeout);
                 }
                 seen = now;
             }
         });
-        Watchdog { steps, _over: over }
+        Watchdog { steps, _stop: stop }
     }
 
-    /// The simulation got on.
+    /// Records that the simulation has completed a step.
     pub fn step(&self) {
         self.steps.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// The thread that hangs cannot be made to unwind.
-fn give_up(name: &str, machines: &[Machine], steps: u64, patience: Duration) -> ! {
-    let mut report = format!("{name} hangs: step {steps} takes more than {patience:?}\n");
+/// Prints the state of every machine and exits the process, because the blocked thread cannot be unwound.
+fn report_and_exit(name: &str, machines: &[Machine], steps: u64, step_timeout: Duration) -> ! {
+    let mut report = format!("simulation '{name}' is hung: step {steps} has taken more than {step_timeout:?}\n");
     for machine in machines {
-        writeln!(report, "{machine}").expect("a string takes all");
+        writeln!(report, "{machine}").expect("writing to a String cannot fail");
     }
-    // Not by a macro, which a test's output is caught from.
+    // The report is written directly, because the test harness captures `eprintln!` output and would lose it on exit.
     let _ = std::io::stderr().write_all(report.as_bytes());
-    std::process::exit(FAILED)
+    std::process::exit(TEST_FAILURE_EXIT_CODE)
 }

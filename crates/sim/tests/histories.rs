@@ -1,26 +1,30 @@
-//! Simulated histories of one broker, and of several in one process: some of either kind, or `CHRONIK_SIM_SEEDS` histories of
-//! `CHRONIK_SIM_BROKERS` brokers (1) from seed `CHRONIK_SIM_FIRST` (0) on.
+//! Randomized simulations of standalone brokers.
+//!
+//! By default, runs a fixed set of seeds with one broker and with three. If `CHRONIK_SIM_SEEDS` is set, runs that many
+//! seeds with `CHRONIK_SIM_BROKERS` brokers (default 1). `CHRONIK_SIM_FIRST` sets the first seed (default 0).
 
 mod replay;
 
 use std::ops::Range;
 use std::thread;
 
-/// Brokers and seeds. A history of three takes as long as ten of one.
-const DEFAULT: [(usize, u64); 2] = [(1, 200), (3, 12)];
-/// Brokers and seeds of the histories that are replayed.
-const REPLAYED: [(usize, u64); 2] = [(1, 5), (3, 1)];
+/// The default runs, as (broker count, seed count). A run with three brokers takes about ten times as long as a run
+/// with one.
+const DEFAULT_RUNS: [(usize, u64); 2] = [(1, 200), (3, 12)];
+/// The runs that are replayed to check determinism, as (broker count, seed count).
+const REPLAYED_RUNS: [(usize, u64); 2] = [(1, 5), (3, 1)];
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
 #[test]
-fn no_seed_breaks_a_promise() {
-    let (first, brokers) = (number("CHRONIK_SIM_FIRST").unwrap_or(0), number("CHRONIK_SIM_BROKERS").unwrap_or(1));
-    let chosen = number("CHRONIK_SIM_SEEDS").map(|seeds| vec![(brokers as usize, seeds)]);
-    for (brokers, seeds) in chosen.unwrap_or(DEFAULT.to_vec()) {
+fn invariants_hold_for_all_seeds() {
+    let (first, brokers) =
+        (env_number("CHRONIK_SIM_FIRST").unwrap_or(0), env_number("CHRONIK_SIM_BROKERS").unwrap_or(1));
+    let chosen = env_number("CHRONIK_SIM_SEEDS").map(|seeds| vec![(brokers as usize, seeds)]);
+    for (brokers, seeds) in chosen.unwrap_or(DEFAULT_RUNS.to_vec()) {
         check(brokers, first..first + seeds);
     }
 }
@@ -31,44 +35,48 @@ fn check(brokers: usize, seeds: Range<u64>) {
         .map(|worker| {
             let seeds = seeds.clone().filter(move |seed| seed % threads == worker);
             thread::spawn(move || {
-                let outcomes = seeds.map(|seed| chronik_sim::run(seed, brokers));
-                outcomes.map(|o| (o.seed, o.violations, o.acked_batches, o.failed_calls, o.starts)).collect::<Vec<_>>()
+                let results = seeds.map(|seed| chronik_sim::run(seed, brokers));
+                results.map(|o| (o.seed, o.violations, o.acked_batches, o.failed_calls, o.starts)).collect::<Vec<_>>()
             })
         })
         .collect();
-    let outcomes: Vec<_> = workers.into_iter().flat_map(|w| w.join().expect("a simulation panicked")).collect();
+    let results: Vec<_> = workers.into_iter().flat_map(|w| w.join().expect("a simulation panicked")).collect();
     let (mut acked, mut failed, mut starts) = (0, 0, 0);
-    let mut broken = Vec::new();
-    for (seed, violations, a, f, s) in outcomes {
+    let mut failures = Vec::new();
+    for (seed, violations, a, f, s) in results {
         (acked, failed, starts) = (acked + a, failed + f, starts + s);
-        broken.extend(violations.first().map(|v| format!("seed {seed}: {v}")));
+        failures.extend(violations.first().map(|v| format!("seed {seed}: {v}")));
     }
     let count = seeds.end - seeds.start;
-    if count == 1 && !broken.is_empty() {
+    if count == 1 && !failures.is_empty() {
         println!("{}", chronik_sim::run(seeds.start, brokers).trace.join("\n"));
     }
-    println!("{count} seeds of {brokers}: {acked} batches acknowledged, {failed} calls failed, {starts} starts");
-    assert!(broken.is_empty(), "{} seeds broke a promise:\n{}", broken.len(), broken.join("\n"));
-    // The faults must bite, or nothing was tested.
-    let lives = count * brokers as u64;
+    println!(
+        "{count} seeds with {brokers} brokers: {acked} batches acknowledged, {failed} requests failed, {starts} \
+         broker starts"
+    );
+    assert!(failures.is_empty(), "{} seeds violated an invariant:\n{}", failures.len(), failures.join("\n"));
+    // The runs only test something if records were acknowledged and the faults caused failed requests and restarts.
+    let broker_runs = count * brokers as u64;
     assert!(
-        acked > lives * 50 && failed > lives && starts > lives * 2,
-        "acked {acked}, failed {failed}, starts {starts}"
+        acked > broker_runs * 50 && failed > broker_runs && starts > broker_runs * 2,
+        "too little activity for a meaningful test: {acked} batches acknowledged, {failed} requests failed, {starts} \
+         broker starts"
     );
 }
 
 fn traces() -> String {
-    let all = REPLAYED.into_iter().flat_map(|(brokers, seeds)| (0..seeds).map(move |seed| (seed, brokers)));
+    let all = REPLAYED_RUNS.into_iter().flat_map(|(brokers, seeds)| (0..seeds).map(move |seed| (seed, brokers)));
     replay::traces(all, chronik_sim::run)
 }
 
 #[test]
-fn a_seed_replays_line_by_line_here_and_in_another_process() {
+fn seeds_replay_identically_across_processes() {
     replay::assert_replays(traces);
 }
 
 #[test]
-#[ignore = "run by a_seed_replays_line_by_line_here_and_in_another_process"]
-fn the_other_process() {
+#[ignore = "run by seeds_replay_identically_across_processes"]
+fn write_traces_in_child_process() {
     replay::write(&traces());
 }

@@ -1,140 +1,162 @@
-//! Simulated histories of brokers that share their metadata: some of three and five, or `CHRONIK_SIM_SEEDS` histories of
-//! `CHRONIK_SIM_BROKERS` brokers (3) from seed `CHRONIK_SIM_FIRST` (0) on.
+//! Randomized simulations of multi-node clusters that share a metadata quorum.
+//!
+//! By default, runs a fixed set of seeds with three brokers and with five. If `CHRONIK_SIM_SEEDS` is set, runs that
+//! many seeds with `CHRONIK_SIM_BROKERS` brokers (default 3). `CHRONIK_SIM_FIRST` sets the first seed (default 0).
 
 mod replay;
 
 use std::panic::catch_unwind;
 use std::thread;
 
-use chronik_broker::planted::{Fault, plant};
-use chronik_sim::Outcome;
-use chronik_sim::quorum::MOVING;
+use chronik_broker::fault_injection::{Fault, inject};
+use chronik_sim::SimulationResult;
+use chronik_sim::quorum::REASSIGNMENT_PERIOD;
 
-/// Brokers and seeds.
-const DEFAULT: [(usize, u64); 2] = [(3, 40), (5, 8)];
-/// Brokers and seeds that found something: an offset that a former coordinator committed late; a follower that never learned the last high
-/// watermark, since records were deleted while it asked.
-const FOUND: [(usize, u64); 2] = [(3, 236), (3, 25)];
-/// Seeds in which disks lose what they had.
-const ROTTEN: u64 = 12;
-/// Seeds in which disks fill up and fail.
-const BAD_DISKS: u64 = 12;
-/// Seeds in which clocks jump and disks are slow, and those in which single brokers lose what they had.
-const STRAINED: u64 = 8;
-const LOSSES: u64 = 8;
-/// In so many seeds a planted fault has to be found.
-const MOST_PLANTED: u64 = 40;
-/// Seeds of three brokers that are replayed.
-const REPLAYED: u64 = 3;
+/// The default runs, as (broker count, seed count).
+const DEFAULT_RUNS: [(usize, u64); 2] = [(3, 40), (5, 8)];
+/// Regression runs, as (broker count, seed). Seed 236 covers a late offset commit by a former coordinator. Seed 25
+/// covers a follower that misses the final high watermark because records are deleted during its fetch.
+const REGRESSION_SEEDS: [(usize, u64); 2] = [(3, 236), (3, 25)];
+/// The number of seeds run with log corruption.
+const CORRUPTION_SEEDS: u64 = 12;
+/// The number of seeds run with full or failing disks.
+const BAD_DISK_SEEDS: u64 = 12;
+/// The number of seeds run with clock jumps, slow disks and read errors.
+const DEGRADED_SEEDS: u64 = 8;
+/// The number of seeds run with data loss on one broker at a time.
+const DATA_LOSS_SEEDS: u64 = 8;
+/// The number of seeds within which each injected fault must be detected.
+const MAX_INJECTION_SEEDS: u64 = 40;
+/// The number of three-broker seeds that are replayed to check determinism.
+const REPLAYED_SEEDS: u64 = 3;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
 #[test]
-fn no_seed_splits_a_brain() {
-    let (first, brokers) = (number("CHRONIK_SIM_FIRST").unwrap_or(0), number("CHRONIK_SIM_BROKERS").unwrap_or(3));
+fn cluster_invariants_hold_for_all_seeds() {
+    let (first, brokers) =
+        (env_number("CHRONIK_SIM_FIRST").unwrap_or(0), env_number("CHRONIK_SIM_BROKERS").unwrap_or(3));
     let ranges = |chosen: &[(usize, u64)]| -> Vec<_> {
         chosen.iter().flat_map(|(brokers, seeds)| (first..first + seeds).map(|seed| (*brokers, seed))).collect()
     };
-    let all = match number("CHRONIK_SIM_SEEDS") {
+    let all = match env_number("CHRONIK_SIM_SEEDS") {
         Some(seeds) => ranges(&[(brokers as usize, seeds)]),
-        None => [&FOUND[..], &ranges(&DEFAULT)].concat(),
+        None => [&REGRESSION_SEEDS[..], &ranges(&DEFAULT_RUNS)].concat(),
     };
-    none_breaks_a_promise(&all, chronik_sim::quorum::run);
+    assert_invariants_hold(&all, chronik_sim::quorum::run);
 }
 
-/// What was acknowledged outlives damage at the end of one log, be it the leader's, who is the controller too and back before anybody
-/// misses it. In none of these seeds partitions move: one might be left to the crashed broker alone.
+/// Acknowledged records survive corruption at the end of one replica's log, even if that broker is both leader and
+/// controller and restarts before its failure is detected. The seeds exclude reassignments, which could leave the
+/// corrupt replica as the only one.
 #[test]
-fn no_record_goes_with_the_end_of_one_log() {
-    none_breaks_a_promise(&seeds(ROTTEN, MOVING), chronik_sim::quorum::run_rot);
+fn no_records_lost_when_one_log_tail_is_corrupt() {
+    assert_invariants_hold(&seeds(CORRUPTION_SEEDS, REASSIGNMENT_PERIOD), chronik_sim::quorum::run_corruption);
 }
 
-/// Seed 8 found a node that did not start, since the disk of the controller failed meanwhile; seed 10 one that stayed away for half a minute
-/// after its disk was full for a moment.
+/// Seed 8 covers a node that starts while the controller's disk fails. Seed 10 covers a broker that must return to
+/// service promptly after its disk was briefly full.
 #[test]
-fn no_record_goes_with_a_disk_that_fills_up_or_fails() {
-    none_breaks_a_promise(&seeds(BAD_DISKS, 1), chronik_sim::quorum::run_bad_disks);
+fn no_records_lost_when_disks_fill_up_or_fail() {
+    assert_invariants_hold(&seeds(BAD_DISK_SEEDS, 1), chronik_sim::quorum::run_bad_disks);
 }
 
 #[test]
-fn no_record_goes_with_a_clock_that_jumps_or_a_disk_that_is_slow_or_does_not_read() {
-    none_breaks_a_promise(&seeds(STRAINED, 1), chronik_sim::quorum::run_strains);
+fn no_records_lost_with_clock_jumps_or_slow_or_unreadable_disks() {
+    assert_invariants_hold(&seeds(DEGRADED_SEEDS, 1), chronik_sim::quorum::run_degraded);
 }
 
-/// By a disk that is emptied or lies, or by a power cut where nothing is synced (KIP-966). Partitions do not move here either. Seed 0 found a
-/// commit that waited for a broker to start, and took effect after its client had gone on elsewhere.
+/// One broker loses data through a wiped disk, a disk that ignores fsync, or a power loss with unflushed records
+/// (KIP-966). The seeds exclude reassignments. Seed 0 covers an offset commit that waits for a broker to start, and
+/// must not take effect after its client has moved to another coordinator.
 #[test]
-fn no_record_goes_with_what_one_broker_loses() {
-    none_breaks_a_promise(&seeds(LOSSES, MOVING), chronik_sim::quorum::run_losses);
+fn no_records_lost_when_one_broker_loses_data() {
+    assert_invariants_hold(&seeds(DATA_LOSS_SEEDS, REASSIGNMENT_PERIOD), chronik_sim::quorum::run_data_loss);
 }
 
-/// So many of three brokers unless others are asked for, each `step` after the one before.
+/// Returns `count` three-broker runs whose seeds are consecutive multiples of `step`. `CHRONIK_SIM_SEEDS` overrides the
+/// count, and `CHRONIK_SIM_FIRST` the first multiple.
 fn seeds(count: u64, step: u64) -> Vec<(usize, u64)> {
-    let (first, count) = (number("CHRONIK_SIM_FIRST").unwrap_or(0), number("CHRONIK_SIM_SEEDS").unwrap_or(count));
+    let (first, count) =
+        (env_number("CHRONIK_SIM_FIRST").unwrap_or(0), env_number("CHRONIK_SIM_SEEDS").unwrap_or(count));
     (first..first + count).map(|number| (3, step * number)).collect()
 }
 
-/// Simulates brokers and seeds.
-fn none_breaks_a_promise(all: &[(usize, u64)], run: fn(u64, usize) -> Outcome) {
+/// Simulates each (broker count, seed) pair in parallel and asserts that no invariant is violated.
+fn assert_invariants_hold(all: &[(usize, u64)], run: fn(u64, usize) -> SimulationResult) {
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let workers: Vec<_> = (0..threads)
         .map(|worker| {
-            let mine: Vec<_> = all.iter().copied().skip(worker).step_by(threads).collect();
+            let assigned: Vec<_> = all.iter().copied().skip(worker).step_by(threads).collect();
             thread::spawn(move || {
-                let broken = mine.into_iter().filter_map(|(brokers, seed)| {
-                    let outcome = run(seed, brokers);
-                    let first = outcome.violations.first()?;
-                    Some((format!("seed {seed} of {brokers}: {first}"), outcome.trace))
+                let failures = assigned.into_iter().filter_map(|(brokers, seed)| {
+                    let result = run(seed, brokers);
+                    let first = result.violations.first()?;
+                    Some((format!("seed {seed} with {brokers} brokers: {first}"), result.trace))
                 });
-                broken.collect::<Vec<_>>()
+                failures.collect::<Vec<_>>()
             })
         })
         .collect();
-    let broken = workers.into_iter().flat_map(|w| w.join().expect("a simulation panicked"));
-    let (broken, traces): (Vec<_>, Vec<_>) = broken.unzip();
+    let failures = workers.into_iter().flat_map(|w| w.join().expect("a simulation panicked"));
+    let (failures, traces): (Vec<_>, Vec<_>) = failures.unzip();
     if let Some(trace) = traces.first() {
         println!("{}", trace.join("\n"));
     }
-    assert!(broken.is_empty(), "{} of {} seeds broke a promise:\n{}", broken.len(), all.len(), broken.join("\n"));
+    assert!(
+        failures.is_empty(),
+        "{} of {} seeds violated an invariant:\n{}",
+        failures.len(),
+        all.len(),
+        failures.join("\n")
+    );
 }
 
-/// Only seeds in which partitions move. A few show what is planted; with `CHRONIK_PLANTED_WORLDS` it is counted in how many of a hundredth
-/// of that.
+/// Uses only seeds that reassign partitions and recreate topics, and stops at the first seed that detects the fault. If
+/// `CHRONIK_INJECTED_FAULT_SEEDS` is set, runs one hundredth of that number of seeds and counts all detections.
 #[test]
-fn each_planted_fault_is_found() {
-    let asked = number("CHRONIK_PLANTED_WORLDS").map(|worlds| (worlds / 100).max(1));
-    let seeds = asked.unwrap_or(MOST_PLANTED);
+fn each_injected_fault_is_detected() {
+    let requested = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| (runs / 100).max(1));
+    let seeds = requested.unwrap_or(MAX_INJECTION_SEEDS);
     let search = |fault| {
         thread::spawn(move || {
-            plant(Some(fault));
-            let finds = |seed: &u64| {
-                !catch_unwind(|| chronik_sim::quorum::run(*seed, 3)).is_ok_and(|outcome| outcome.violations.is_empty())
+            inject(Some(fault));
+            let detects = |seed: &u64| {
+                !catch_unwind(|| chronik_sim::quorum::run(*seed, 3)).is_ok_and(|result| result.violations.is_empty())
             };
-            let most = if asked.is_some() { usize::MAX } else { 1 };
-            (0..seeds).map(|number| MOVING * number + 1).filter(finds).take(most).collect::<Vec<_>>()
+            let max_detections = if requested.is_some() { usize::MAX } else { 1 };
+            (0..seeds)
+                .map(|number| REASSIGNMENT_PERIOD * number + 1)
+                .filter(detects)
+                .take(max_detections)
+                .collect::<Vec<_>>()
         })
     };
     for (fault, search) in Fault::ALL.map(|fault| (fault, search(fault))) {
-        let found = search.join().expect("the search goes on");
-        println!("{fault:?}: found in {} of {seeds} seeds, first in {:?}", found.len(), found.first());
-        assert!(!found.is_empty(), "{fault:?} is not found");
+        let detecting_seeds = search.join().expect("the search thread panicked");
+        println!(
+            "{fault:?}: detected in {} of {seeds} seeds, first in seed {:?}",
+            detecting_seeds.len(),
+            detecting_seeds.first()
+        );
+        assert!(!detecting_seeds.is_empty(), "injected fault {fault:?} was not detected");
     }
 }
 
 fn traces() -> String {
-    replay::traces((0..REPLAYED).map(|seed| (seed, 3)), chronik_sim::quorum::run)
+    replay::traces((0..REPLAYED_SEEDS).map(|seed| (seed, 3)), chronik_sim::quorum::run)
 }
 
 #[test]
-fn a_seed_replays_line_by_line_here_and_in_another_process() {
+fn seeds_replay_identically_across_processes() {
     replay::assert_replays(traces);
 }
 
 #[test]
-#[ignore = "run by a_seed_replays_line_by_line_here_and_in_another_process"]
-fn the_other_process() {
+#[ignore = "run by seeds_replay_identically_across_processes"]
+fn write_traces_in_child_process() {
     replay::write(&traces());
 }

@@ -1,7 +1,8 @@
-//! Kafka's text checkpoints: version 0, a count, one entry a line.
+//! Kafka's text checkpoint format: a version line (0), an entry count, then one entry per line.
 //!
-//! The offset checkpoints of a data directory hold `topic partition offset`; the leader-epoch checkpoint of a partition
-//! holds `epoch start-offset` and is read and written by [`crate::epochs`]. Reading forgives nothing.
+//! The offset checkpoints of a data directory contain `topic partition offset` entries. A partition's leader epoch
+//! checkpoint contains `epoch start-offset` entries and is managed by [`crate::epochs`]. Parsing is strict: any
+//! malformed line rejects the whole file.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,41 +12,67 @@ use std::path::{Path, PathBuf};
 use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_protocol::types::TopicName;
 
-/// All below these offsets was durable when the file was written.
+/// File name of the recovery point checkpoint. All records below a partition's recovery point were durable when the
+/// file was written.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
-/// The first offset a reader may ask for, where it lies above the first one on disk.
+/// File name of the log start offset checkpoint, which is needed when a log start offset is above the first offset on
+/// disk.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
-/// Where logs started when files were found to be gone with which they began. Kafka has no such file.
+/// File name of the checkpoint that records a log's start offset at the time its first segments were found missing.
+/// Kafka has no such file.
 pub const LOST_START: &str = "lost-start-checkpoint";
-/// All below these offsets is compacted.
+/// File name of the log cleaner checkpoint. Each partition is compacted up to its offset in this file.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
-/// High watermarks.
+/// File name of the high watermark checkpoint.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
 
-/// The largest checkpoint read, in bytes: a million partitions with the longest names.
-const LIMIT: u64 = 512 << 20;
+/// The maximum size of a checkpoint file in bytes, enough for a million partitions with maximum-length topic names.
+const MAX_FILE_BYTES: u64 = 512 << 20;
 
-/// Offsets by topic and partition.
+/// Checkpointed offsets, keyed by topic name and partition index.
 pub type Offsets = BTreeMap<(String, i32), i64>;
 
-/// Why a checkpoint was not read.
+/// An error reading a checkpoint file.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    #[error("{}: unknown version {version}", file.display())]
-    UnknownVersion { file: PathBuf, version: i64 },
-    /// Lines count from 1.
-    #[error("{}: line {line} makes no sense", file.display())]
-    Malformed { file: PathBuf, line: usize },
+    /// The file has a format version other than 0.
+    #[error("{}: unsupported checkpoint version {version}", file.display())]
+    UnknownVersion {
+        /// The path of the checkpoint.
+        file: PathBuf,
+        /// The version found in the file.
+        version: i64,
+    },
+    /// A line is invalid, missing or unexpected.
+    #[error("{}: malformed checkpoint at line {line}", file.display())]
+    Malformed {
+        /// The path of the checkpoint.
+        file: PathBuf,
+        /// The line number, starting at 1.
+        line: usize,
+    },
+    /// The file could not be read.
     #[error("{}: {error}", file.display())]
-    Io { file: PathBuf, error: io::Error },
+    Io {
+        /// The path of the checkpoint.
+        file: PathBuf,
+        /// The underlying I/O error.
+        error: io::Error,
+    },
 }
 
-/// Reads an offset checkpoint; empty when there is no such file.
+/// Reads an offset checkpoint. Returns an empty map if the file does not exist.
+///
+/// # Errors
+///
+/// Returns [`CheckpointError`] if the file cannot be read, has an unsupported version, or has a malformed or duplicate
+/// entry.
 pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointError> {
     let mut offsets = Offsets::new();
     read(disk, path, |fields| {
         let [topic, partition, offset] = fields else { return false };
-        let (Ok(topic), Some(partition), Some(offset)) = (TopicName::new(topic), number(partition), number(offset))
+        let (Ok(topic), Some(partition), Some(offset)) =
+            (TopicName::new(topic), parse_number(partition), parse_number(offset))
         else {
             return false;
         };
@@ -54,7 +81,11 @@ pub fn read_offsets(disk: &dyn Disk, path: &Path) -> Result<Offsets, CheckpointE
     Ok(offsets)
 }
 
-/// Replaces an offset checkpoint; durable when this returns.
+/// Atomically replaces an offset checkpoint. The new file is durable on return.
+///
+/// # Errors
+///
+/// Returns any I/O error from writing, renaming or flushing the file.
 pub fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> io::Result<()> {
     let mut text = format!("0\n{}\n", offsets.len());
     for ((topic, partition), offset) in offsets {
@@ -63,58 +94,60 @@ pub fn write_offsets(disk: &dyn Disk, path: &Path, offsets: &Offsets) -> io::Res
     replace_file(disk, path, text.as_bytes())
 }
 
-/// A number that is not negative, in plain digits.
-pub(crate) fn number<T: TryFrom<i64>>(text: &str) -> Option<T> {
+/// Parses a non-negative decimal integer that consists of ASCII digits only.
+pub(crate) fn parse_number<T: TryFrom<i64>>(text: &str) -> Option<T> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
     T::try_from(text.parse::<i64>().ok()?).ok()
 }
 
-/// Hands each entry's fields to `entry`, which says whether they make sense. Whether the file exists is the answer.
+/// Reads a checkpoint and passes the fields of each entry to `entry`, which returns `false` to reject the line. Returns
+/// whether the file exists.
 pub(crate) fn read(disk: &dyn Disk, path: &Path, entry: impl FnMut(&[&str]) -> bool) -> Result<bool, CheckpointError> {
-    let bytes = read_file(disk, path, LIMIT).map_err(|error| CheckpointError::Io { file: path.to_owned(), error })?;
+    let bytes =
+        read_file(disk, path, MAX_FILE_BYTES).map_err(|error| CheckpointError::Io { file: path.to_owned(), error })?;
     let Some(bytes) = bytes else { return Ok(false) };
-    parse(&bytes, entry).map_err(|fault| match fault {
-        Fault::Version(version) => CheckpointError::UnknownVersion { file: path.to_owned(), version },
-        Fault::Line(line) => CheckpointError::Malformed { file: path.to_owned(), line },
+    parse(&bytes, entry).map_err(|error| match error {
+        ParseError::Version(version) => CheckpointError::UnknownVersion { file: path.to_owned(), version },
+        ParseError::Line(line) => CheckpointError::Malformed { file: path.to_owned(), line },
     })?;
     Ok(true)
 }
 
-enum Fault {
+enum ParseError {
     Version(i64),
     Line(usize),
 }
 
-fn parse(bytes: &[u8], mut entry: impl FnMut(&[&str]) -> bool) -> Result<(), Fault> {
-    let good = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    let mut lines = good.split_inclusive('\n').enumerate();
-    let mut line = |wanted: usize| match lines.next() {
-        Some((at, text)) => text.strip_suffix('\n').ok_or(Fault::Line(at + 1)),
-        None => Err(Fault::Line(wanted)),
+fn parse(bytes: &[u8], mut entry: impl FnMut(&[&str]) -> bool) -> Result<(), ParseError> {
+    let text = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let mut lines = text.split_inclusive('\n').enumerate();
+    let mut line = |line_number: usize| match lines.next() {
+        Some((at, content)) => content.strip_suffix('\n').ok_or(ParseError::Line(at + 1)),
+        None => Err(ParseError::Line(line_number)),
     };
-    match number::<i64>(line(1)?) {
+    match parse_number::<i64>(line(1)?) {
         Some(0) => {}
-        Some(version) => return Err(Fault::Version(version)),
-        None => return Err(Fault::Line(1)),
+        Some(version) => return Err(ParseError::Version(version)),
+        None => return Err(ParseError::Line(1)),
     }
-    let count: usize = number(line(2)?).ok_or(Fault::Line(2))?;
+    let count: usize = parse_number(line(2)?).ok_or(ParseError::Line(2))?;
     for at in 0..count {
         let at = at.saturating_add(3);
         let mut fields = [""; 4];
-        let mut found = 0;
+        let mut field_count = 0;
         for field in line(at)?.split(' ') {
-            *fields.get_mut(found).ok_or(Fault::Line(at))? = field;
-            found += 1;
+            *fields.get_mut(field_count).ok_or(ParseError::Line(at))? = field;
+            field_count += 1;
         }
-        if !entry(&fields[..found]) {
-            return Err(Fault::Line(at));
+        if !entry(&fields[..field_count]) {
+            return Err(ParseError::Line(at));
         }
     }
-    let end = good.lines().count();
-    if good.len() != bytes.len() || end != count.saturating_add(2) {
-        return Err(Fault::Line(count.saturating_add(3)));
+    let end = text.lines().count();
+    if text.len() != bytes.len() || end != count.saturating_add(2) {
+        return Err(ParseError::Line(count.saturating_add(3)));
     }
     Ok(())
 }

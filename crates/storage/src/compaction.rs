@@ -1,13 +1,15 @@
-//! Log compaction (`cleanup.policy=compact`): of all records with the same key the last one stays.
+//! Log compaction (`cleanup.policy=compact`): retains only the latest record for each key.
 //!
-//! The closed segments are read and rewritten beside the log's writer, which is asked twice: [`Log::compaction`] says what is
-//! due, and [`Log::replace`] puts each rewritten segment in the place of old ones. Offsets never change, so gaps appear.
+//! Closed segments are read and rewritten concurrently with appends. Only two steps need the [`Log`]:
+//! [`Log::plan_compaction`] selects the segments, and [`Log::replace_segments`] swaps in each rewritten segment.
+//! Records keep their offsets, so compaction leaves offset gaps.
 //!
-//! A tombstone (a record with a null value) outlives the records it deletes: those go first, and it stays for
-//! `delete.retention.ms` after it was first seen here, so that whoever reads the log from its start meets it (KIP-534).
+//! A tombstone (a record with a null value) is removed only after the records that it deletes. It is retained for
+//! `delete.retention.ms` after compaction first processes it, so that a consumer reading from the start of the log sees
+//! it (KIP-534).
 
-mod last_offsets;
 mod merge;
+mod offset_map;
 mod output;
 
 use std::collections::BTreeSet;
@@ -16,90 +18,100 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_env::fs::{File, is_shortage};
+use chronik_env::fs::{File, is_resource_exhausted};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::records::{self, Candidate, RecordsError};
 
-use self::last_offsets::LastOffsets;
-use self::output::Output;
+use self::offset_map::OffsetMap;
+use self::output::SegmentWriter;
 use crate::error::ChangeError;
 use crate::index::Indexes;
 use crate::log::Log;
 use crate::names;
-use crate::scan::{Scan, Step};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::shared::Shared;
-use crate::sync::remove_if_there;
+use crate::sync::remove_if_exists;
 
-/// The settings of compaction.
+/// The configuration of a compaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CompactionOptions {
-    /// `min.cleanable.dirty.ratio`: the share of the log that has to be uncompacted before it is worth it.
+    /// `min.cleanable.dirty.ratio`: the fraction of the log that must be uncompacted before compaction runs.
     pub min_cleanable_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: younger records are left alone.
+    /// `min.compaction.lag.ms`: the minimum age of a record before it may be compacted.
     pub min_compaction_lag_ms: i64,
-    /// `max.compaction.lag.ms`: no older record waits for the ratio.
+    /// `max.compaction.lag.ms`: the age at which an uncompacted record triggers compaction regardless of the dirty
+    /// ratio.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`
+    /// `delete.retention.ms`: how long a tombstone is retained after it is first compacted.
     pub delete_retention_ms: i64,
-    /// `log.cleaner.dedupe.buffer.size`: memory for the keys of one compaction, in bytes. Where they do not fit, it
-    /// ends earlier in the log, and the next one goes on there.
+    /// `log.cleaner.dedupe.buffer.size`: the memory limit for the offset map, in bytes. If the map fills up, compaction
+    /// stops at that offset and the next compaction continues from there.
     pub dedupe_buffer_bytes: u64,
-    /// `log.dirs.min.free.bytes`: what has to be free beside a rewritten segment.
+    /// `log.dirs.min.free.bytes`: the disk space that must remain free in addition to the space for a rewritten
+    /// segment.
     pub min_free_bytes: u64,
-    /// A secret by which keys are hashed, so that no client can find two keys that are taken for one.
+    /// The secret SipHash key for hashing record keys, which prevents clients from constructing hash collisions.
     pub hash_key: [u8; 16],
 }
 
-/// Why a compaction ended early. What it has put in place until then stays.
+/// The reason a compaction ended early. Segments that were already replaced remain compacted.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
-    /// The caller did not want it to go on, or segments went or the log was cut meanwhile.
-    #[error("it was stopped")]
-    Stopped,
-    /// The log is not compacted any more as long as it is open: records that cannot be read cannot be superseded.
-    #[error("{} is damaged at byte {position}", file.display())]
-    Damaged { file: PathBuf, position: u64 },
-    /// Nothing in the log has changed.
+    /// The caller canceled the compaction, or a concurrent deletion or truncation invalidated it.
+    #[error("compaction was canceled or invalidated by a concurrent change to the log")]
+    Aborted,
+    /// A segment is corrupt. Compaction of this log is disabled until the log is repaired, truncated or reopened.
+    #[error("segment {} is corrupt at byte {position}", file.display())]
+    Corrupt {
+        /// The path of the segment file.
+        file: PathBuf,
+        /// The byte position of the corrupt batch.
+        position: u64,
+    },
+    /// Reading the old segments or writing the new one failed. The old segments are unchanged.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The rewritten segment may or may not be on the disk: the disk is not to be trusted any more.
-    #[error("a sync failed: {0}")]
+    /// The fsync of a rewritten segment failed, so the disk must be treated as failed.
+    #[error("fsync of a compacted segment failed: {0}")]
     Sync(io::Error),
+    /// Swapping a rewritten segment into the log failed.
     #[error(transparent)]
     Replace(#[from] ChangeError),
 }
 
-/// What a compaction did.
+/// The result of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Compacted {
-    /// All below this offset is compacted: where the next one begins.
+pub struct CompactionResult {
+    /// The offset at which the next compaction starts. The log is compacted below this offset.
     pub first_dirty_offset: i64,
-    /// Of the log files it read, and of what is in their place now.
+    /// The total size of the processed segments before compaction, in bytes.
     pub bytes_before: u64,
+    /// The total size of the processed segments after compaction, in bytes.
     pub bytes_after: u64,
 }
 
-/// A closed segment and the offset that its own ones lie below.
-type Closed = (Arc<Segment>, i64);
+/// A closed segment and the exclusive upper bound of its offsets.
+type ClosedSegment = (Arc<Segment>, i64);
 
-/// A compaction that is due.
+/// A planned compaction of one log, created by [`Log::plan_compaction`].
 pub struct Compaction {
     shared: Arc<Shared>,
-    /// Of the log, when this was found to be due.
+    /// The log's generation when the compaction was planned.
     generation: u32,
-    /// All that may be rewritten, from the first of the log on.
-    segments: Vec<Closed>,
+    /// The segments that may be rewritten, starting with the first segment of the log.
+    segments: Vec<ClosedSegment>,
     first_dirty_offset: i64,
-    /// The last offset of each known producer: a batch that ends there stays, be it without records, for its sequence.
-    producers: BTreeSet<i64>,
+    /// The last offset of each known producer. A batch that ends at one of these offsets is retained even if it becomes
+    /// empty, to preserve the producer's sequence number.
+    producer_last_offsets: BTreeSet<i64>,
     segment_limit: u64,
     options: CompactionOptions,
     now_ms: i64,
 }
 
-/// A rewritten segment, on the disk beside the ones it is to replace.
-pub struct Rewritten {
+/// A compacted segment that is durable in its `.cleaned` file but has not yet replaced the original segments.
+pub struct CleanedSegment {
     pub(crate) generation: u32,
     pub(crate) replaced: Vec<Arc<Segment>>,
     pub(crate) file: Arc<dyn File>,
@@ -108,9 +120,16 @@ pub struct Rewritten {
 }
 
 impl Log {
-    /// The compaction that is due at `now_ms` where all below `first_dirty_offset` was compacted before; `None` where it is
-    /// not worth it. Only what is durable and below `high_watermark` is compacted, and never the last segment.
-    pub fn compaction(
+    /// Plans a compaction of a log that is already compacted below `first_dirty_offset`.
+    ///
+    /// Only closed, durable segments below `high_watermark` are eligible. Returns `None` if no compaction is due at
+    /// `now_ms` or the log has known corruption.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if a segment's timestamps cannot
+    /// be read.
+    pub fn plan_compaction(
         &self,
         first_dirty_offset: i64,
         high_watermark: i64,
@@ -120,172 +139,187 @@ impl Log {
         if self.failed {
             return Err(ChangeError::Failed);
         }
-        if !self.shared.damage.load().is_empty() || self.shared.is_uncleanable() {
+        if !self.shared.corrupt_ranges.load().is_empty() || self.shared.is_uncleanable() {
             return Ok(None);
         }
         let mut compaction = Compaction {
             shared: self.shared.clone(),
             generation: self.shared.generation(),
-            segments: closed_below(&self.shared, high_watermark.min(self.proven())),
+            segments: closed_below(&self.shared, high_watermark.min(self.durable_snapshot_offset())),
             first_dirty_offset: 0,
-            producers: self.producers.last_offsets().collect(),
+            producer_last_offsets: self.producers.last_offsets().collect(),
             segment_limit: self.options.segment_limit(),
             options,
             now_ms,
         };
-        Ok(compaction.begin_at(first_dirty_offset)?.then_some(compaction))
+        Ok(compaction.select_segments(first_dirty_offset)?.then_some(compaction))
     }
 
-    /// All below was durable once, and a recovery will know it: there a gap is none that a crash left.
-    fn proven(&self) -> i64 {
+    /// Returns the offset of the latest producer snapshot on disk, or 0 if there is none. Recovery treats the log below
+    /// this offset as durable, so it will not mistake a compaction gap there for a torn tail.
+    fn durable_snapshot_offset(&self) -> i64 {
         let dir = &self.shared.dir;
-        let written = |offset: &&i64| !self.unsynced.awaits(&dir.join(names::snapshot(**offset)));
+        let written = |offset: &&i64| !self.unsynced.is_pending(&dir.join(names::snapshot(**offset)));
         self.snapshots.iter().rev().find(written).copied().unwrap_or(0)
     }
 }
 
-/// The closed segments whose offsets all lie below one.
-fn closed_below(shared: &Shared, offset: i64) -> Vec<Closed> {
+/// Returns the closed segments whose offsets are all below `offset`.
+fn closed_below(shared: &Shared, offset: i64) -> Vec<ClosedSegment> {
     let all = shared.segments.load();
     let uppers = all.iter().skip(1).map(|next| next.base_offset);
     all.iter().cloned().zip(uppers).take_while(|(_, upper)| *upper <= offset).collect()
 }
 
-fn bytes_of(segments: &[Closed]) -> u64 {
+fn total_bytes(segments: &[ClosedSegment]) -> u64 {
     segments.iter().map(|(segment, _)| segment.size()).sum()
 }
 
 impl Compaction {
-    /// Whether it is worth it.
-    fn begin_at(&mut self, first_dirty_offset: i64) -> io::Result<bool> {
+    /// Sets the first dirty offset, excludes segments newer than `min.compaction.lag.ms`, and returns whether
+    /// compaction is due.
+    fn select_segments(&mut self, first_dirty_offset: i64) -> io::Result<bool> {
         let (Some((first, _)), Some((_, end))) = (self.segments.first(), self.segments.last()) else {
             return Ok(false);
         };
-        // What was written down may be of another log, or of this one before it was cut.
-        let known = (first.base_offset..=*end).contains(&first_dirty_offset);
-        self.first_dirty_offset = if known { first_dirty_offset } else { first.base_offset };
-        let dirty_from = self.dirty_from();
+        // The checkpointed offset may belong to an earlier log in this directory, or predate a truncation.
+        let state = (first.base_offset..=*end).contains(&first_dirty_offset);
+        self.first_dirty_offset = if state { first_dirty_offset } else { first.base_offset };
+        let first_dirty_index = self.first_dirty_index();
         if self.options.min_compaction_lag_ms > 0 {
-            let settled_ms = self.now_ms.saturating_sub(self.options.min_compaction_lag_ms);
-            for at in dirty_from..self.segments.len() {
-                if self.segments[at].0.max_timestamp(&self.shared)? > settled_ms {
+            let cutoff_ms = self.now_ms.saturating_sub(self.options.min_compaction_lag_ms);
+            for at in first_dirty_index..self.segments.len() {
+                if self.segments[at].0.max_timestamp(&self.shared)? > cutoff_ms {
                     self.segments.truncate(at);
                     break;
                 }
             }
         }
-        let dirty = bytes_of(&self.segments[dirty_from..]);
-        let ratio = dirty as f64 / bytes_of(&self.segments).max(1) as f64;
-        Ok(dirty > 0 && (ratio > self.options.min_cleanable_dirty_ratio || self.is_overdue(dirty_from)?))
+        let dirty = total_bytes(&self.segments[first_dirty_index..]);
+        let ratio = dirty as f64 / total_bytes(&self.segments).max(1) as f64;
+        Ok(dirty > 0 && (ratio > self.options.min_cleanable_dirty_ratio || self.is_overdue(first_dirty_index)?))
     }
 
-    fn dirty_from(&self) -> usize {
+    fn first_dirty_index(&self) -> usize {
         self.segments.partition_point(|(_, upper)| *upper <= self.first_dirty_offset)
     }
 
-    /// Whether the first record that was never compacted has waited for too long.
-    fn is_overdue(&self, dirty_from: usize) -> io::Result<bool> {
+    /// Returns whether the first uncompacted record is older than `max.compaction.lag.ms`.
+    fn is_overdue(&self, first_dirty_index: usize) -> io::Result<bool> {
         if self.options.max_compaction_lag_ms == i64::MAX {
             return Ok(false);
         }
-        // A compaction that was stopped may have emptied the first ones.
-        let mut dirty = self.segments[dirty_from..].iter().filter(|(segment, _)| segment.size() >= HEADER_LEN as u64);
+        // An aborted compaction may have left the first dirty segments empty.
+        let mut dirty =
+            self.segments[first_dirty_index..].iter().filter(|(segment, _)| segment.size() >= HEADER_LEN as u64);
         let Some((segment, _)) = dirty.next() else { return Ok(false) };
         let oldest = segment.first_timestamp(&self.shared)?;
         Ok(oldest >= 0 && self.now_ms.saturating_sub(oldest) > self.options.max_compaction_lag_ms)
     }
 
-    /// Does it all, on this thread, as long as `goes_on`. `replace` hands each rewritten segment to [`Log::replace`], in the
-    /// order of offsets: a tombstone never goes before what it deletes. For the same reason one that is not taken ends it.
+    /// Runs the compaction on the calling thread until it completes or `should_continue` returns `false`.
+    ///
+    /// `replace` must pass each rewritten segment to [`Log::replace_segments`]. Segments are replaced in offset order,
+    /// so that a tombstone is never removed before the records it deletes. For the same reason, compaction aborts if
+    /// `replace` returns `false`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CompactionError`] if the compaction is aborted, finds a corrupt batch, runs out of disk space or
+    /// encounters an I/O error.
     pub fn run(
         &self,
-        goes_on: &dyn Fn() -> bool,
-        mut replace: impl FnMut(Rewritten) -> Result<bool, ChangeError>,
-    ) -> Result<Compacted, CompactionError> {
-        let (last_offsets, end) = self.read_keys(goes_on)?;
+        should_continue: &dyn Fn() -> bool,
+        mut replace: impl FnMut(CleanedSegment) -> Result<bool, ChangeError>,
+    ) -> Result<CompactionResult, CompactionError> {
+        let (offset_map, end) = self.build_offset_map(should_continue)?;
         let count = self.segments.partition_point(|(segment, _)| segment.base_offset < end);
-        let mut compacted = Compacted { first_dirty_offset: end, bytes_before: 0, bytes_after: 0 };
-        let mut known = Known { last_offsets, end, has_transactions: false };
-        for group in self.groups(&self.segments[..count]) {
-            let before = bytes_of(group);
-            let after = self.renew(group, &mut known, goes_on, &mut replace)?;
+        let mut compacted = CompactionResult { first_dirty_offset: end, bytes_before: 0, bytes_after: 0 };
+        let mut state = CompactionState { offset_map, end, has_transactions: false };
+        for group in self.group_by_size(&self.segments[..count]) {
+            let before = total_bytes(group);
+            let after = self.compact_group(group, &mut state, should_continue, &mut replace)?;
             compacted.bytes_before += before;
             compacted.bytes_after += after.unwrap_or(before);
         }
-        match self.merge_emptied(end, goes_on, &mut replace) {
-            // All is compacted. What stayed apart is merged the next time.
-            Err(CompactionError::Stopped) if !self.is_outdated() => {}
-            Err(CompactionError::Io(e) | CompactionError::Replace(ChangeError::Io(e))) if is_shortage(&e) => {}
+        match self.merge_small_segments(end, should_continue, &mut replace) {
+            // Compaction itself is complete. The next compaction merges the remaining small segments.
+            Err(CompactionError::Aborted) if !self.is_outdated() => {}
+            Err(CompactionError::Io(e) | CompactionError::Replace(ChangeError::Io(e))) if is_resource_exhausted(&e) => {
+            }
             merged => merged?,
         }
         Ok(compacted)
     }
 
-    /// Has some neighbouring segments replaced by what stays of them: its bytes, `None` when they stay as they are.
-    fn renew(
+    /// Compacts a group of adjacent segments and replaces them with the result. Returns the size of the new segment in
+    /// bytes, or `None` if nothing changed.
+    fn compact_group(
         &self,
-        group: &[Closed],
-        known: &mut Known,
-        goes_on: &dyn Fn() -> bool,
-        replace: &mut impl FnMut(Rewritten) -> Result<bool, ChangeError>,
+        group: &[ClosedSegment],
+        state: &mut CompactionState,
+        should_continue: &dyn Fn() -> bool,
+        replace: &mut impl FnMut(CleanedSegment) -> Result<bool, ChangeError>,
     ) -> Result<Option<u64>, CompactionError> {
-        self.check_space(bytes_of(group))?;
+        self.check_space(total_bytes(group))?;
         let base_offset = group[0].0.base_offset;
-        let rewritten = self.rewrite(group, known, goes_on).inspect_err(|_| self.discard(base_offset))?;
+        let rewritten = self.rewrite(group, state, should_continue).inspect_err(|_| self.discard(base_offset))?;
         let Some(new) = rewritten else {
             self.discard(base_offset);
             return Ok(None);
         };
-        if !goes_on() {
+        if !should_continue() {
             self.discard(base_offset);
-            return Err(CompactionError::Stopped);
+            return Err(CompactionError::Aborted);
         }
         let size = new.size;
-        if replace(new)? { Ok(Some(size)) } else { Err(CompactionError::Stopped) }
+        if replace(new)? { Ok(Some(size)) } else { Err(CompactionError::Aborted) }
     }
 
-    /// Whether there is room for the old segments and the new one at once, without others being refused for it.
+    /// Returns a `StorageFull` error if writing `bytes` more would leave less than `log.dirs.min.free.bytes` free,
+    /// which would make the broker reject writes.
     fn check_space(&self, bytes: u64) -> io::Result<()> {
         let space = self.shared.files.disk().space(&self.shared.dir)?;
         let enough = space.free_bytes >= bytes.saturating_add(self.options.min_free_bytes);
         if enough { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
-    /// The last offset of each key in what was never compacted, and how far that goes.
-    fn read_keys(&self, goes_on: &dyn Fn() -> bool) -> Result<(LastOffsets, i64), CompactionError> {
-        let mut keys = LastOffsets::new(&self.options);
+    /// Builds the offset map from the dirty segments. Also returns the exclusive end offset of the range that the map
+    /// covers.
+    fn build_offset_map(&self, should_continue: &dyn Fn() -> bool) -> Result<(OffsetMap, i64), CompactionError> {
+        let mut offset_map = OffsetMap::new(&self.options);
         let mut end = self.first_dirty_offset;
-        for (segment, upper) in &self.segments[self.dirty_from()..] {
-            let flow = self.each_batch(segment, *upper, goes_on, |header, batch| {
+        for (segment, upper) in &self.segments[self.first_dirty_index()..] {
+            let flow = self.each_batch(segment, *upper, should_continue, |header, batch| {
                 if header.last_offset() < self.first_dirty_offset {
                     return Ok(ControlFlow::Continue(()));
                 }
-                // One batch goes in whatever its size, or there would be no end.
-                if !keys.has_room(header.records_count) && end > self.first_dirty_offset {
+                // The first batch is always added, regardless of its size, so that compaction makes progress.
+                if !offset_map.has_capacity(header.records_count) && end > self.first_dirty_offset {
                     return Ok(ControlFlow::Break(()));
                 }
-                if !is_of_transaction(header) {
-                    records::candidates(header, &batch[HEADER_LEN..], |record| keys.note(record))?;
+                if !belongs_to_transaction(header) {
+                    records::candidates(header, &batch[HEADER_LEN..], |record| offset_map.insert(record))?;
                 }
                 end = header.next_offset();
                 Ok(ControlFlow::Continue(()))
             })?;
             if flow.is_break() {
-                return Ok((keys, end));
+                return Ok((offset_map, end));
             }
             end = *upper;
         }
-        Ok((keys, end))
+        Ok((offset_map, end))
     }
 
-    /// Neighbours that fit into one segment.
-    fn groups<'a>(&self, segments: &'a [Closed]) -> impl Iterator<Item = &'a [Closed]> {
+    /// Splits `segments` into groups of adjacent segments that fit into a single segment.
+    fn group_by_size<'a>(&self, segments: &'a [ClosedSegment]) -> impl Iterator<Item = &'a [ClosedSegment]> {
         let limit = self.segment_limit;
         let mut rest = segments;
         std::iter::from_fn(move || {
             let base_offset = rest.first()?.0.base_offset;
             let mut bytes = 0;
-            let fits = |(segment, upper): &&Closed| {
+            let fits = |(segment, upper): &&ClosedSegment| {
                 bytes += segment.size();
                 bytes <= limit && upper - base_offset <= i64::from(i32::MAX)
             };
@@ -296,29 +330,30 @@ impl Compaction {
         })
     }
 
-    /// Writes what stays of some neighbouring segments into a new one; `None` when it would be as they are.
+    /// Writes the retained records of a group of adjacent segments to a new segment. Returns `None` if the result is
+    /// identical to the original.
     fn rewrite(
         &self,
-        group: &[Closed],
-        known: &mut Known,
-        goes_on: &dyn Fn() -> bool,
-    ) -> Result<Option<Rewritten>, CompactionError> {
+        group: &[ClosedSegment],
+        state: &mut CompactionState,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<Option<CleanedSegment>, CompactionError> {
         let base_offset = group[0].0.base_offset;
-        let mut output = Output::create(&self.shared, base_offset)?;
+        let mut output = SegmentWriter::create(&self.shared, base_offset)?;
         let mut changed = group.len() > 1;
         for (segment, upper) in group {
-            _ = self.each_batch(segment, *upper, goes_on, |header, batch| {
-                known.has_transactions |= is_of_transaction(header);
-                let is_settled = header.last_offset() < known.end && !is_of_transaction(header);
-                let kept = if is_settled { self.compact(header, batch, known)? } else { Kept::Whole };
-                changed |= !matches!(kept, Kept::Whole);
+            _ = self.each_batch(segment, *upper, should_continue, |header, batch| {
+                state.has_transactions |= belongs_to_transaction(header);
+                let is_compactable = header.last_offset() < state.end && !belongs_to_transaction(header);
+                let kept = if is_compactable { self.compact(header, batch, state)? } else { BatchRetention::Whole };
+                changed |= !matches!(kept, BatchRetention::Whole);
                 match kept {
-                    Kept::Whole => output.push(header, batch)?,
-                    Kept::Part(part) => {
+                    BatchRetention::Whole => output.push(header, batch)?,
+                    BatchRetention::Part(part) => {
                         let header = BatchHeader::parse(&part).ok_or(io::Error::from(io::ErrorKind::InvalidData))?;
                         output.push(&header, &part)?;
                     }
-                    Kept::Nothing => {}
+                    BatchRetention::Nothing => {}
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
@@ -327,7 +362,7 @@ impl Compaction {
             return Ok(None);
         }
         let (file, size, indexes) = output.finish()?;
-        Ok(Some(Rewritten {
+        Ok(Some(CleanedSegment {
             generation: self.generation,
             replaced: group.iter().map(|(segment, _)| segment.clone()).collect(),
             file,
@@ -336,88 +371,96 @@ impl Compaction {
         }))
     }
 
-    fn compact(&self, header: &BatchHeader, batch: &[u8], known: &Known) -> Result<Kept, RecordsError> {
+    fn compact(
+        &self,
+        header: &BatchHeader,
+        batch: &[u8],
+        state: &CompactionState,
+    ) -> Result<BatchRetention, RecordsError> {
         let expired = header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms);
-        // What a transaction wrote stays, so its tombstone has to.
-        let expired = expired && !known.has_transactions;
+        // Transactional records are never removed, so a tombstone that may delete one must be retained too.
+        let expired = expired && !state.has_transactions;
         let mut kept = 0;
         let keep = |record: Candidate<'_>| {
-            // A record without a key says nothing that could be kept.
-            let stays = record.key.is_some_and(|key| known.last_offsets.is_last(key, record.offset));
-            let stays = stays && !(record.is_tombstone && expired);
-            kept += usize::from(stays);
-            stays
+            // Records without a key are always removed.
+            let retain = record.key.is_some_and(|key| state.offset_map.is_latest(key, record.offset));
+            let retain = retain && !(record.is_tombstone && expired);
+            kept += usize::from(retain);
+            retain
         };
         let horizon_ms = self.now_ms.saturating_add(self.options.delete_retention_ms);
         let part = records::retain(header, &batch[HEADER_LEN..], horizon_ms, keep)?;
-        // As Kafka: the last batch of all stays, be it without records. Where nothing follows yet, readers get to the end by it.
+        // As in Kafka, the last batch is retained even if it is empty, so that consumers can advance to the end of the
+        // compacted range.
         let is_last = self.segments.last().is_some_and(|(_, upper)| header.next_offset() == *upper);
-        if kept == 0 && !is_last && !self.producers.contains(&header.last_offset()) {
-            return Ok(Kept::Nothing);
+        if kept == 0 && !is_last && !self.producer_last_offsets.contains(&header.last_offset()) {
+            return Ok(BatchRetention::Nothing);
         }
-        Ok(part.map_or(Kept::Whole, Kept::Part))
+        Ok(part.map_or(BatchRetention::Whole, BatchRetention::Part))
     }
 
-    /// Whether the log was cut or began anew since: records may have gone that others were to give way to.
+    /// Returns whether the log was truncated or reset after the compaction was planned. If so, the offset map may refer
+    /// to records that no longer exist.
     fn is_outdated(&self) -> bool {
         self.shared.generation() != self.generation
     }
 
-    /// Visits the batches of a segment, each with its checksum proven.
+    /// Calls `visit` for each batch of a segment after verifying its CRC.
     fn each_batch(
         &self,
         segment: &Arc<Segment>,
         upper: i64,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
         visit: impl FnMut(&BatchHeader, &[u8]) -> Result<ControlFlow<()>, BatchError>,
     ) -> Result<ControlFlow<()>, CompactionError> {
-        let visited = self.scan_batches(segment, upper, goes_on, visit);
-        // What is missing then was cut off, and is no damage.
-        if self.is_outdated() { Err(CompactionError::Stopped) } else { visited }
+        let visited = self.scan_batches(segment, upper, should_continue, visit);
+        // After a concurrent truncation, missing bytes do not indicate corruption.
+        if self.is_outdated() { Err(CompactionError::Aborted) } else { visited }
     }
 
     fn scan_batches(
         &self,
         segment: &Arc<Segment>,
         upper: i64,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
         mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<ControlFlow<()>, BatchError>,
     ) -> Result<ControlFlow<()>, CompactionError> {
         let file = segment.file(&self.shared)?;
         let mut scan = Scan::new(file, segment.size(), segment.base_offset, upper, 0, &[]);
         loop {
-            if !goes_on() || self.shared.is_abandoned() {
-                return Err(CompactionError::Stopped);
+            if !should_continue() || self.shared.is_abandoned() {
+                return Err(CompactionError::Aborted);
             }
-            let damaged = |position, offset| {
-                self.shared.inspect(segment, offset, false)?;
+            let report_corruption = |position, offset| {
+                self.shared.detect_corruption(segment, offset, false)?;
                 self.shared.set_uncleanable(self.generation);
-                Err(CompactionError::Damaged { file: segment.path(&self.shared), position })
+                Err(CompactionError::Corrupt { file: segment.path(&self.shared), position })
             };
             let (header, position, size) = match scan.next()? {
-                Step::Batch { header, position, size } => (header, position, size),
-                Step::Bad { position, offset } => return damaged(position, offset),
-                Step::End => return Ok(ControlFlow::Continue(())),
+                ScanItem::Batch { header, position, size } => (header, position, size),
+                ScanItem::Invalid { position, offset } => return report_corruption(position, offset),
+                ScanItem::End => return Ok(ControlFlow::Continue(())),
             };
             match visit(&header, scan.batch(position, size)?) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(flow) => return Ok(flow),
                 Err(BatchError::Io(error)) => return Err(error.into()),
-                Err(BatchError::Records(_)) => return damaged(position, header.base_offset),
+                Err(BatchError::Records(_)) => return report_corruption(position, header.base_offset),
             }
         }
     }
 
-    /// Removes what was written in vain.
+    /// Deletes the unused `.cleaned` file for `base_offset`.
     fn discard(&self, base_offset: i64) {
         let disk = self.shared.files.disk();
-        // Where that fails it goes when the log is opened next.
-        _ = self.shared.unless_abandoned(|| remove_if_there(disk, &cleaned_path(&self.shared, base_offset)));
+        // If the deletion fails, the file is deleted when the log is next opened.
+        _ = self.shared.unless_abandoned(|| remove_if_exists(disk, &cleaned_path(&self.shared, base_offset)));
     }
 }
 
-/// Transactions are compacted by rules of their own, which go by what became of them: their records stay.
-fn is_of_transaction(header: &BatchHeader) -> bool {
+/// Returns whether a batch is transactional or a control batch. Such batches are retained unchanged, because compacting
+/// them requires the transaction's outcome.
+fn belongs_to_transaction(header: &BatchHeader) -> bool {
     header.is_transactional() || header.is_control()
 }
 
@@ -425,14 +468,14 @@ pub(crate) fn cleaned_path(shared: &Shared, base_offset: i64) -> PathBuf {
     shared.dir.join(names::log(base_offset) + names::CLEANED)
 }
 
-/// What stays of a batch.
-enum Kept {
+/// The part of a batch that compaction retains.
+enum BatchRetention {
     Whole,
     Part(Vec<u8>),
     Nothing,
 }
 
-/// What was wrong with one batch.
+/// An error processing a single batch.
 #[derive(Debug, thiserror::Error)]
 enum BatchError {
     #[error(transparent)]
@@ -441,11 +484,11 @@ enum BatchError {
     Records(#[from] RecordsError),
 }
 
-/// What goes for the records of the log, as far as it is rewritten.
-struct Known {
-    last_offsets: LastOffsets,
-    /// Later records were not looked at and stay.
+/// The state that determines which records a compaction retains.
+struct CompactionState {
+    offset_map: OffsetMap,
+    /// The exclusive end offset of the range covered by the offset map. Later records are retained.
     end: i64,
-    /// Whether records of transactions came before.
+    /// Whether a transactional or control batch has been seen so far.
     has_transactions: bool,
 }

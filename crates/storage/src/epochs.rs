@@ -1,4 +1,4 @@
-//! Which leader epoch began at which offset (KIP-101, KIP-279, KIP-320), and `leader-epoch-checkpoint`.
+//! The leader epoch cache (KIP-101, KIP-279, KIP-320) and its `leader-epoch-checkpoint` file.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -6,39 +6,43 @@ use std::path::Path;
 use chronik_env::fs::Disk;
 use chronik_protocol::batch::BatchHeader;
 
-use crate::checkpoint::{self, CheckpointError, number};
+use crate::checkpoint::{self, CheckpointError, parse_number};
 
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 
-/// One epoch and the offset of its first batch.
+/// A leader epoch and the offset at which it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
+    /// The leader epoch.
     pub epoch: i32,
+    /// The offset of the first record in the epoch.
     pub start_offset: i64,
 }
 
-/// The epochs of one log. Invariant: epochs and start offsets both strictly increase.
+/// The leader epochs of one log. Both epochs and start offsets are strictly increasing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochCache {
     entries: Vec<EpochEntry>,
 }
 
 impl EpochCache {
-    /// Reads the checkpoint; `None` when there is none.
+    /// Reads the leader epoch checkpoint in `dir`. Returns `None` if the file does not exist.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<EpochCache>, CheckpointError> {
         let mut cache = EpochCache::default();
-        let found = checkpoint::read(disk, &dir.join(FILE_NAME), |fields| {
+        let exists = checkpoint::read(disk, &dir.join(FILE_NAME), |fields| {
             let [epoch, start_offset] = fields else { return false };
-            let (Some(epoch), Some(start_offset)) = (number(epoch), number(start_offset)) else { return false };
+            let (Some(epoch), Some(start_offset)) = (parse_number(epoch), parse_number(start_offset)) else {
+                return false;
+            };
             let increases =
                 cache.entries.last().is_none_or(|last| last.epoch < epoch && last.start_offset < start_offset);
             cache.entries.push(EpochEntry { epoch, start_offset });
             increases
         })?;
-        Ok(found.then_some(cache))
+        Ok(exists.then_some(cache))
     }
 
-    /// The checkpoint's bytes.
+    /// Encodes the cache in the checkpoint file format.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut text = format!("0\n{}\n", self.entries.len());
         for entry in &self.entries {
@@ -47,16 +51,17 @@ impl EpochCache {
         text.into_bytes()
     }
 
+    /// Returns the entries in ascending order.
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The newest epoch of any batch; -1 = none.
+    /// Returns the latest leader epoch, or -1 if the cache is empty.
     pub fn latest(&self) -> i32 {
         self.entries.last().map_or(-1, |entry| entry.epoch)
     }
 
-    /// Notes a batch of `epoch` at `offset`; true when that began an epoch. Older epochs change nothing.
+    /// Adds an entry if `epoch` is newer than the latest epoch. Returns whether an entry was added.
     pub(crate) fn assign(&mut self, epoch: i32, offset: i64) -> bool {
         if epoch <= self.latest() {
             return false;
@@ -65,7 +70,8 @@ impl EpochCache {
         true
     }
 
-    /// Notes that an epoch began sooner than its batches tell, or has none left, where that fits between the others.
+    /// Inserts an epoch whose first batches are corrupt or missing, or moves its start offset back. Ignores an entry
+    /// that would break the ordering.
     pub(crate) fn insert(&mut self, new: EpochEntry) {
         let at = self.entries.partition_point(|entry| entry.start_offset <= new.start_offset);
         let fits = |before: &EpochEntry| before.epoch < new.epoch && before.start_offset < new.start_offset;
@@ -77,19 +83,20 @@ impl EpochCache {
         }
     }
 
-    /// The epoch of the record at `offset`; `None` where none is known.
+    /// Returns the leader epoch of the record at `offset`, or `None` if `offset` precedes all entries.
     pub fn at(&self, offset: i64) -> Option<i32> {
-        let in_force = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1)?;
-        Some(self.entries[in_force].epoch)
+        let containing = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1)?;
+        Some(self.entries[containing].epoch)
     }
 
-    /// Whether a batch is of the epoch that is known for its offsets, as far as both name one.
-    pub(crate) fn agrees(&self, header: &BatchHeader) -> bool {
-        let own = header.partition_leader_epoch;
-        own == -1 || self.at(header.base_offset).is_none_or(|known| known == own)
+    /// Returns whether a batch's leader epoch matches the cached epoch for its base offset. Also returns `true` if
+    /// either epoch is unknown.
+    pub(crate) fn matches_batch(&self, header: &BatchHeader) -> bool {
+        let batch_epoch = header.partition_leader_epoch;
+        batch_epoch == -1 || self.at(header.base_offset).is_none_or(|cached| cached == batch_epoch)
     }
 
-    /// Forgets epochs that began at or after `offset`; true when there were any.
+    /// Removes the epochs that start at or after `offset`. Returns whether any were removed.
     pub(crate) fn truncate_end(&mut self, offset: i64) -> bool {
         let keep = self.entries.partition_point(|entry| entry.start_offset < offset);
         let changes = keep < self.entries.len();
@@ -97,34 +104,37 @@ impl EpochCache {
         changes
     }
 
-    /// Forgets epochs that ended at or before `offset`; the one in force there now begins there. True when anything
-    /// changed.
+    /// Removes the epochs that end at or before `offset`, and moves the start of the epoch containing `offset` up to
+    /// it. Returns whether the cache changed.
     pub(crate) fn truncate_start(&mut self, offset: i64) -> bool {
-        let Some(in_force) = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1) else {
+        let Some(containing) = self.entries.partition_point(|entry| entry.start_offset <= offset).checked_sub(1) else {
             return false;
         };
-        if self.entries[in_force].start_offset == offset && in_force == 0 {
+        if self.entries[containing].start_offset == offset && containing == 0 {
             return false;
         }
-        self.entries[in_force].start_offset = offset;
-        self.entries.drain(..in_force);
+        self.entries[containing].start_offset = offset;
+        self.entries.drain(..containing);
         true
     }
 
-    /// KIP-320's question, as Kafka answers it: the largest epoch not above `asked` and where it ended. `current` is
-    /// the epoch of the leader of now, whose first batch may not have come. `(-1, -1)` when `asked` is negative or
-    /// newer than all known; for an epoch older than all known, itself and the first known start offset.
-    pub fn end_offset_for(&self, asked: i32, current: i32, log_end_offset: i64) -> (i32, i64) {
+    /// Returns the largest epoch that is at most `requested_epoch` and its end offset, with the semantics of Kafka's
+    /// `OffsetForLeaderEpoch` (KIP-320).
+    ///
+    /// `current` is the current leader epoch, which may have no batches yet. Returns `(-1, -1)` if `requested_epoch` is
+    /// negative or newer than all known epochs. If it is older than all known epochs, returns `requested_epoch` and the
+    /// first known start offset.
+    pub fn end_offset_for(&self, requested_epoch: i32, current: i32, log_end_offset: i64) -> (i32, i64) {
         let newest = self.latest().max(current);
-        if asked < 0 || asked > newest {
+        if requested_epoch < 0 || requested_epoch > newest {
             return (-1, -1);
         }
-        if asked == newest {
-            return (asked, log_end_offset);
+        if requested_epoch == newest {
+            return (requested_epoch, log_end_offset);
         }
-        let next = self.entries.partition_point(|entry| entry.epoch <= asked);
+        let next = self.entries.partition_point(|entry| entry.epoch <= requested_epoch);
         let end = self.entries.get(next).map_or(log_end_offset, |entry| entry.start_offset);
-        let epoch = next.checked_sub(1).map_or(asked, |floor| self.entries[floor].epoch);
+        let epoch = next.checked_sub(1).map_or(requested_epoch, |floor| self.entries[floor].epoch);
         (epoch, end)
     }
 }

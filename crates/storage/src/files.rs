@@ -1,5 +1,5 @@
-//! What the logs of one broker share: the disk, the pool of read blocks, and limits on open files and on indexes in
-//! memory.
+//! Resources shared by all logs of a broker: the disk, the read buffer pool, and bounded caches of open segment files
+//! and loaded indexes.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,56 +11,58 @@ use parking_lot::Mutex;
 
 use crate::segment::Segment;
 
-/// Open segment files of all logs together.
+/// The default limit on open segment files across all logs.
 pub const DEFAULT_OPEN_FILES: u64 = 4096;
-/// Bytes of sealed segments' indexes in memory, of all logs together.
+/// The default memory limit for the indexes of closed segments across all logs, in bytes.
 pub const DEFAULT_INDEX_BYTES: u64 = 64 << 20;
 
-/// Shared by all logs of a broker; cheap to clone.
+/// The cache of open segment files and loaded indexes that all logs of a broker share. Cloning is cheap.
 ///
-/// A segment's file is opened on first use and closed again when too many are open and it is the one not used for
-/// longest (second chance). A file with unsynced data is held open by its log besides; where as many are as the limit
-/// allows, [`crate::Log::should_sync`] says so.
+/// A segment file is opened on first use. When the limit is reached, files are closed using second-chance (approximate
+/// LRU) eviction. A file with unflushed data stays open regardless. If the number of unflushed files reaches the limit,
+/// [`crate::Log::should_sync`] returns `true`.
 #[derive(Clone)]
-pub struct Files(Arc<Inner>);
+pub struct FileCache(Arc<Inner>);
 
 struct Inner {
     disk: Arc<dyn Disk>,
     pool: BlockPool,
-    open: Mutex<Clock>,
-    indexes: Mutex<Clock>,
-    /// Files and directories that logs hold open because they wait for a sync.
+    open: Mutex<ClockCache>,
+    indexes: Mutex<ClockCache>,
+    /// The number of files and directories that are kept open until their next fsync.
     unsynced: Arc<AtomicU64>,
     open_files: u64,
 }
 
-/// An open file or directory that waits for a sync, counted for as long as it does.
-pub(crate) struct Held<T: ?Sized> {
-    open: Arc<T>,
+/// An open file or directory that needs an fsync. It counts toward the limit on unflushed files until it is dropped.
+pub(crate) struct UnsyncedHandle<T: ?Sized> {
+    handle: Arc<T>,
     count: Arc<AtomicU64>,
 }
 
-impl<T: ?Sized> Held<T> {
-    pub fn open(&self) -> &Arc<T> {
-        &self.open
+impl<T: ?Sized> UnsyncedHandle<T> {
+    pub fn handle(&self) -> &Arc<T> {
+        &self.handle
     }
 }
 
-impl<T: ?Sized> Drop for Held<T> {
+impl<T: ?Sized> Drop for UnsyncedHandle<T> {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Files {
+impl FileCache {
+    /// Creates a cache with the limits [`DEFAULT_OPEN_FILES`] and [`DEFAULT_INDEX_BYTES`].
     pub fn new(disk: Arc<dyn Disk>, pool: BlockPool) -> Self {
-        Files::with_limits(disk, pool, DEFAULT_OPEN_FILES, DEFAULT_INDEX_BYTES)
+        FileCache::with_limits(disk, pool, DEFAULT_OPEN_FILES, DEFAULT_INDEX_BYTES)
     }
 
+    /// Creates a cache for at most `open_files` segment files and `index_bytes` bytes of indexes.
     pub fn with_limits(disk: Arc<dyn Disk>, pool: BlockPool, open_files: u64, index_bytes: u64) -> Self {
-        let clock = |limit| Mutex::new(Clock { queue: VecDeque::new(), total: 0, limit });
-        let (open, indexes) = (clock(open_files), clock(index_bytes));
-        Files(Arc::new(Inner { disk, pool, open, indexes, unsynced: Arc::default(), open_files }))
+        let new_cache = |limit| Mutex::new(ClockCache { queue: VecDeque::new(), total: 0, limit });
+        let (open, indexes) = (new_cache(open_files), new_cache(index_bytes));
+        FileCache(Arc::new(Inner { disk, pool, open, indexes, unsynced: Arc::default(), open_files }))
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {
@@ -71,36 +73,36 @@ impl Files {
         &self.0.pool
     }
 
-    /// Counts a file or directory as one that waits for a sync.
-    pub(crate) fn hold<T: ?Sized>(&self, open: Arc<T>) -> Held<T> {
+    /// Wraps a file or directory so that it counts toward the limit on unflushed files.
+    pub(crate) fn track_unsynced<T: ?Sized>(&self, handle: Arc<T>) -> UnsyncedHandle<T> {
         self.0.unsynced.fetch_add(1, Ordering::Relaxed);
-        Held { open, count: self.0.unsynced.clone() }
+        UnsyncedHandle { handle, count: self.0.unsynced.clone() }
     }
 
-    /// Whether as many files wait for a sync as may be open besides.
+    /// Returns whether the number of unflushed files and directories has reached the open file limit.
     pub(crate) fn too_many_unsynced(&self) -> bool {
         self.0.unsynced.load(Ordering::Relaxed) >= self.0.open_files
     }
 
-    /// Counts a file that was opened, and closes others beyond the limit.
-    pub(crate) fn opened(&self, segment: &Arc<Segment>) {
-        self.0.open.lock().admit(segment, 1, Segment::was_read, Segment::close_file);
+    /// Registers a newly opened segment file, and closes other files if the limit is exceeded.
+    pub(crate) fn register_file(&self, segment: &Arc<Segment>) {
+        self.0.open.lock().admit(segment, 1, Segment::take_file_used, Segment::close_file);
     }
 
-    /// Counts an index that was loaded, and drops others beyond the limit.
-    pub(crate) fn indexed(&self, segment: &Arc<Segment>, bytes: u64) {
-        self.0.indexes.lock().admit(segment, bytes, Segment::was_searched, Segment::drop_indexes);
+    /// Registers newly loaded indexes, and evicts other indexes if the memory limit is exceeded.
+    pub(crate) fn register_indexes(&self, segment: &Arc<Segment>, bytes: u64) {
+        self.0.indexes.lock().admit(segment, bytes, Segment::take_indexes_used, Segment::drop_indexes);
     }
 }
 
-/// Second-chance eviction. Invariant: `total` is the sum of the queue's costs.
-struct Clock {
+/// A cache with second-chance (CLOCK) eviction. `total` is always the sum of the costs in `queue`.
+struct ClockCache {
     queue: VecDeque<(Weak<Segment>, u64)>,
     total: u64,
     limit: u64,
 }
 
-impl Clock {
+impl ClockCache {
     fn admit(&mut self, segment: &Arc<Segment>, cost: u64, used: impl Fn(&Segment) -> bool, evict: impl Fn(&Segment)) {
         let mut second_chances = self.queue.len();
         while self.total + cost > self.limit

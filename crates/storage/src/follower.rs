@@ -1,20 +1,22 @@
-//! Appending what a leader sent: batches that have their offsets and leader epochs already.
+//! Follower appends: batches fetched from the leader, which already have offsets and leader epochs.
 
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 
 use crate::error::AppendError;
 use crate::listing::Listing;
 use crate::log::Log;
-use crate::scan::plausible;
+use crate::scan::validate_header;
 
 impl Log {
-    /// Appends whole batches byte for byte; not durable until synced. There may be gaps before and between them, which
-    /// compaction has left in the leader's log. A batch may be larger than `segment.bytes`, which may have been more
-    /// when it was produced.
+    /// Appends complete batches fetched from the leader, unmodified. They are not durable until the log is flushed.
+    ///
+    /// Offset gaps are allowed, because the leader's log may be compacted. A batch may exceed `segment.bytes`, because
+    /// the limit may have been higher when the batch was produced.
     ///
     /// # Errors
-    /// Where one of them is bad or does not follow, none is appended. Where there is no room for all, the first ones
-    /// may be: the log end offset tells. After an I/O error the log has failed.
+    ///
+    /// If any batch is invalid or out of order, nothing is appended. After [`AppendError::ResourceExhausted`], some of
+    /// the batches may have been appended; check the log end offset. Any other I/O error fails the log.
     pub fn append_as_follower(&mut self, batches: &[u8], now_ms: i64) -> Result<(), AppendError> {
         if self.failed {
             return Err(AppendError::Failed);
@@ -26,7 +28,8 @@ impl Log {
     }
 }
 
-/// Takes what another replica sent apart, if all of it can follow a log that ends at `end` with a record of the epoch `latest`.
+/// Splits data from another replica into batches, and verifies that they are valid and can follow a log with end offset
+/// `end` and leader epoch `latest`.
 pub(crate) fn check_batches(
     batches: &[u8],
     mut end: i64,
@@ -37,7 +40,7 @@ pub(crate) fn check_batches(
     while position < batches.len() {
         let rest = &batches[position..];
         let header = BatchHeader::parse(rest).ok_or(AppendError::Incomplete { position })?;
-        let size = possible_size(&header).ok_or(AppendError::Malformed { position })?;
+        let size = validated_size(&header).ok_or(AppendError::Malformed { position })?;
         let batch = rest.get(..size).ok_or(AppendError::Incomplete { position })?;
         if crc_of(batch) != header.crc {
             return Err(AppendError::Corrupt { position });
@@ -56,8 +59,8 @@ pub(crate) fn check_batches(
     Ok(checked)
 }
 
-/// The size of a batch in bytes, if any log could hold it.
-fn possible_size(header: &BatchHeader) -> Option<usize> {
-    let is_possible = header.base_offset >= 0 && header.last_offset() < Listing::MAX_OFFSET;
-    plausible(header, header.base_offset).filter(|_| is_possible)
+/// Returns the size of a batch in bytes, or `None` if its header is invalid or its offsets are out of range.
+fn validated_size(header: &BatchHeader) -> Option<usize> {
+    let in_range = header.base_offset >= 0 && header.last_offset() < Listing::MAX_OFFSET;
+    validate_header(header, header.base_offset).filter(|_| in_range)
 }

@@ -1,15 +1,16 @@
-//! The sparse indexes of one segment: offset → position (`.index`) and timestamp → offset (`.timeindex`).
+//! The sparse indexes of a segment: offset to position (`.index`) and timestamp to offset (`.timeindex`).
 //!
-//! An entry is made at the first batch after each `index.interval.bytes` of log, as Kafka makes it: (last offset of the
-//! batch, its position), and, when the largest timestamp so far has grown, (that timestamp, last offset of the batch
-//! that brought it). Appending and rebuilding run the same code.
+//! As in Kafka, entries are added for the first batch after every `index.interval.bytes` of log data. The offset entry
+//! contains the batch's last offset and its position. If the maximum timestamp has increased, a time entry is also
+//! added, with that timestamp and the last offset of the batch that contains it. Appends and index rebuilds use the
+//! same code.
 
 use chronik_protocol::batch::BatchHeader;
 
-const OFFSET_ENTRY: usize = 8;
-const TIME_ENTRY: usize = 12;
+const OFFSET_ENTRY_LEN: usize = 8;
+const TIME_ENTRY_LEN: usize = 12;
 
-/// An offset entry: the batch at `position` ends with offset base + `relative`.
+/// An offset index entry: the position of a batch and its last offset, relative to the segment's base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     relative: u32,
@@ -22,18 +23,19 @@ struct TimeEntry {
     relative: u32,
 }
 
-/// Both indexes of a segment, and what is needed to go on with them.
+/// The offset index and time index of a segment, with the state needed to extend them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Indexes {
     base_offset: i64,
-    /// Offsets and positions strictly increase.
+    /// The offset index. Offsets and positions are strictly increasing.
     offsets: Vec<OffsetEntry>,
-    /// Timestamps strictly increase, offsets do not decrease.
+    /// The time index. Timestamps are strictly increasing and offsets are non-decreasing.
     times: Vec<TimeEntry>,
-    /// Largest timestamp of any batch, -1 = none, and the last offset of the first batch that has it.
+    /// The maximum timestamp of any batch in milliseconds, or -1 if there is none.
     max_timestamp: i64,
+    /// The last offset of the first batch that has `max_timestamp`.
     max_timestamp_offset: i64,
-    /// Log bytes since the batch of the last offset entry, that batch included.
+    /// The number of log bytes since the start of the last indexed batch.
     bytes_since_entry: u64,
 }
 
@@ -49,8 +51,8 @@ impl Indexes {
         }
     }
 
-    /// Notes the batch at `position`, `size` bytes long. Its offsets are within 2³¹ of the base, its position is below
-    /// 2³¹.
+    /// Updates the indexes for a batch of `size` bytes at `position`. The position and the relative offsets must be
+    /// less than 2³¹.
     pub fn add(&mut self, header: &BatchHeader, position: u64, size: u64, interval: u32) {
         if header.max_timestamp > self.max_timestamp {
             self.max_timestamp = header.max_timestamp;
@@ -64,7 +66,7 @@ impl Indexes {
         self.bytes_since_entry += size;
     }
 
-    /// Enters the largest timestamp, as is done when a segment is closed.
+    /// Adds a final time entry for the maximum timestamp, as Kafka does when it rolls a segment.
     pub fn seal(&mut self) {
         self.add_time();
         self.offsets.shrink_to_fit();
@@ -82,14 +84,14 @@ impl Indexes {
         (offset - self.base_offset) as u32
     }
 
-    /// Whether one more batch could overflow a file of `max_bytes` bytes; Kafka keeps a time entry in reserve for the
-    /// closing.
+    /// Returns whether another batch could make either index file exceed `max_bytes`. As in Kafka, one time entry is
+    /// reserved for sealing.
     pub fn is_full(&self, max_bytes: u32) -> bool {
         let max = max_bytes as usize;
-        self.offsets.len() >= max / OFFSET_ENTRY || self.times.len() + 1 >= max / TIME_ENTRY
+        self.offsets.len() >= max / OFFSET_ENTRY_LEN || self.times.len() + 1 >= max / TIME_ENTRY_LEN
     }
 
-    /// The largest timestamp of any batch in milliseconds, -1 = none.
+    /// Returns the maximum timestamp of any batch in milliseconds, or -1 if there is none.
     pub fn max_timestamp(&self) -> i64 {
         self.max_timestamp
     }
@@ -98,7 +100,7 @@ impl Indexes {
         self.max_timestamp_offset
     }
 
-    /// The last entry whose batch does not end after `offset`: position and last offset of its batch.
+    /// Returns the position and last offset of the last indexed batch that ends at or before `offset`.
     pub fn floor(&self, offset: i64) -> Option<(u64, i64)> {
         let entry = self
             .offsets
@@ -108,21 +110,22 @@ impl Indexes {
         Some((u64::from(entry.position), self.base_offset + i64::from(entry.relative)))
     }
 
-    /// An offset such that all batches before the one that holds it are older than `timestamp`.
+    /// Returns the offset at which to start searching for `timestamp`. All batches before the one containing that
+    /// offset have earlier timestamps.
     pub fn floor_time(&self, timestamp: i64) -> i64 {
         let after = self.times.partition_point(|entry| entry.timestamp <= timestamp);
         after.checked_sub(1).map_or(self.base_offset, |at| self.base_offset + i64::from(self.times[at].relative))
     }
 
-    /// Bytes in memory.
-    pub fn memory(&self) -> u64 {
+    /// Returns the memory usage in bytes.
+    pub fn memory_bytes(&self) -> u64 {
         (self.offsets.capacity() * size_of::<OffsetEntry>()
             + self.times.capacity() * size_of::<TimeEntry>()
             + size_of::<Self>()) as u64
     }
 
     pub fn encode_offsets(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY);
+        let mut out = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY_LEN);
         for entry in &self.offsets {
             out.extend_from_slice(&entry.relative.to_be_bytes());
             out.extend_from_slice(&entry.position.to_be_bytes());
@@ -131,7 +134,7 @@ impl Indexes {
     }
 
     pub fn encode_times(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.times.len() * TIME_ENTRY);
+        let mut out = Vec::with_capacity(self.times.len() * TIME_ENTRY_LEN);
         for entry in &self.times {
             out.extend_from_slice(&entry.timestamp.to_be_bytes());
             out.extend_from_slice(&entry.relative.to_be_bytes());
@@ -139,24 +142,25 @@ impl Indexes {
         out
     }
 
-    /// Reads the two files of a segment of `log_size` bytes, closed with the given largest timestamp; `None` when they
-    /// are not sane.
+    /// Decodes the index files of a segment of `log_size` bytes. `max` is the segment's maximum timestamp and its
+    /// offset. Returns `None` if the files fail the sanity checks.
     pub fn decode(base_offset: i64, offsets: &[u8], times: &[u8], log_size: u64, max: (i64, i64)) -> Option<Self> {
-        let offsets: Vec<_> = entries::<OFFSET_ENTRY>(offsets)?
+        let offsets: Vec<_> = entries::<OFFSET_ENTRY_LEN>(offsets)?
             .map(|entry| OffsetEntry { relative: be32(entry, 0), position: be32(entry, 4) })
             .collect();
-        let times: Vec<_> = entries::<TIME_ENTRY>(times)?
+        let times: Vec<_> = entries::<TIME_ENTRY_LEN>(times)?
             .map(|entry| TimeEntry {
                 timestamp: i64::from(be32(entry, 0)) << 32 | i64::from(be32(entry, 4)),
                 relative: be32(entry, 8),
             })
             .collect();
         let increasing = offsets.windows(2).all(|w| w[0].relative < w[1].relative && w[0].position < w[1].position);
-        let inside =
+        let in_bounds =
             offsets.last().is_none_or(|last| u64::from(last.position) < log_size && last.relative <= i32::MAX as u32);
-        let in_time = times.windows(2).all(|w| w[0].timestamp < w[1].timestamp && w[0].relative <= w[1].relative);
-        let closed = times.last().map_or(-1, |last| last.timestamp) == max.0;
-        if !(increasing && inside && in_time && closed) {
+        let times_increasing =
+            times.windows(2).all(|w| w[0].timestamp < w[1].timestamp && w[0].relative <= w[1].relative);
+        let is_sealed = times.last().map_or(-1, |last| last.timestamp) == max.0;
+        if !(increasing && in_bounds && times_increasing && is_sealed) {
             return None;
         }
         let bytes_since_entry = log_size - offsets.last().map_or(0, |last| u64::from(last.position));
@@ -170,8 +174,8 @@ impl Indexes {
         })
     }
 
-    /// The last entry of an `.index` file: position, and last offset of the batch there.
-    pub fn last_of(base_offset: i64, entry: [u8; OFFSET_ENTRY]) -> (u64, i64) {
+    /// Decodes one `.index` entry into the position and last offset of its batch.
+    pub fn decode_entry(base_offset: i64, entry: [u8; OFFSET_ENTRY_LEN]) -> (u64, i64) {
         (u64::from(be32(&entry, 4)), base_offset.saturating_add(i64::from(be32(&entry, 0))))
     }
 }

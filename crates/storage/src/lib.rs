@@ -1,15 +1,68 @@
-//! One partition's log on disk, in Kafka's own layout: segments, sparse indexes, producer state, leader epochs,
-//! recovery and retention, and the checkpoint files of a data directory.
+//! Partition logs on disk, in Apache Kafka's file layout.
 //!
-//! This crate knows record batches by their 61-byte header and nothing of requests, replicas or networks. It has no
-//! clock, no threads and no disk of its own: time is an argument, blocking syncs are handed out as [`SyncTicket`]s, and
-//! every byte goes through [`chronik_env::fs`].
+//! This crate owns segments, sparse indexes, producer state, leader epochs, recovery, retention, compaction, corruption
+//! repair and the checkpoint files of a data directory. It knows nothing about requests, replication decisions or the
+//! network. It reads no clock and starts no threads: the caller passes in the time and runs the flushes, and all I/O
+//! goes through [`chronik_env::fs`].
+//!
+//! The main types are:
+//!
+//! - [`Log`]: the single writer of one partition's log.
+//! - [`LogReader`]: a handle for reading concurrently with the writer.
+//! - [`SyncTicket`]: a flush that can run on another thread while appends continue.
+//! - [`FileCache`]: the open files and loaded indexes that all logs of a broker share.
+//! - [`RecoveryReport`]: the torn tail and corruption found while opening a log.
+//!
+//! # Examples
+//!
+//! Append a batch on a simulated disk, flush it and read it back:
+//!
+//! ```
+//! use std::path::Path;
+//! use std::sync::Arc;
+//!
+//! use chronik_env::block::BlockPool;
+//! use chronik_env::fs::Disk;
+//! use chronik_env::sim_disk::SimDisk;
+//! use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+//! use chronik_protocol::builder::BatchBuilder;
+//! use chronik_protocol::types::TopicId;
+//! use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions};
+//!
+//! let now_ms = 1_700_000_000_000;
+//! let disk = SimDisk::new(1);
+//! disk.create_dir_all(Path::new("/data"))?;
+//! let files = FileCache::new(Arc::new(disk), BlockPool::default());
+//! let (mut log, _report) = Log::open_in(
+//!     &files,
+//!     "/data/events-0".into(),
+//!     TopicId::from_u128(7),
+//!     LogOptions::default(),
+//!     CheckpointedOffsets::default(),
+//!     LastShutdown::Clean,
+//!     now_ms,
+//! )?;
+//!
+//! let mut builder = BatchBuilder::new().base_offset(0).leader_epoch(0);
+//! builder.push(now_ms, None, Some(b"hello"), &[]);
+//! let batch = builder.build().expect("batch should fit");
+//! let header = BatchHeader::parse(&batch).expect("batch should have a header");
+//! log.append(&header, &batch[HEADER_LEN..], now_ms)?;
+//! assert_eq!((log.log_end_offset(), log.synced_offset()), (1, 0));
+//!
+//! let ticket = log.sync_ticket().expect("log should have unflushed writes");
+//! ticket.run()?;
+//! log.complete_sync(&ticket);
+//! assert_eq!(log.synced_offset(), 1);
+//!
+//! assert_eq!(log.reader().read(0, 1024, true, log.synced_offset())?, batch);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
-mod anew;
 pub mod checkpoint;
 pub mod compaction;
-mod cut;
-mod damage;
+mod corruption;
+mod epoch_repair;
 pub mod epochs;
 mod error;
 mod files;
@@ -17,7 +70,6 @@ mod follower;
 mod index;
 mod listing;
 mod log;
-mod mend;
 mod names;
 mod options;
 pub mod partition_metadata;
@@ -25,9 +77,10 @@ mod producer_snapshot;
 pub mod producers;
 mod reader;
 mod recovery;
+mod recovery_flush;
 mod repair;
 mod replace;
-mod restamp;
+mod reset;
 mod retention;
 mod scan;
 mod segment;
@@ -35,18 +88,19 @@ mod shared;
 mod summary;
 mod sync;
 mod timestamps;
+mod torn_tail;
 mod truncate;
 pub mod unclean;
 mod walk;
 
-pub use damage::{DamagedRange, FILE_NAME as DAMAGED_RANGES};
+pub use corruption::{CorruptRange, FILE_NAME as CORRUPT_RANGES_FILE};
 pub use error::{AppendError, ChangeError, OpenError, ReadError};
-pub use files::{DEFAULT_INDEX_BYTES, DEFAULT_OPEN_FILES, Files};
+pub use files::{DEFAULT_INDEX_BYTES, DEFAULT_OPEN_FILES, FileCache};
 pub use log::Log;
-pub use options::{Checkpointed, LogOptions, Start};
-pub use producers::{ProducerStates, SequenceError, Verdict};
-pub use reader::{LogReader, Run};
-pub use recovery::Recovery;
-pub use retention::Retained;
+pub use options::{CheckpointedOffsets, LastShutdown, LogOptions};
+pub use producers::{ProducerStates, SequenceCheck, SequenceError};
+pub use reader::{BatchSlice, LogReader};
+pub use recovery::RecoveryReport;
+pub use retention::RetentionResult;
 pub use sync::SyncTicket;
 pub use timestamps::TimestampedOffset;

@@ -1,50 +1,51 @@
-//! What a partition's directory holds.
+//! Listing of a partition directory, including cleanup after interrupted operations.
 
 use std::io;
 use std::path::Path;
 
-use crate::anew;
-use crate::damage::{self, DamagedRange};
+use crate::corruption::{self, CorruptRange};
 use crate::error::OpenError;
 use crate::names;
 use crate::replace;
+use crate::reset;
 use crate::shared::Shared;
-use crate::sync::remove_if_there;
+use crate::sync::remove_if_exists;
 
-/// One segment's file.
+/// A segment's log file, as found in the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct SegmentFile {
     pub base_offset: i64,
-    /// Bytes.
+    /// The file size in bytes.
     pub len: u64,
 }
 
-/// What an interrupted deletion, replacement or compaction leaves.
-const LEFTOVERS: [&str; 4] = [names::DELETED, names::CLEANED, names::SWAP, ".tmp"];
+/// The suffixes of temporary files left by an interrupted deletion, replacement or compaction.
+const TEMP_SUFFIXES: [&str; 4] = [names::DELETED, names::CLEANED, names::SWAP, ".tmp"];
 
-/// The files that matter, by offset, ascending.
+/// The segments, producer snapshots and indexes in a partition directory. Segments and snapshots are sorted by offset.
 #[derive(Default)]
 pub(crate) struct Listing {
-    pub segments: Vec<Found>,
+    pub segments: Vec<SegmentFile>,
     pub snapshots: Vec<i64>,
-    /// Base offsets with an offset index and with a time index.
+    /// The base offsets that have an `.index` file.
     pub offset_indexes: Vec<i64>,
+    /// The base offsets that have a `.timeindex` file.
     pub time_indexes: Vec<i64>,
-    /// Base offsets of segments of which an index is there and the log file is not: it was lost, for the index goes first where both are
-    /// removed. Those behind the first segment keep their indexes until that is remembered otherwise.
+    /// The base offsets that have an index file but no log file. Deletion removes indexes first, so these log files
+    /// were lost. Orphaned indexes after the first segment are kept until the loss is recorded in `damaged-ranges`.
     pub lost: Vec<i64>,
-    /// Whether there is a list of damaged ranges.
-    pub has_damage: bool,
+    /// Whether the `damaged-ranges` file exists.
+    pub has_corrupt_ranges: bool,
 }
 
 impl Listing {
-    /// No log gets here: larger numbers are nonsense, and sums of smaller ones do not overflow.
+    /// The largest valid offset. No real log reaches it, and sums of smaller offsets cannot overflow.
     pub const MAX_OFFSET: i64 = 1 << 60;
-    /// The largest producer snapshot read, in bytes.
-    pub const MAX_SNAPSHOT: u64 = 1 << 30;
+    /// The maximum size of a producer snapshot file in bytes.
+    pub const MAX_SNAPSHOT_BYTES: u64 = 1 << 30;
 
-    /// Lists the directory, clearing away what an interrupted deletion or replacement left; `None` when there is no
-    /// directory.
+    /// Lists the directory, completes any interrupted reset or segment swap, and deletes temporary files. Returns
+    /// `None` if the directory does not exist.
     pub fn read(shared: &Shared) -> Result<Option<Listing>, OpenError> {
         let entries = match shared.files.disk().list(&shared.dir) {
             Ok(entries) => entries,
@@ -54,41 +55,41 @@ impl Listing {
         let mut listing = Listing::default();
         let (mut leftovers, mut swaps) = (Vec::new(), Vec::new());
         for entry in entries.into_iter().filter(|entry| !entry.is_dir) {
-            let offset = |suffix| names::offset_of(&entry.name, suffix).filter(|&offset| offset <= Self::MAX_OFFSET);
+            let offset = |suffix| names::parse_offset(&entry.name, suffix).filter(|&offset| offset <= Self::MAX_OFFSET);
             if let Some(base_offset) = offset(".log.begin") {
-                anew::finish(shared, base_offset).map_err(OpenError::io(&shared.dir))?;
+                reset::resume(shared, base_offset).map_err(OpenError::io(&shared.dir))?;
                 return Listing::read(shared);
             } else if let Some(base_offset) = offset(".log") {
-                listing.segments.push(Found { base_offset, len: entry.len });
+                listing.segments.push(SegmentFile { base_offset, len: entry.len });
             } else if let Some(at) = offset(".snapshot") {
                 listing.snapshots.push(at);
             } else if let Some(base_offset) = offset(".index") {
                 listing.offset_indexes.push(base_offset);
             } else if let Some(base_offset) = offset(".timeindex") {
                 listing.time_indexes.push(base_offset);
-            } else if entry.name == damage::FILE_NAME {
-                listing.has_damage = true;
+            } else if entry.name == corruption::FILE_NAME {
+                listing.has_corrupt_ranges = true;
             } else if let Some(base_offset) = offset(".log.swap") {
-                swaps.push(Found { base_offset, len: entry.len });
-            } else if LEFTOVERS.iter().any(|suffix| entry.name.ends_with(suffix)) {
+                swaps.push(SegmentFile { base_offset, len: entry.len });
+            } else if TEMP_SUFFIXES.iter().any(|suffix| entry.name.ends_with(suffix)) {
                 leftovers.push(entry.name);
             }
         }
-        listing.segments.sort_unstable_by_key(|found| found.base_offset);
+        listing.segments.sort_unstable_by_key(|file| file.base_offset);
         listing.snapshots.sort_unstable();
         for swap in swaps {
-            replace::finish(shared, &mut listing.segments, swap).map_err(OpenError::io(&shared.dir))?;
+            replace::resume(shared, &mut listing.segments, swap).map_err(OpenError::io(&shared.dir))?;
         }
         let mut orphans = |bases: &mut Vec<i64>, name: fn(i64) -> String, leftovers: &mut Vec<String>| {
             bases.retain(|&base| {
-                let owned = listing.segments.iter().any(|found| found.base_offset == base);
-                if !owned {
+                let has_log_file = listing.segments.iter().any(|file| file.base_offset == base);
+                if !has_log_file {
                     if listing.segments.first().is_none_or(|first| base < first.base_offset) {
                         leftovers.push(name(base));
                     }
                     listing.lost.push(base);
                 }
-                owned
+                has_log_file
             });
         };
         orphans(&mut listing.offset_indexes, names::offset_index, &mut leftovers);
@@ -97,18 +98,18 @@ impl Listing {
         listing.lost.dedup();
         for name in leftovers {
             let path = shared.dir.join(name);
-            remove_if_there(shared.files.disk(), &path).map_err(OpenError::io(Path::new(&path)))?;
+            remove_if_exists(shared.files.disk(), &path).map_err(OpenError::io(Path::new(&path)))?;
         }
         Ok(Some(listing))
     }
 
-    /// Position of the last segment that starts at or before `offset`; of the first when there is none.
+    /// Returns the index of the last segment that starts at or before `offset`, or 0 if there is none.
     pub fn floor(&self, offset: i64) -> usize {
-        self.segments.partition_point(|found| found.base_offset <= offset).saturating_sub(1)
+        self.segments.partition_point(|file| file.base_offset <= offset).saturating_sub(1)
     }
 
-    /// Whether the bytes a damaged range speaks of are still here.
-    pub fn holds(&self, range: &DamagedRange) -> bool {
-        self.segments.iter().any(|found| found.base_offset == range.segment && range.to_position <= found.len)
+    /// Returns whether the segment of `range` exists and is long enough to contain it.
+    pub fn contains_range(&self, range: &CorruptRange) -> bool {
+        self.segments.iter().any(|file| file.base_offset == range.segment && range.to_position <= file.len)
     }
 }

@@ -1,108 +1,119 @@
-//! One partition's log, as its single writer has it.
+//! The write side of a partition's log: opening, appending, rolling segments, flushing and closing.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_env::block::BlockPool;
-use chronik_env::fs::{Disk, OpenMode, is_shortage};
+use chronik_env::fs::{Disk, OpenMode, is_resource_exhausted};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::TopicId;
 
-use crate::damage::DamagedRange;
+use crate::corruption::CorruptRange;
 use crate::epochs::{self, EpochCache};
 use crate::error::{AppendError, ChangeError, OpenError};
-use crate::files::Files;
+use crate::files::FileCache;
 use crate::index::Indexes;
 use crate::names;
-use crate::options::{Checkpointed, LogOptions, Start};
+use crate::options::{CheckpointedOffsets, LastShutdown, LogOptions};
 use crate::partition_metadata;
 use crate::producer_snapshot;
 use crate::producers::ProducerStates;
 use crate::reader::LogReader;
-use crate::recovery::{Recovery, recover};
+use crate::recovery::{RecoveryReport, recover};
 use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::summary::{self, Summary};
-use crate::sync::{SyncTicket, Unsynced};
+use crate::sync::{PendingWrites, SyncTicket};
 
-/// Producer snapshots kept; older ones are removed.
-const KEPT_SNAPSHOTS: usize = 2;
+/// The number of producer snapshots to retain. Older snapshots are deleted.
+const RETAINED_SNAPSHOTS: usize = 2;
 
-/// Up to this size in bytes the last segment is read rather than described: closing writes nothing beside it, and
-/// opening looks at each header in it.
-const SHORT_SEGMENT: u64 = 32 << 10;
+/// The size in bytes up to which the active segment needs no index files or producer snapshot on close. Opening the log
+/// scans its batch headers instead.
+const SMALL_SEGMENT_BYTES: u64 = 32 << 10;
 
-/// The log of one partition. Single writer; readers work beside it ([`Log::reader`]).
+/// The log of one partition. It has a single writer and any number of concurrent readers ([`Log::reader`]).
 ///
-/// Invariants: log start offset ≤ synced offset ≤ log end offset; all below the synced offset is durable; offsets are
-/// dense where a leader appends, and none is given out twice but after the log was cut or began anew.
+/// Invariants:
+///
+/// - Log start offset ≤ synced offset ≤ log end offset.
+/// - All records below the synced offset are durable.
+/// - Leader appends leave no offset gaps.
+/// - An offset is reused only after a truncation or reset.
 pub struct Log {
     pub(crate) shared: Arc<Shared>,
     pub(crate) options: LogOptions,
     topic_id: TopicId,
-    /// Whether the last segment may be appended to; a new one is begun otherwise.
+    /// Whether the last segment accepts appends. If not, the next append creates a new segment.
     pub(crate) appendable: bool,
-    /// Largest timestamp of the first batch of the last segment, once known.
+    /// The maximum timestamp of the first batch in the active segment, or `None` if it has not been read yet.
     pub(crate) first_timestamp: Option<i64>,
-    /// The last segment begins behind a gap, and is empty as long as nothing on disk proves that no records were there.
-    has_leapt: bool,
+    /// Whether the active segment starts after an offset gap and must stay empty until the producer snapshot at its
+    /// base offset is durable.
+    gap_needs_sync: bool,
     dir_exists: bool,
     pub(crate) failed: bool,
-    /// Whether closing has anything to write.
+    /// Whether the log has changed since it was opened or last closed, so that closing must write auxiliary files.
     pub(crate) changed: bool,
-    /// Whether nothing was appended since the last [`Log::trim_memory`].
-    quiet: bool,
-    pub(crate) synced: i64,
+    /// Whether there has been no append since the last [`Log::trim_memory`].
+    idle: bool,
+    pub(crate) synced_offset: i64,
     leader_epoch: i32,
     pub(crate) epochs: EpochCache,
-    /// Whether an epoch has begun in the last segment that the checkpoint is yet to be told of.
+    /// Whether the active segment contains a leader epoch that is not yet in the leader epoch checkpoint.
     has_new_epoch: bool,
     pub(crate) producers: ProducerStates,
-    /// Offsets of the producer snapshots on disk or about to be, ascending.
+    /// The offsets of the producer snapshots that are on disk or scheduled to be written, in ascending order.
     pub(crate) snapshots: Vec<i64>,
-    pub(crate) unsynced: Unsynced,
+    pub(crate) unsynced: PendingWrites,
 }
 
-/// An idle log with one segment takes at most 1 KiB, names and producers aside.
+/// Compile-time check that an idle log with one segment uses less than 1 KiB, excluding paths and producer state.
 const _: () = assert!(size_of::<Log>() + size_of::<Shared>() + size_of::<Segment>() <= 900);
 
 impl Log {
-    /// Opens the log in `dir` as [`Log::open_in`] does, with limits on open files of its own.
+    /// Opens a log like [`Log::open_in`], but with its own [`FileCache`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Log::open_in`].
     #[allow(clippy::too_many_arguments)]
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
         topic_id: TopicId,
         options: LogOptions,
-        known: Checkpointed,
-        start: Start,
+        checkpointed: CheckpointedOffsets,
+        last_shutdown: LastShutdown,
         now_ms: i64,
         pool: BlockPool,
-    ) -> Result<(Log, Recovery), OpenError> {
-        Log::open_in(&Files::new(disk, pool), dir, topic_id, options, known, start, now_ms)
+    ) -> Result<(Log, RecoveryReport), OpenError> {
+        Log::open_in(&FileCache::new(disk, pool), dir, topic_id, options, checkpointed, last_shutdown, now_ms)
     }
 
-    /// Opens and recovers the log in `dir`, the partition's own directory. A missing directory is an empty log that
-    /// starts at `known.log_start_offset`; nothing is created before the first append. `now_ms` is the wall clock in
-    /// milliseconds.
+    /// Opens and recovers the log in the partition directory `dir`.
+    ///
+    /// A missing directory yields an empty log that starts at the larger of the two `checkpointed` offsets. No files
+    /// are created until the first append. `now_ms` is the wall-clock time in milliseconds.
     ///
     /// # Errors
-    /// The directory belongs to another topic id, a file is of an unknown version, or the disk fails. Damaged data is
-    /// no error: see [`Recovery`].
+    ///
+    /// Returns [`OpenError`] if the directory belongs to another topic ID, `partition.metadata` is malformed, a file
+    /// has an unsupported version, or an I/O error occurs. Corrupt records are reported in [`RecoveryReport`] instead.
     pub fn open_in(
-        files: &Files,
+        files: &FileCache,
         dir: PathBuf,
         topic_id: TopicId,
         options: LogOptions,
-        known: Checkpointed,
-        start: Start,
+        checkpointed: CheckpointedOffsets,
+        last_shutdown: LastShutdown,
         now_ms: i64,
-    ) -> Result<(Log, Recovery), OpenError> {
+    ) -> Result<(Log, RecoveryReport), OpenError> {
         let shared = Shared::new(files.clone(), dir, options.index_interval_bytes);
-        let (opened, recovery) = recover(&shared, topic_id, &options, known, start, now_ms)?;
+        let (opened, recovery) = recover(&shared, topic_id, &options, checkpointed, last_shutdown, now_ms)?;
         shared.segments.store(Arc::new(opened.segments));
-        shared.damage.store(Arc::new(opened.damage));
+        shared.corrupt_ranges.store(Arc::new(opened.corrupt_ranges));
         shared.set_log_start(opened.log_start);
         shared.set_end(opened.end);
         let log = Log {
@@ -111,96 +122,107 @@ impl Log {
             topic_id,
             appendable: opened.appendable,
             first_timestamp: None,
-            has_leapt: false,
+            gap_needs_sync: false,
             dir_exists: opened.dir_exists,
             failed: false,
-            changed: start == Start::Unclean || recovery != Recovery::default(),
-            quiet: true,
-            synced: opened.end,
+            changed: last_shutdown == LastShutdown::Unclean || recovery != RecoveryReport::default(),
+            idle: true,
+            synced_offset: opened.end,
             leader_epoch: -1,
             epochs: opened.epochs,
             has_new_epoch: false,
             producers: opened.producers,
             snapshots: opened.snapshots,
-            unsynced: Unsynced::default(),
+            unsynced: PendingWrites::default(),
         };
         log.publish_epochs();
         Ok((log, recovery))
     }
 
-    /// The first offset that can be read.
+    /// Returns the log start offset, which is the first readable offset.
     pub fn log_start_offset(&self) -> i64 {
         self.shared.log_start()
     }
 
-    /// The offset the next batch gets.
+    /// Returns the log end offset, which is the offset of the next record to be appended.
     pub fn log_end_offset(&self) -> i64 {
         self.shared.end()
     }
 
-    /// All below is durable.
+    /// Returns the offset below which all records are durable.
     pub fn synced_offset(&self) -> i64 {
-        self.synced
+        self.synced_offset
     }
 
-    /// Bytes of all segments' log files.
+    /// Returns the total size of all segment files in bytes, excluding indexes.
     pub fn size_bytes(&self) -> u64 {
         self.shared.segments.load().iter().map(|segment| segment.size()).sum()
     }
 
-    /// Whether anything was ever appended and is not all deleted.
+    /// Returns whether the log has at least one segment file.
     pub fn has_files(&self) -> bool {
         !self.shared.segments.load().is_empty()
     }
 
-    /// Whether a write or sync failed: nothing more is appended.
+    /// Returns whether the log rejects all changes because a write or fsync failed or the log was abandoned.
     pub fn is_failed(&self) -> bool {
         self.failed
     }
 
+    /// Returns the log's configuration.
     pub fn options(&self) -> &LogOptions {
         &self.options
     }
 
-    /// What cannot be read, ascending.
-    pub fn damaged_ranges(&self) -> Arc<Vec<DamagedRange>> {
-        self.shared.damage.load_full()
+    /// Returns the known corrupt or missing ranges in ascending order.
+    pub fn corrupt_ranges(&self) -> Arc<Vec<CorruptRange>> {
+        self.shared.corrupt_ranges.load_full()
     }
 
+    /// Replaces the log's configuration. Existing segments are not rewritten.
     pub fn set_options(&mut self, options: LogOptions) {
         self.shared.set_index_interval(options.index_interval_bytes);
         self.producers.expiration_ms = options.producer_id_expiration_ms;
         self.options = options;
     }
 
-    /// The leader epoch of the record at `offset`, -1 = none known.
+    /// Returns the leader epoch of the record at `offset`, or -1 if it is unknown.
     pub fn epoch_at(&self, offset: i64) -> i32 {
         self.epochs.at(offset).unwrap_or(-1)
     }
 
-    /// What is known of idempotent producers.
+    /// Returns the state of the idempotent producers that have written to this log.
     pub fn producers(&self) -> &ProducerStates {
         &self.producers
     }
 
-    /// A handle that reads this log beside its writer.
+    /// Returns a reader that can be used concurrently with the writer.
     pub fn reader(&self) -> LogReader {
         LogReader { shared: self.shared.clone() }
     }
 
-    /// Appends a batch as a leader: its final header and `body`, all that follows the header. One vectored write; not
-    /// durable until synced.
+    /// Appends one batch as the leader, using a single vectored write. The batch is not durable until the log is
+    /// flushed.
+    ///
+    /// `header` must already have its final base offset and leader epoch. `body` is the rest of the batch.
     ///
     /// # Panics
-    /// When the header's base offset is not the log end offset, or its length is not that of the batch: the caller's
-    /// bug.
+    ///
+    /// Panics if the base offset is not the log end offset, the length in the header does not match `body`, or the last
+    /// offset delta is negative.
     ///
     /// # Errors
-    /// See [`AppendError`]. After an I/O error the log has failed.
+    ///
+    /// Returns [`AppendError`] if the batch exceeds `segment.bytes`, has a stale leader epoch, or cannot be written.
+    /// After [`AppendError::Io`], the log is marked as failed.
     pub fn append(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) -> Result<(), AppendError> {
-        assert_eq!(header.base_offset, self.shared.end(), "the base offset is the log end offset");
-        assert_eq!(header.size(), Some(HEADER_LEN + body.len()), "the header's length is the batch's");
-        assert!(header.last_offset_delta >= 0, "a batch has a last offset");
+        assert_eq!(header.base_offset, self.shared.end(), "batch base offset must equal the log end offset");
+        assert_eq!(
+            header.size(),
+            Some(HEADER_LEN + body.len()),
+            "batch length in the header must match the actual batch size"
+        );
+        assert!(header.last_offset_delta >= 0, "batch last offset delta must not be negative");
         if self.failed {
             return Err(AppendError::Failed);
         }
@@ -215,10 +237,10 @@ impl Log {
         self.write(header, body, now_ms)
     }
 
-    /// Appends a batch that was checked.
+    /// Appends a batch that has already been validated.
     pub(crate) fn write(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) -> Result<(), AppendError> {
         self.write_to_segment(header, body, (HEADER_LEN + body.len()) as u64, now_ms)?;
-        self.note(header, now_ms);
+        self.on_append(header, now_ms);
         Ok(())
     }
 
@@ -231,8 +253,8 @@ impl Log {
     ) -> Result<(), AppendError> {
         let segment = match self.segment_for(header, size, now_ms) {
             Ok(segment) => segment,
-            // Nothing is there that the next try does not make anew.
-            Err(error) if is_shortage(&error) => return Err(AppendError::NoRoom(error)),
+            // The append can be retried, because the next attempt recreates anything that was only partly created.
+            Err(error) if is_resource_exhausted(&error) => return Err(AppendError::ResourceExhausted(error)),
             Err(error) => {
                 self.failed = true;
                 return Err(error.into());
@@ -242,7 +264,7 @@ impl Log {
             Some(file) => file.clone(),
             None => match segment.file(&self.shared) {
                 Ok(file) => file,
-                Err(error) if is_shortage(&error) => return Err(AppendError::NoRoom(error)),
+                Err(error) if is_resource_exhausted(&error) => return Err(AppendError::ResourceExhausted(error)),
                 Err(error) => {
                     self.failed = true;
                     return Err(error.into());
@@ -252,42 +274,49 @@ impl Log {
         let position = segment.size();
         match file.write_all_at(&[&header.to_bytes(), body], position) {
             Ok(()) => {}
-            // What was written lies past the published size; shortening a file needs no room.
-            Err(e) if is_shortage(&e) && file.set_len(position).is_ok() => return Err(AppendError::NoRoom(e)),
+            // A partial write lies beyond the size that readers see, and truncating it succeeds even on a full disk.
+            Err(e) if is_resource_exhausted(&e) && file.set_len(position).is_ok() => {
+                return Err(AppendError::ResourceExhausted(e));
+            }
             Err(e) => {
                 self.failed = true;
                 return Err(e.into());
             }
         }
-        self.unsynced.wrote(segment.base_offset, &file, &self.shared.files);
-        segment.change_indexes(|indexes| indexes.add(header, position, size, self.options.index_interval_bytes));
+        self.unsynced.add_file(segment.base_offset, &file, &self.shared.files);
+        segment.update_indexes(|indexes| indexes.add(header, position, size, self.options.index_interval_bytes));
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
-        // In this order: a reader never sees a batch beyond the log end offset.
+        // The log end offset advances before the segment size, so that readers never see a batch beyond the log end
+        // offset.
         self.shared.set_end(header.next_offset());
         segment.publish(position + size);
         Ok(())
     }
 
-    fn note(&mut self, header: &BatchHeader, now_ms: i64) {
+    fn on_append(&mut self, header: &BatchHeader, now_ms: i64) {
         self.changed = true;
-        self.quiet = false;
+        self.idle = false;
         self.producers.update(header, now_ms);
         if self.epochs.assign(header.partition_leader_epoch, header.base_offset) {
             self.publish_epochs();
             self.has_new_epoch = true;
-            // Without any checkpoint recovery would read all segments.
+            // The first epoch is checkpointed immediately, because recovery scans all segments if the checkpoint is
+            // missing.
             if self.epochs.entries().len() == 1 {
                 self.write_epochs();
             }
         }
     }
 
-    /// Has the next ticket write the leader epochs that have begun since the last time: before the recovery point is moved, so that what
-    /// is damaged below it can be mended. The first record of an epoch does not wait for that, which takes three times as long as its own
-    /// sync, for thousands of partitions at once where a broker is lost. Recovery finds the epochs of the last segment in its batches.
-    /// Whether there are any.
+    /// Schedules the leader epoch checkpoint for the next sync ticket if it lacks an epoch. Returns whether a write was
+    /// scheduled.
+    ///
+    /// Call this before advancing the recovery point, because repairing a corrupt range requires its leader epochs.
+    /// Appends do not wait for the checkpoint: writing it takes three times as long as flushing a record, and a broker
+    /// failure starts a new epoch on thousands of partitions simultaneously. Recovery rebuilds the active segment's
+    /// epochs from its batches.
     pub fn checkpoint_epochs(&mut self) -> bool {
         self.has_new_epoch.then(|| self.write_epochs()).is_some()
     }
@@ -298,48 +327,49 @@ impl Log {
 
     pub(crate) fn write_epochs(&mut self) {
         self.has_new_epoch = false;
-        self.unsynced.then_write(self.shared.dir.join(epochs::FILE_NAME), self.epochs.encode());
+        self.unsynced.schedule_write(self.shared.dir.join(epochs::FILE_NAME), self.epochs.encode());
     }
 
     pub(crate) fn last_segment(&self) -> Option<Arc<Segment>> {
         self.shared.segments.load().last().cloned()
     }
 
-    /// The segment a batch goes to, with its indexes ready.
+    /// Returns the segment to append a batch to, with writable indexes. Rolls a new segment if necessary.
     fn segment_for(&mut self, header: &BatchHeader, size: u64, now_ms: i64) -> io::Result<Arc<Segment>> {
         let mut segment = match self.last_segment().filter(|_| self.appendable) {
             Some(segment) => segment,
             None => self.create_segment(self.shared.end(), now_ms)?,
         };
-        segment.grow_indexes(&self.shared)?;
+        segment.make_indexes_writable(&self.shared)?;
         if self.must_roll(&segment, header, size, now_ms)? {
             self.seal()?;
-            segment = match is_too_far(header, self.shared.end()) {
-                true => self.leap_to(header.base_offset, now_ms)?,
+            segment = match offset_overflows(header, self.shared.end()) {
+                true => self.roll_across_gap(header.base_offset, now_ms)?,
                 false => self.create_segment(self.shared.end(), now_ms)?,
             };
         }
-        if self.has_leapt {
+        if self.gap_needs_sync {
             self.sync_now()?;
-            self.has_leapt = false;
+            self.gap_needs_sync = false;
         }
         Ok(segment)
     }
 
-    /// Whether a batch must begin a new segment, by Kafka's rules.
+    /// Returns whether Kafka's rules require a new segment for this batch, because of size, age, a full index or
+    /// relative offset overflow.
     fn must_roll(&mut self, segment: &Arc<Segment>, header: &BatchHeader, size: u64, now_ms: i64) -> io::Result<bool> {
-        let far = is_too_far(header, segment.base_offset);
+        let overflows = offset_overflows(header, segment.base_offset);
         if segment.size() == 0 {
-            return Ok(far);
+            return Ok(overflows);
         }
         let full = segment.size() + size > self.options.segment_limit();
-        let indexed = segment.change_indexes(|indexes| indexes.is_full(self.options.segment_index_bytes));
+        let index_full = segment.update_indexes(|indexes| indexes.is_full(self.options.segment_index_bytes));
         let age_ms = self.age_ms(segment, header.max_timestamp, now_ms)?;
-        Ok(full || far || indexed.unwrap_or(false) || age_ms > self.age_limit_ms(segment))
+        Ok(full || overflows || index_full.unwrap_or(false) || age_ms > self.age_limit_ms(segment))
     }
 
-    /// How long after the segment's first batch a batch with this timestamp comes; where the first has none, how long
-    /// ago the segment was opened. Milliseconds.
+    /// Returns the milliseconds between the segment's first batch and `timestamp`. If the first batch has no timestamp,
+    /// returns the time since the segment was opened.
     fn age_ms(&mut self, segment: &Arc<Segment>, timestamp: i64, now_ms: i64) -> io::Result<i64> {
         let first = match self.first_timestamp {
             Some(first) => first,
@@ -349,20 +379,21 @@ impl Log {
         Ok(if first >= 0 { timestamp.saturating_sub(first) } else { now_ms.saturating_sub(segment.created_ms) })
     }
 
-    /// The age at which a segment is closed: the same at every look, and another for each partition and segment.
+    /// Returns the age in milliseconds at which `segment` is rolled. The jitter is derived from the partition directory
+    /// and base offset, so it is stable for each segment.
     fn age_limit_ms(&self, segment: &Segment) -> i64 {
         let partition = self.shared.dir.file_name().unwrap_or_default().as_encoded_bytes();
-        let spread = crc32c::crc32c_append(crc32c::crc32c(partition), &segment.base_offset.to_be_bytes());
-        self.options.segment_age_limit_ms(spread)
+        let jitter_hash = crc32c::crc32c_append(crc32c::crc32c(partition), &segment.base_offset.to_be_bytes());
+        self.options.segment_age_limit_ms(jitter_hash)
     }
 
-    /// Whether the last segment needs no index files yet, nor a producer snapshot.
-    fn is_short(&self) -> bool {
-        self.appendable && self.last_segment().is_some_and(|last| last.size() <= SHORT_SEGMENT)
+    /// Returns whether the active segment is small enough to need no index files or producer snapshot.
+    fn is_active_segment_small(&self) -> bool {
+        self.appendable && self.last_segment().is_some_and(|last| last.size() <= SMALL_SEGMENT_BYTES)
     }
 
-    /// Closes the last segment to appends. Its index files, and a producer snapshot, are written by the next ticket. Changes
-    /// nothing where that fails.
+    /// Closes the active segment to appends, and schedules its index files and a producer snapshot for the next sync
+    /// ticket. On error, the log is unchanged.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.write_indexes()?;
         self.appendable = false;
@@ -371,11 +402,11 @@ impl Log {
         Ok(())
     }
 
-    /// Has the next ticket write the last segment's index files.
+    /// Schedules the last segment's index files for the next sync ticket.
     fn write_indexes(&mut self) -> io::Result<()> {
         let Some(segment) = self.last_segment() else { return Ok(()) };
-        segment.grow_indexes(&self.shared)?;
-        // Read before the indexes are given up: nothing fails from here on.
+        segment.make_indexes_writable(&self.shared)?;
+        // The summaries are loaded first, so that no step can fail after the indexes are sealed.
         self.shared.with_summaries(|_| ())?;
         let Some(indexes) = segment.seal_indexes(&self.shared) else { return Ok(()) };
         self.write_sealed(segment.base_offset, segment.size(), &indexes)
@@ -386,29 +417,31 @@ impl Log {
         let summary = Summary::new(indexes, log_size, &offsets, &times);
         self.shared.with_summaries(|all| all.insert(base_offset, summary))?;
         let dir = &self.shared.dir;
-        self.unsynced.then_write(dir.join(names::offset_index(base_offset)), offsets);
-        self.unsynced.then_write(dir.join(names::time_index(base_offset)), times);
+        self.unsynced.schedule_write(dir.join(names::offset_index(base_offset)), offsets);
+        self.unsynced.schedule_write(dir.join(names::time_index(base_offset)), times);
         self.write_summaries()
     }
 
-    /// Has the next ticket write what is known of all closed segments.
+    /// Schedules the `index-summaries` file for the next sync ticket.
     pub(crate) fn write_summaries(&mut self) -> io::Result<()> {
         let summaries = self.shared.with_summaries(|all| summary::encode(all))?;
-        self.unsynced.then_write(self.shared.dir.join(summary::FILE_NAME), summaries);
+        self.unsynced.schedule_write(self.shared.dir.join(summary::FILE_NAME), summaries);
         Ok(())
     }
 
-    /// Begins a segment at the log end offset or after it. Where there is no room for it, it may be tried again.
+    /// Creates a new active segment at or above the log end offset. The call can be retried if the disk is full or the
+    /// open file limit is reached.
     pub(crate) fn create_segment(&mut self, base_offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
         if let Some(last) = self.last_segment().filter(|last| last.base_offset == base_offset) {
-            // It was closed for one behind a gap, for which there was no room.
+            // This segment was sealed to roll across an offset gap, but the new segment could not be created.
             self.appendable = true;
             return Ok(last);
         }
         let shared = self.shared.clone();
         let disk = shared.files.disk();
         if !self.dir_exists {
-            // Not its parents: where the data directory is gone, another of its name is not the same one.
+            // Parent directories are deliberately not created, so that a missing data directory is not silently
+            // replaced by an empty one.
             match disk.create_dir(&shared.dir) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
@@ -416,21 +449,22 @@ impl Log {
             let parent = shared.dir.parent().map(|parent| disk.open_dir(parent)).transpose()?;
             partition_metadata::write(disk, &shared.dir, self.topic_id)?;
             if let Some(parent) = parent {
-                self.unsynced.entered(parent, &shared.files);
+                self.unsynced.add_dir(parent, &shared.files);
             }
             self.dir_exists = true;
         }
         let dir = disk.open_dir(&shared.dir)?;
-        // A crash may keep this segment's name and lose an earlier one's, unless that is durable first.
+        // Earlier directory entries are flushed first. Otherwise, a crash could keep this segment and lose an earlier
+        // one.
         if self.has_files() {
             self.unsynced.sync_dirs()?;
         }
         let segment = Segment::new(base_offset, 0, now_ms);
         let file = disk.open(&segment.path(&shared), OpenMode::CreateNew)?;
-        segment.hold(&shared, file.clone());
-        segment.grow_indexes(&shared)?;
-        self.unsynced.wrote(segment.base_offset, &file, &shared.files);
-        self.unsynced.entered(dir, &shared.files);
+        segment.cache_file(&shared, file.clone());
+        segment.make_indexes_writable(&shared)?;
+        self.unsynced.add_file(segment.base_offset, &file, &shared.files);
+        self.unsynced.add_dir(dir, &shared.files);
         let mut segments = Vec::clone(&shared.segments.load());
         segments.push(segment.clone());
         shared.segments.store(Arc::new(segments));
@@ -438,96 +472,109 @@ impl Log {
         Ok(segment)
     }
 
-    /// Begins a segment behind a gap that is too wide for one. Recovery takes a gap between segments for records that a
-    /// crash has lost, unless a producer snapshot proves that none were there: it has to be durable before the first
-    /// batch.
-    fn leap_to(&mut self, offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
+    /// Creates a segment after an offset gap that is too large for 32-bit relative offsets.
+    ///
+    /// Recovery treats a gap between segments as a torn tail unless a producer snapshot lies beyond it, so a snapshot
+    /// must be durable before the first batch is written.
+    fn roll_across_gap(&mut self, offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
         let segment = self.create_segment(offset, now_ms)?;
         self.shared.set_end(offset);
         self.snapshot_producers();
-        self.has_leapt = true;
+        self.gap_needs_sync = true;
         Ok(segment)
     }
 
-    /// A ticket to make all below its end offset durable; `None` when all is. At most one ticket of a log runs at a
-    /// time.
-    pub fn unsynced(&self) -> Option<SyncTicket> {
+    /// Returns a ticket that flushes all pending writes, or `None` if there are none or the log has failed. Run at most
+    /// one ticket per log at a time.
+    pub fn sync_ticket(&self) -> Option<SyncTicket> {
         if self.failed {
-            // A sync after a failed one may succeed without having written what the failed one dropped.
+            // An fsync that follows a failed fsync can succeed without writing the pages that the failure dropped.
             return None;
         }
         self.unsynced.ticket(&self.shared, self.shared.end())
     }
 
-    /// Whether the logs of this broker hold so many files open that wait for a sync that this one should be synced now,
-    /// if there is something to sync.
+    /// Returns whether this log should be flushed now, because it has pending writes and the broker has too many
+    /// unflushed files open.
     pub fn should_sync(&self) -> bool {
         self.shared.files.too_many_unsynced() && !self.unsynced.is_empty()
     }
 
-    /// Whether [`Log::unsynced`] has a ticket to give.
+    /// Returns whether the log has writes that have not been flushed.
     pub fn has_unsynced(&self) -> bool {
         !self.unsynced.is_empty()
     }
 
-    /// Reports that a ticket has run with success. Those taken before the log was cut or began anew say nothing any more.
-    pub fn synced(&mut self, ticket: &SyncTicket) {
-        if self.unsynced.synced(ticket) {
-            self.synced = self.synced.max(ticket.end_offset());
+    /// Advances the synced offset after `ticket` has run successfully. Ignores tickets issued before a truncation or
+    /// reset.
+    pub fn complete_sync(&mut self, ticket: &SyncTicket) {
+        if self.unsynced.complete(ticket) {
+            self.synced_offset = self.synced_offset.max(ticket.end_offset());
         }
     }
 
-    /// Reports that a ticket failed. A failed sync is final: nothing more is appended.
-    pub fn fail(&mut self) {
+    /// Marks the log as failed after a sync ticket returned an error. A failed fsync is never retried, so the log
+    /// rejects all further changes.
+    pub fn mark_failed(&mut self) {
         self.failed = true;
     }
 
-    /// Takes the log out of service because its directory is about to go: from when this returns, no ticket writes a file
-    /// and no reader answers, for what bears the directory's name may be another topic's. Waits for the files that a
-    /// ticket is writing now.
+    /// Takes the log out of service before its directory is deleted.
+    ///
+    /// After this returns, sync tickets write no files and reads fail, because the directory name may be reused by
+    /// another topic. Blocks until a running ticket has finished writing its auxiliary files.
     pub fn abandon(&mut self) {
         self.failed = true;
         self.shared.abandon();
     }
 
-    /// Runs a ticket for everything, here and now.
+    /// Flushes all pending writes on the calling thread.
     pub(crate) fn sync_now(&mut self) -> io::Result<()> {
-        if let Some(ticket) = self.unsynced() {
+        if let Some(ticket) = self.sync_ticket() {
             ticket.run()?;
             if ticket.has_postponed() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             self.unsynced.clear();
         }
-        self.synced = self.shared.end();
+        self.synced_offset = self.shared.end();
         Ok(())
     }
 
-    /// Lets go of what an idle log need not hold in memory. To be called now and then.
+    /// Expires idle producers, and makes the active segment's indexes evictable if the log is flushed and has had no
+    /// append since the previous call. Call this periodically.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if the index summaries cannot be
+    /// read.
     pub fn trim_memory(&mut self, now_ms: i64) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
         self.producers.expire(now_ms);
-        if std::mem::replace(&mut self.quiet, true) && self.unsynced.is_empty() {
-            self.let_go_of_indexes()?;
+        if std::mem::replace(&mut self.idle, true) && self.unsynced.is_empty() {
+            self.release_indexes()?;
         }
         Ok(())
     }
 
-    fn let_go_of_indexes(&mut self) -> io::Result<()> {
-        let Some(segment) = self.last_segment().filter(|segment| segment.change_indexes(|_| ()).is_some()) else {
+    fn release_indexes(&mut self) -> io::Result<()> {
+        let Some(segment) = self.last_segment().filter(|segment| segment.update_indexes(|_| ()).is_some()) else {
             return Ok(());
         };
-        if self.is_short() {
+        if self.is_active_segment_small() {
             segment.seal_indexes(&self.shared);
             return Ok(());
         }
         self.write_indexes()
     }
 
-    /// Makes later offsets the first that can be read (DeleteRecords), at most the log end offset; never goes back. The
-    /// caller writes [`crate::checkpoint::LOG_START`]; [`Log::apply_retention`] removes segments that are wholly below.
+    /// Advances the log start offset to `offset`, as for `DeleteRecords`. The log start offset never decreases or
+    /// exceeds the log end offset.
+    ///
+    /// The caller must persist it in [`crate::checkpoint::LOG_START`]. [`Log::apply_retention`] later deletes the
+    /// segments that are entirely below it.
     pub fn advance_log_start(&mut self, offset: i64) {
         let offset = offset.min(self.shared.end());
         if offset <= self.shared.log_start() {
@@ -541,66 +588,71 @@ impl Log {
         }
     }
 
-    /// The largest leader epoch not above `epoch` and the offset where it ended, `(-1, -1)` when that is not known
-    /// (KIP-320).
+    /// Returns the largest leader epoch that is at most `epoch` and its end offset, or `(-1, -1)` if the epoch is
+    /// unknown (KIP-320).
     pub fn end_offset_for_epoch(&self, epoch: i32) -> (i32, i64) {
         self.epochs.end_offset_for(epoch, self.leader_epoch, self.shared.end())
     }
 
-    /// The newest leader epoch of any batch, -1 = none.
+    /// Returns the latest leader epoch of any batch, or -1 if there is none.
     pub fn latest_epoch(&self) -> i32 {
         self.epochs.latest()
     }
 
+    /// Returns the leader epoch cache.
     pub fn epochs(&self) -> &EpochCache {
         &self.epochs
     }
 
-    /// Tells the epoch of the leader of now; it is entered with its first batch.
+    /// Sets the current leader epoch, unless it is older than the previous one. The epoch enters the leader epoch cache
+    /// with its first batch.
     pub fn assign_epoch(&mut self, epoch: i32) {
         self.leader_epoch = self.leader_epoch.max(epoch);
     }
 
-    /// Has the next ticket write a producer snapshot as of the log end offset; nothing where nothing was ever appended.
+    /// Schedules a producer snapshot at the log end offset for the next sync ticket. Does nothing if the log has no
+    /// segments.
     pub fn snapshot_producers(&mut self) {
         if !self.has_files() {
             return;
         }
-        // First: recovery does not look before a snapshot.
+        // The leader epochs are written first, because recovery does not scan the batches below a snapshot.
         self.checkpoint_epochs();
         let offset = self.shared.end();
         let path = self.shared.dir.join(names::snapshot(offset));
-        self.unsynced.then_write(path, producer_snapshot::encode(&self.producers));
-        self.keep_snapshot(offset);
+        self.unsynced.schedule_write(path, producer_snapshot::encode(&self.producers));
+        self.register_snapshot(offset);
     }
 
-    /// Notes the newest snapshot, and has the next ticket remove those that are no longer needed.
-    pub(crate) fn keep_snapshot(&mut self, offset: i64) {
-        self.snapshots.retain(|&known| known != offset);
+    /// Registers the latest producer snapshot, and schedules obsolete snapshots for deletion by the next sync ticket.
+    pub(crate) fn register_snapshot(&mut self, offset: i64) {
+        self.snapshots.retain(|&existing| existing != offset);
         self.snapshots.push(offset);
-        while self.snapshots.len() > KEPT_SNAPSHOTS {
+        while self.snapshots.len() > RETAINED_SNAPSHOTS {
             let oldest = self.snapshots.remove(0);
-            self.unsynced.then_remove(self.shared.dir.join(names::snapshot(oldest)));
+            self.unsynced.schedule_remove(self.shared.dir.join(names::snapshot(oldest)));
         }
     }
 
-    /// Makes everything durable and writes what a clean start needs. Idempotent; writes nothing where nothing changed.
+    /// Flushes the log and writes the auxiliary files needed to reopen it without recovery. Writes nothing if the log
+    /// is unchanged, so it can be called repeatedly.
     ///
     /// # Errors
-    /// Where the disk is full, or no more files can be opened, the log goes on and may be closed later; after any other
-    /// error it has failed.
+    ///
+    /// If the disk is full or the open file limit is reached, the log remains usable and closing can be retried. Any
+    /// other I/O error fails the log. Returns [`ChangeError::Failed`] if the log has already failed.
     pub fn close(&mut self) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
-        self.close_files().inspect_err(|error| self.failed |= !is_shortage(error))?;
+        self.close_files().inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
         self.changed = false;
         Ok(())
     }
 
     fn close_files(&mut self) -> io::Result<()> {
         self.checkpoint_epochs();
-        if self.changed && self.has_files() && !self.is_short() {
+        if self.changed && self.has_files() && !self.is_active_segment_small() {
             if self.appendable {
                 self.write_indexes()?;
             }
@@ -610,7 +662,7 @@ impl Log {
     }
 }
 
-/// Whether a batch reaches further than the indexes of a segment that starts at `base_offset` can tell.
-fn is_too_far(header: &BatchHeader, base_offset: i64) -> bool {
+/// Returns whether a batch's last offset is too large to be indexed as a 32-bit offset relative to `base_offset`.
+fn offset_overflows(header: &BatchHeader, base_offset: i64) -> bool {
     header.last_offset() - base_offset > i64::from(i32::MAX)
 }

@@ -1,15 +1,15 @@
-//! Names of the files in a partition's directory.
+//! The names of the files in a partition directory.
 
-/// What Kafka has begun to delete.
+/// The suffix that Kafka gives to files that are scheduled for deletion.
 pub(crate) const DELETED: &str = ".deleted";
 
-/// A rewritten segment that is not whole yet, or not known to be.
+/// The suffix of a compacted segment that may be incomplete.
 pub(crate) const CLEANED: &str = ".cleaned";
 
-/// A rewritten segment that stands for the old ones from now on, whatever of them is still there.
+/// The suffix of a complete compacted segment, which supersedes any original segments that still exist.
 pub(crate) const SWAP: &str = ".swap";
 
-/// The first segment of a log that begins anew: whatever else is there is of the old one.
+/// The suffix of the first segment of a log that is being reset. All other segments in the directory are obsolete.
 pub(crate) const BEGIN: &str = ".begin";
 
 pub(crate) fn log(base_offset: i64) -> String {
@@ -24,7 +24,7 @@ pub(crate) fn time_index(base_offset: i64) -> String {
     format!("{base_offset:020}.timeindex")
 }
 
-/// The files that [`crate::summary`] tells of.
+/// Returns the names of a segment's two index files, which [`crate::summary`] describes.
 pub(crate) fn indexes(base_offset: i64) -> [String; 2] {
     [offset_index(base_offset), time_index(base_offset)]
 }
@@ -33,8 +33,8 @@ pub(crate) fn snapshot(offset: i64) -> String {
     format!("{offset:020}.snapshot")
 }
 
-/// The offset in a name of 20 digits and `suffix`.
-pub(crate) fn offset_of(name: &str, suffix: &str) -> Option<i64> {
+/// Parses the offset from a file name that consists of 20 digits followed by `suffix`.
+pub(crate) fn parse_offset(name: &str, suffix: &str) -> Option<i64> {
     let digits = name.strip_suffix(suffix)?;
     if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;

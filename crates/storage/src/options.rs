@@ -1,34 +1,34 @@
-//! What a log is told: its settings, and what the directory-wide checkpoints say about it.
+//! The inputs for opening a log: its configuration, its checkpointed offsets and the kind of the last shutdown.
 
-/// The settings of one partition's log, from the topic's and the broker's configuration.
+/// The configuration of one partition's log, derived from the topic and broker configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogOptions {
-    /// `segment.bytes`: no segment grows past this; a larger batch is refused. Capped at 2³¹−1, since positions are i32
-    /// on disk.
+    /// `segment.bytes`: the maximum segment size. The leader rejects larger batches. Capped at 2³¹−1, because index
+    /// positions are 32-bit.
     pub segment_bytes: u32,
-    /// `segment.ms`: a segment is closed once its first batch is older than this, in milliseconds.
+    /// `segment.ms`: the age of a segment's first batch at which the segment is rolled, in milliseconds.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: up to so many milliseconds are taken off that, other ones for each segment.
+    /// `segment.jitter.ms`: the maximum jitter subtracted from `segment.ms`. The jitter differs for each segment.
     pub segment_jitter_ms: i64,
-    /// `segment.index.bytes`: the largest index file; a full index closes the segment.
+    /// `segment.index.bytes`: the maximum size of an index file. The segment is rolled when an index is full.
     pub segment_index_bytes: u32,
-    /// `index.interval.bytes`: one index entry about every so many bytes of log.
+    /// `index.interval.bytes`: the approximate number of log bytes between index entries.
     pub index_interval_bytes: u32,
-    /// `retention.ms`; -1 = none.
+    /// `retention.ms`: the age after which a segment is deleted, or -1 for no limit.
     pub retention_ms: i64,
-    /// `retention.bytes`; -1 = none.
+    /// `retention.bytes`: the log size above which old segments are deleted, or -1 for no limit.
     pub retention_bytes: i64,
-    /// Whether `cleanup.policy` has `delete`: only then do `retention_ms` and `retention_bytes` apply.
+    /// Whether `cleanup.policy` includes `delete`. If not, `retention_ms` and `retention_bytes` are ignored.
     pub delete: bool,
-    /// `producer.id.expiration.ms`: how long the sequences of an idle producer are remembered.
+    /// `producer.id.expiration.ms`: how long the state of an idle producer is retained.
     pub producer_id_expiration_ms: i64,
-    /// The newest leader epoch that the partition has had when its log is opened. It tells a last batch whose epoch is damaged from one
-    /// that began an epoch.
+    /// The partition's latest leader epoch at the time the log is opened. Recovery uses it to distinguish a corrupt
+    /// epoch in the last batch from the start of a new epoch.
     pub max_leader_epoch: i32,
 }
 
 impl Default for LogOptions {
-    /// Kafka's defaults.
+    /// Returns Kafka's defaults.
     fn default() -> Self {
         LogOptions {
             segment_bytes: 1 << 30,
@@ -46,32 +46,34 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
-    /// Bytes a segment may hold.
+    /// Returns the maximum segment size in bytes.
     pub(crate) fn segment_limit(&self) -> u64 {
         u64::from(self.segment_bytes.min(i32::MAX as u32))
     }
 
-    /// Age in milliseconds past which a segment is closed. `spread` says where between none and all of the jitter is taken off.
-    pub(crate) fn segment_age_limit_ms(&self, spread: u32) -> i64 {
+    /// Returns `segment.ms` minus the jitter. `jitter_hash / 2³²` is the fraction of `segment.jitter.ms` to subtract.
+    pub(crate) fn segment_age_limit_ms(&self, jitter_hash: u32) -> i64 {
         let jitter = self.segment_jitter_ms.clamp(0, self.segment_ms.max(0));
-        self.segment_ms - ((i128::from(jitter) * i128::from(spread)) >> 32) as i64
+        self.segment_ms - ((i128::from(jitter) * i128::from(jitter_hash)) >> 32) as i64
     }
 }
 
-/// What the directory-wide checkpoint files say about a partition; 0 where they say nothing.
+/// A partition's offsets from the data directory's checkpoint files. An offset is 0 if the file has no entry for the
+/// partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Checkpointed {
-    /// From `log-start-offset-checkpoint`.
+pub struct CheckpointedOffsets {
+    /// The offset from `log-start-offset-checkpoint`.
     pub log_start_offset: i64,
-    /// From `recovery-point-offset-checkpoint`: all below this offset was durable when it was written.
+    /// The offset from `recovery-point-offset-checkpoint`. All records below it were durable when the checkpoint was
+    /// written.
     pub recovery_point: i64,
 }
 
-/// How the process stopped last time, as far as one partition is concerned.
+/// Whether a partition's log was closed cleanly before it is opened again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// [`crate::Log::close`] succeeded, or nothing was appended since the checkpoint.
+pub enum LastShutdown {
+    /// [`crate::Log::close`] succeeded, or nothing was appended after the last checkpoint.
     Clean,
-    /// The tail past the recovery point may be torn.
+    /// The log was not closed, so it may have a torn tail above the recovery point.
     Unclean,
 }

@@ -1,21 +1,26 @@
-//! Kafka's producer snapshot, `%020d.snapshot`, version 1: producer states as of the offset in the name.
+//! Kafka's producer snapshot format (`%020d.snapshot`, version 1): the producer state as of the offset in the file
+//! name.
 //!
-//! Kafka keeps one entry a producer and so forgets four of its five batches at a restart. We write one entry a
-//! remembered batch, oldest first: Kafka's reader lets the last entry of a producer win, ours puts the batches back. An
-//! entry without a batch comes before them where a producer was seen at another time than its records say: going by old
-//! records it would be forgotten at the next start, and a retry taken for new; going by those dated in the future, never.
+//! Kafka writes one entry per producer, and so loses four of the five cached batches on restart. Chronik writes one
+//! entry per cached batch, oldest first. The file stays compatible because Kafka's reader keeps only the last entry for
+//! each producer.
 //!
-//! A snapshot is written only when all of the log below its offset is durable, so its presence proves that.
+//! If the time at which the broker last saw a producer differs from its record timestamps, an extra entry without a
+//! batch comes first and stores that time. Expiring by record timestamp would drop a producer of old records on restart
+//! and accept its retries as new, and would never drop a producer of future-dated records.
+//!
+//! A snapshot is written only after the log below its offset is durable, so recovery treats its existence as proof of
+//! durability.
 
 use crate::producers::{ProducerState, ProducerStates, SequencedBatch};
 
 const VERSION: i16 = 1;
-/// Version (2), CRC (4).
+/// The length of the version (2 bytes) and CRC (4 bytes) fields.
 const CRC_END: usize = 6;
 const HEAD_LEN: usize = CRC_END + 4;
 const ENTRY_LEN: usize = 46;
 
-/// The snapshot's bytes.
+/// Encodes the producer state in the snapshot file format.
 pub(crate) fn encode(producers: &ProducerStates) -> Vec<u8> {
     let mut out = vec![0; HEAD_LEN];
     let mut count: u32 = 0;
@@ -23,8 +28,8 @@ pub(crate) fn encode(producers: &ProducerStates) -> Vec<u8> {
         let no_batch =
             SequencedBatch { last_sequence: -1, last_offset: -1, offset_delta: 0, timestamp: state.last_timestamp };
         let none = state.batches.is_empty().then_some(&no_batch);
-        let seen = SequencedBatch { timestamp: state.seen_ms, ..no_batch };
-        let seen = (state.seen_ms != state.last_timestamp).then_some(&seen);
+        let seen = SequencedBatch { timestamp: state.last_seen_ms, ..no_batch };
+        let seen = (state.last_seen_ms != state.last_timestamp).then_some(&seen);
         for batch in seen.into_iter().chain(&state.batches).chain(none) {
             out.extend_from_slice(&producer_id.to_be_bytes());
             out.extend_from_slice(&state.epoch.to_be_bytes());
@@ -44,7 +49,8 @@ pub(crate) fn encode(producers: &ProducerStates) -> Vec<u8> {
     out
 }
 
-/// Reads a snapshot; `None` when it is not a whole one of version 1: its contents are then replayed from the log.
+/// Decodes a snapshot. Returns `None` if it is corrupt or not version 1, in which case the caller rebuilds the state
+/// from the log.
 pub(crate) fn decode(bytes: &[u8], expiration_ms: i64) -> Option<ProducerStates> {
     let (head, entries) = bytes.split_at_checked(HEAD_LEN)?;
     let version = i16::from_be_bytes([head[0], head[1]]);
@@ -59,13 +65,16 @@ pub(crate) fn decode(bytes: &[u8], expiration_ms: i64) -> Option<ProducerStates>
     let mut producers = ProducerStates::new(expiration_ms);
     let mut seen = None;
     for entry in entries.chunks_exact(ENTRY_LEN) {
-        load(&mut producers, entry, &mut seen)?;
+        load_entry(&mut producers, entry, &mut seen)?;
     }
     Some(producers)
 }
 
-/// `seen` is the producer of which an entry without a batch has told when it was seen.
-fn load(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i64>) -> Option<()> {
+/// Applies one snapshot entry to `producers`. Returns `None` if the entry is invalid.
+///
+/// `seen` tracks the producer ID whose last-seen time was set by an entry without a batch, so that its later entries do
+/// not overwrite that time.
+fn load_entry(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i64>) -> Option<()> {
     let mut at = 0;
     let mut take = |len: usize| -> i64 {
         let mut value = i64::from(entry[at] as i8);
@@ -89,7 +98,7 @@ fn load(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i64>) ->
         last_timestamp: timestamp,
         coordinator_epoch,
         current_txn_first_offset,
-        seen_ms: timestamp,
+        last_seen_ms: timestamp,
     };
     let state = producers.states.entry(producer_id).or_insert_with(|| fresh.clone());
     if state.epoch != epoch {
@@ -97,7 +106,7 @@ fn load(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i64>) ->
     }
     state.last_timestamp = timestamp;
     if *seen != Some(producer_id) {
-        state.seen_ms = timestamp;
+        state.last_seen_ms = timestamp;
         *seen = (last_sequence < 0).then_some(producer_id);
     }
     if last_sequence >= 0 {
@@ -111,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn snapshot_round_trips() {
         let batch = |n: i32| SequencedBatch {
             last_sequence: n,
             last_offset: i64::from(n) + 40,
@@ -128,7 +137,7 @@ mod tests {
                 last_timestamp: 1000 + i64::from(batches),
                 coordinator_epoch: 4,
                 current_txn_first_offset: 41,
-                seen_ms,
+                last_seen_ms: seen_ms,
             };
             producers.states.insert(producers.len() as i64, state);
         }

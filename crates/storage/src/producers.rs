@@ -1,79 +1,102 @@
-//! What a partition remembers of idempotent producers (KIP-98, KIP-360): the last five batches of each.
+//! The state of a partition's idempotent producers (KIP-98, KIP-360), including the last five batches of each producer.
 //!
-//! Pure: no file and no clock. [`crate::producer_snapshot`] keeps it over restarts.
+//! This module performs no I/O and reads no clock. [`crate::producer_snapshot`] persists the state across restarts.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use chronik_protocol::batch::BatchHeader;
 
-/// Batches remembered per producer: a client may have as many in flight.
-pub const REMEMBERED_BATCHES: usize = 5;
+/// The number of batches cached per producer for duplicate detection, which matches a producer's maximum number of
+/// in-flight requests.
+pub const BATCHES_TO_RETAIN: usize = 5;
 
-/// Whether a batch is new.
+/// The result of checking a produced batch's sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceCheck {
+    /// The batch is not a duplicate and can be appended.
     New,
-    /// Appended before: the offset it was given, and its largest timestamp in milliseconds.
+    /// The batch is a retry of a batch that is already in the log.
     Duplicate {
+        /// The base offset of the original batch.
         base_offset: i64,
+        /// The maximum timestamp of the original batch, in milliseconds.
         timestamp: i64,
     },
 }
 
-/// Why a batch does not follow its producer's earlier ones.
+/// The reason a batch from an idempotent producer is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SequenceError {
-    /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER (45).
-    #[error("producer {producer_id}: sequence {found} instead of {expected}")]
-    OutOfOrder { producer_id: i64, expected: i32, found: i32 },
-    /// Kafka's INVALID_PRODUCER_EPOCH (47).
-    #[error("producer {producer_id}: epoch {epoch} is older than {latest}")]
-    StaleEpoch { producer_id: i64, epoch: i16, latest: i16 },
+    /// The sequence number is not the expected one. Maps to Kafka's `OUT_OF_ORDER_SEQUENCE_NUMBER` (45).
+    #[error("out-of-order sequence number for producer {producer_id}: received {found}, expected {expected}")]
+    OutOfOrder {
+        /// The producer ID.
+        producer_id: i64,
+        /// The expected base sequence number.
+        expected: i32,
+        /// The base sequence number of the batch.
+        found: i32,
+    },
+    /// The producer epoch has been superseded. Maps to Kafka's `INVALID_PRODUCER_EPOCH` (47).
+    #[error("epoch {epoch} of producer {producer_id} is older than its current epoch {latest}")]
+    StaleEpoch {
+        /// The producer ID.
+        producer_id: i64,
+        /// The producer epoch of the batch.
+        epoch: i16,
+        /// The producer's latest known epoch.
+        latest: i16,
+    },
 }
 
-/// One remembered batch.
+/// The metadata of an appended batch, cached for duplicate detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SequencedBatch {
+    /// The sequence number of the last record.
     pub last_sequence: i32,
+    /// The offset of the last record.
     pub last_offset: i64,
-    /// Last offset minus base offset; also last sequence minus first, modulo 2³¹.
+    /// The last offset minus the base offset, which also equals the last sequence minus the first, modulo 2³¹.
     pub offset_delta: i32,
-    /// Milliseconds.
+    /// The maximum timestamp of the batch, in milliseconds.
     pub timestamp: i64,
 }
 
 impl SequencedBatch {
+    /// Returns the sequence number of the first record.
     pub fn first_sequence(&self) -> i32 {
         match self.last_sequence.checked_sub(self.offset_delta) {
             Some(first) if first >= 0 => first,
-            // Before the wrap from 2³¹−1 to 0.
+            // The sequence numbers wrapped from 2³¹−1 to 0 within this batch.
             _ => (i64::from(self.last_sequence) - i64::from(self.offset_delta) + (1 << 31)) as i32,
         }
     }
 
+    /// Returns the offset of the first record.
     pub fn base_offset(&self) -> i64 {
         self.last_offset - i64::from(self.offset_delta)
     }
 }
 
-/// One producer.
+/// The state of one producer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerState {
+    /// The producer epoch.
     pub epoch: i16,
-    /// Oldest first, at most [`REMEMBERED_BATCHES`], all of `epoch`.
+    /// The most recent batches in `epoch`, oldest first. Contains at most [`BATCHES_TO_RETAIN`] entries.
     pub batches: VecDeque<SequencedBatch>,
-    /// The largest timestamp of the newest batch, in milliseconds.
+    /// The maximum timestamp of the latest batch, in milliseconds.
     pub last_timestamp: i64,
-    /// The transaction coordinator's epoch; -1 = none.
+    /// The transaction coordinator's epoch, or -1 if there is none.
     pub coordinator_epoch: i32,
-    /// Where the open transaction began; -1 = none open.
+    /// The first offset of the open transaction, or -1 if there is none.
     pub current_txn_first_offset: i64,
-    /// When the broker last saw the producer, in milliseconds: what expiry counts from. Not the time in its records, which
-    /// the client may have set to anything.
-    pub(crate) seen_ms: i64,
+    /// The broker's time in milliseconds when it last saw the producer. Expiration uses this instead of record
+    /// timestamps, which the client controls.
+    pub(crate) last_seen_ms: i64,
 }
 
-/// All producers of one partition, by producer id.
+/// The state of all producers of one partition, keyed by producer ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerStates {
     pub(crate) states: BTreeMap<i64, ProducerState>,
@@ -81,37 +104,48 @@ pub struct ProducerStates {
 }
 
 impl ProducerStates {
-    /// Empty; producers idle for `expiration_ms` milliseconds are forgotten (never, when that is not positive).
+    /// Creates an empty state in which producers expire after being idle for `expiration_ms` milliseconds. A value of 0
+    /// or less disables expiration.
     pub fn new(expiration_ms: i64) -> Self {
         ProducerStates { states: BTreeMap::new(), expiration_ms }
     }
 
+    /// Returns the number of tracked producers.
     pub fn len(&self) -> usize {
         self.states.len()
     }
 
+    /// Returns whether no producers are tracked.
     pub fn is_empty(&self) -> bool {
         self.states.is_empty()
     }
 
+    /// Returns the state of a producer, or `None` if it is not tracked.
     pub fn get(&self, producer_id: i64) -> Option<&ProducerState> {
         self.states.get(&producer_id)
     }
 
+    /// Iterates over the producer IDs and their states in ascending ID order.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &ProducerState)> {
         self.states.iter().map(|(&id, state)| (id, state))
     }
 
-    /// The last offset of each producer that wrote.
+    /// Returns the last offset of each producer that has a cached batch.
     pub(crate) fn last_offsets(&self) -> impl Iterator<Item = i64> {
         self.states.values().filter_map(|state| Some(state.batches.back()?.last_offset))
     }
 
-    /// What to do with a batch a client sent. Batches without a producer id are always new. A producer that is not
-    /// known, or was forgotten, may begin anywhere; a new epoch begins at sequence 0.
-    pub fn check(&self, header: &BatchHeader, now_ms: i64) -> Result<Verdict, SequenceError> {
-        let known = self.states.get(&header.producer_id).filter(|state| !self.is_expired(state, now_ms));
-        let Some(state) = known.filter(|_| header.has_producer_id()) else { return Ok(Verdict::New) };
+    /// Validates the producer epoch and sequence numbers of a produced batch, and detects duplicates.
+    ///
+    /// A batch without a producer ID is always new. An unknown or expired producer may start at any sequence number. A
+    /// new producer epoch must start at sequence 0.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SequenceError`] if the producer epoch is stale or the sequence number is out of order.
+    pub fn check(&self, header: &BatchHeader, now_ms: i64) -> Result<SequenceCheck, SequenceError> {
+        let active = self.states.get(&header.producer_id).filter(|state| !self.is_expired(state, now_ms));
+        let Some(state) = active.filter(|_| header.has_producer_id()) else { return Ok(SequenceCheck::New) };
         let producer_id = header.producer_id;
         if header.producer_epoch < state.epoch {
             return Err(SequenceError::StaleEpoch { producer_id, epoch: header.producer_epoch, latest: state.epoch });
@@ -119,26 +153,26 @@ impl ProducerStates {
         let found = header.base_sequence;
         if header.producer_epoch > state.epoch {
             return if found == 0 {
-                Ok(Verdict::New)
+                Ok(SequenceCheck::New)
             } else {
                 Err(SequenceError::OutOfOrder { producer_id, expected: 0, found })
             };
         }
-        let same =
+        let is_duplicate =
             |batch: &&SequencedBatch| batch.last_sequence == header.last_sequence() && batch.first_sequence() == found;
-        if let Some(batch) = state.batches.iter().find(same) {
-            return Ok(Verdict::Duplicate { base_offset: batch.base_offset(), timestamp: batch.timestamp });
+        if let Some(batch) = state.batches.iter().find(is_duplicate) {
+            return Ok(SequenceCheck::Duplicate { base_offset: batch.base_offset(), timestamp: batch.timestamp });
         }
         let expected = state.batches.back().map_or(0, |last| last.last_sequence.checked_add(1).unwrap_or(0));
         if found == expected {
-            Ok(Verdict::New)
+            Ok(SequenceCheck::New)
         } else {
             Err(SequenceError::OutOfOrder { producer_id, expected, found })
         }
     }
 
-    /// Notes a batch that is in the log, whatever [`ProducerStates::check`] would say of it.
-    pub(crate) fn update(&mut self, header: &BatchHeader, seen_ms: i64) {
+    /// Updates the producer state with a batch that is in the log, without validating it.
+    pub(crate) fn update(&mut self, header: &BatchHeader, last_seen_ms: i64) {
         if !header.has_producer_id() {
             return;
         }
@@ -148,14 +182,14 @@ impl ProducerStates {
             last_timestamp: -1,
             coordinator_epoch: -1,
             current_txn_first_offset: -1,
-            seen_ms,
+            last_seen_ms,
         });
         if state.epoch != header.producer_epoch {
             state.epoch = header.producer_epoch;
             state.batches.clear();
         }
         state.last_timestamp = header.max_timestamp;
-        state.seen_ms = seen_ms;
+        state.last_seen_ms = last_seen_ms;
         if header.is_control() {
             state.current_txn_first_offset = -1;
             return;
@@ -168,17 +202,19 @@ impl ProducerStates {
         });
     }
 
-    /// Notes a batch which was not there when later ones were noted; true when it is the newest of its producer.
-    pub(crate) fn learn(&mut self, header: &BatchHeader, seen_ms: i64) -> bool {
-        let known = self.states.get(&header.producer_id).and_then(|state| state.batches.back());
-        let is_newest = header.has_producer_id() && known.is_none_or(|last| last.last_offset < header.base_offset);
+    /// Applies a batch that was restored out of order by a repair, but only if it is its producer's latest batch.
+    /// Returns whether it was applied.
+    pub(crate) fn update_if_latest(&mut self, header: &BatchHeader, last_seen_ms: i64) -> bool {
+        let latest_batch = self.states.get(&header.producer_id).and_then(|state| state.batches.back());
+        let is_newest =
+            header.has_producer_id() && latest_batch.is_none_or(|last| last.last_offset < header.base_offset);
         if is_newest {
-            self.update(header, seen_ms);
+            self.update(header, last_seen_ms);
         }
         is_newest
     }
 
-    /// Forgets producers idle for too long.
+    /// Removes the producers that have been idle for `producer.id.expiration.ms` and have no open transaction.
     pub(crate) fn expire(&mut self, now_ms: i64) {
         let expiration_ms = self.expiration_ms;
         self.states.retain(|_, state| !has_expired(state, expiration_ms, now_ms));
@@ -190,12 +226,14 @@ impl ProducerStates {
 }
 
 fn has_expired(state: &ProducerState, expiration_ms: i64, now_ms: i64) -> bool {
-    expiration_ms > 0 && state.current_txn_first_offset < 0 && now_ms.saturating_sub(state.seen_ms) >= expiration_ms
+    expiration_ms > 0
+        && state.current_txn_first_offset < 0
+        && now_ms.saturating_sub(state.last_seen_ms) >= expiration_ms
 }
 
 impl ProducerState {
     pub(crate) fn push(&mut self, batch: SequencedBatch) {
-        if self.batches.len() == REMEMBERED_BATCHES {
+        if self.batches.len() == BATCHES_TO_RETAIN {
             self.batches.pop_front();
         }
         self.batches.push_back(batch);

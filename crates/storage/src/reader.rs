@@ -1,4 +1,4 @@
-//! Reading whole batches, at the same time as the writer appends.
+//! Reading of complete record batches, concurrently with appends.
 
 use std::io;
 use std::sync::Arc;
@@ -8,68 +8,79 @@ use chronik_env::block::Block;
 use chronik_env::fs::{File, FileSlice, is_unreadable, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 
-use crate::damage::DamagedRange;
+use crate::corruption::CorruptRange;
 use crate::error::ReadError;
-use crate::scan::{Scan, Step, plausible};
+use crate::scan::{Scan, ScanItem, validate_header};
 use crate::segment::Segment;
 use crate::shared::Shared;
 
-/// Reads one log. Cheap to clone; takes no lock that the writer holds while it writes.
+/// A read handle for one log. It is cheap to clone and takes no lock that the writer holds during a write.
 #[derive(Clone)]
 pub struct LogReader {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// Why an attempt failed.
-enum Miss {
-    /// A bad header in this segment: worth a look at the whole segment, and another attempt.
-    Bad(Arc<Segment>, u64),
-    /// The disk does not read something of this segment.
+/// The reason a single read attempt failed.
+enum AttemptError {
+    /// The batch at this position is invalid. The caller scans the segment for corruption and retries.
+    InvalidBatch(Arc<Segment>, u64),
+    /// Reading this segment failed with `EIO`.
     Unreadable(Arc<Segment>, io::Error),
     Error(ReadError),
 }
 
-impl From<io::Error> for Miss {
+impl From<io::Error> for AttemptError {
     fn from(error: io::Error) -> Self {
-        Miss::Error(ReadError::Io(error))
+        AttemptError::Error(ReadError::Io(error))
     }
 }
 
-impl Miss {
-    fn within(self, segment: &Arc<Segment>) -> Miss {
+impl AttemptError {
+    fn in_segment(self, segment: &Arc<Segment>) -> AttemptError {
         match self {
-            Miss::Error(ReadError::Io(error)) if is_unreadable(&error) => Miss::Unreadable(segment.clone(), error),
+            AttemptError::Error(ReadError::Io(error)) if is_unreadable(&error) => {
+                AttemptError::Unreadable(segment.clone(), error)
+            }
             other => other,
         }
     }
 }
 
 impl LogReader {
+    /// Returns the log start offset, which is the first readable offset.
     pub fn log_start_offset(&self) -> i64 {
         self.shared.log_start()
     }
 
+    /// Returns the log end offset, which may include records that are not yet flushed.
     pub fn log_end_offset(&self) -> i64 {
         self.shared.end()
     }
 
-    /// What cannot be read, ascending, as far as is known.
-    pub fn damaged_ranges(&self) -> Arc<Vec<DamagedRange>> {
-        self.shared.damage.load_full()
+    /// Returns the known corrupt or missing ranges in ascending order.
+    pub fn corrupt_ranges(&self) -> Arc<Vec<CorruptRange>> {
+        self.shared.corrupt_ranges.load_full()
     }
 
-    /// Whole batches of one segment from the one that holds offset `from` on, the file's bytes untouched: at most
-    /// `max_bytes` bytes, except that with `at_least_one` the first batch comes whole whatever its size; none whose
-    /// base offset is `before` or higher. Empty when there is nothing between `from` and `before`, and when the first
-    /// batch is too large.
+    /// Reads complete, unmodified batches from one segment, starting with the batch that contains offset `from`.
     ///
-    /// One read of the file where an earlier read ended at `from`; a search through at most the index interval before
-    /// it otherwise.
+    /// Returns at most `max_bytes` bytes, except that `at_least_one` returns the first batch regardless of its size.
+    /// Batches with a base offset of `before` or higher are excluded. The result is empty if there are no records in
+    /// `from..before` or the first batch is too large.
+    ///
+    /// A read that continues from a recent read needs a single file read. Other reads first scan up to
+    /// `index.interval.bytes` to find the batch.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError`] if `from` is out of range, the batch is corrupt, the log was deleted, or an I/O error
+    /// occurs.
     pub fn read(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, ReadError> {
-        self.unless_removed(self.read_own(from, max_bytes, at_least_one, before))
+        self.unless_removed(self.read_with_retries(from, max_bytes, at_least_one, before))
     }
 
-    /// What was read, unless it may be of another log in the same place by now, and so may its absence or damage.
+    /// Replaces `read` with [`ReadError::Removed`] if the log was deleted, because the data or error may come from
+    /// another log in the same directory.
     pub(crate) fn unless_removed<T>(&self, read: Result<T, ReadError>) -> Result<T, ReadError> {
         if self.shared.is_abandoned() {
             return Err(ReadError::Removed);
@@ -77,7 +88,13 @@ impl LogReader {
         read
     }
 
-    fn read_own(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, ReadError> {
+    fn read_with_retries(
+        &self,
+        from: i64,
+        max_bytes: usize,
+        at_least_one: bool,
+        before: i64,
+    ) -> Result<Bytes, ReadError> {
         let mut attempts_left = 3;
         loop {
             attempts_left -= 1;
@@ -89,62 +106,71 @@ impl LogReader {
             if from >= before {
                 return Ok(Bytes::new());
             }
-            match self.attempt(from, max_bytes, at_least_one, before) {
-                Ok(bytes) if attempts_left > 0 && self.restamps(&bytes) => {}
+            match self.try_read(from, max_bytes, at_least_one, before) {
+                Ok(bytes) if attempts_left > 0 && self.repair_epochs(&bytes) => {}
                 Ok(bytes) => return Ok(bytes),
-                Err(Miss::Bad(segment, _)) if attempts_left > 0 => self.shared.inspect(&segment, from, false)?,
-                Err(Miss::Unreadable(segment, _)) if attempts_left > 0 => self.shared.inspect(&segment, from, true)?,
-                Err(Miss::Unreadable(_, error)) => return Err(ReadError::Io(error)),
-                Err(Miss::Bad(segment, position)) => {
-                    return Err(ReadError::Damaged { file: segment.path(&self.shared), position });
+                Err(AttemptError::InvalidBatch(segment, _)) if attempts_left > 0 => {
+                    self.shared.detect_corruption(&segment, from, false)?
                 }
-                // Deleted by retention since the list was read: the next attempt finds the new log start.
-                Err(Miss::Error(ReadError::Io(error)))
+                Err(AttemptError::Unreadable(segment, _)) if attempts_left > 0 => {
+                    self.shared.detect_corruption(&segment, from, true)?
+                }
+                Err(AttemptError::Unreadable(_, error)) => return Err(ReadError::Io(error)),
+                Err(AttemptError::InvalidBatch(segment, position)) => {
+                    return Err(ReadError::Corrupt { file: segment.path(&self.shared), position });
+                }
+                // Retention deleted the segment after the segment list was loaded. The next attempt sees the new log
+                // start offset.
+                Err(AttemptError::Error(ReadError::Io(error)))
                     if error.kind() == io::ErrorKind::NotFound && attempts_left > 0 => {}
-                Err(Miss::Error(error)) => return Err(error),
+                Err(AttemptError::Error(error)) => return Err(error),
             }
         }
     }
 
-    /// Whether the leader epoch of one of these batches was damaged, and is right in its file now.
-    fn restamps(&self, mut batches: &[u8]) -> bool {
+    /// Repairs the first of `batches` whose leader epoch differs from the leader epoch cache. Returns whether the file
+    /// was changed, in which case the caller must read it again.
+    fn repair_epochs(&self, mut batches: &[u8]) -> bool {
         let epochs = self.shared.epochs.load();
         while let Some(header) = BatchHeader::parse(batches) {
-            if !epochs.agrees(&header) {
-                // Its records are whole, and are served whatever comes of it.
-                return self.shared.restamp(header.base_offset).unwrap_or(false);
+            if !epochs.matches_batch(&header) {
+                // The records passed their CRC check, so they are served even if the epoch cannot be repaired.
+                return self.shared.repair_epoch(header.base_offset).unwrap_or(false);
             }
             batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
         }
         false
     }
 
-    fn attempt(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, Miss> {
+    fn try_read(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, AttemptError> {
         let segments = self.shared.segments.load();
-        let damage = self.shared.damage.load();
-        if let Some(range) = damage.iter().find(|range| range.from_offset <= from && from < range.to_offset) {
-            return Err(self.damaged(range));
+        let corrupt_ranges = self.shared.corrupt_ranges.load();
+        if let Some(range) = corrupt_ranges.iter().find(|range| range.from_offset <= from && from < range.to_offset) {
+            return Err(self.corruption_error(range));
         }
         let first = segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
         for segment in &segments[first.min(segments.len())..] {
             if segment.base_offset >= before {
                 break;
             }
-            if let Some(position) = locate(&self.shared, segment, from, &damage).map_err(|miss| miss.within(segment))? {
-                let read = self.read_at(segment, position, from, max_bytes, at_least_one, before, &damage);
-                return read.map_err(|miss| miss.within(segment));
+            if let Some(position) =
+                locate(&self.shared, segment, from, &corrupt_ranges).map_err(|error| error.in_segment(segment))?
+            {
+                let read = self.read_at(segment, position, from, max_bytes, at_least_one, before, &corrupt_ranges);
+                return read.map_err(|error| error.in_segment(segment));
             }
         }
-        // Nothing but damage follows a gap: whoever reads on must hear of it, and not wait for ever.
-        match damage.iter().find(|range| (from..before).contains(&range.from_offset)) {
-            Some(range) => Err(self.damaged(range)),
+        // Only a corrupt range follows the offset gap. An empty result would make the consumer wait forever, so the
+        // corruption is reported.
+        match corrupt_ranges.iter().find(|range| (from..before).contains(&range.from_offset)) {
+            Some(range) => Err(self.corruption_error(range)),
             None => Ok(Bytes::new()),
         }
     }
 
-    fn damaged(&self, range: &DamagedRange) -> Miss {
+    fn corruption_error(&self, range: &CorruptRange) -> AttemptError {
         let file = self.shared.dir.join(range.file_name());
-        Miss::Error(ReadError::Damaged { file, position: range.from_position })
+        AttemptError::Error(ReadError::Corrupt { file, position: range.from_position })
     }
 
     #[allow(clippy::too_many_arguments)]
@@ -156,43 +182,44 @@ impl LogReader {
         max_bytes: usize,
         at_least_one: bool,
         before: i64,
-        damage: &[DamagedRange],
-    ) -> Result<Bytes, Miss> {
+        corrupt_ranges: &[CorruptRange],
+    ) -> Result<Bytes, AttemptError> {
         let file = segment.file(&self.shared)?;
-        let damaged_at =
-            damage.iter().find(|range| range.segment == segment.base_offset && range.from_position >= position);
-        let end = damaged_at.map_or(segment.size(), |range| range.from_position.min(segment.size()));
+        let next_corrupt =
+            corrupt_ranges.iter().find(|range| range.segment == segment.base_offset && range.from_position >= position);
+        let end = next_corrupt.map_or(segment.size(), |range| range.from_position.min(segment.size()));
         let left = usize::try_from(end - position.min(end)).unwrap_or(usize::MAX);
         let want = max_bytes.max(if at_least_one { HEADER_LEN } else { 0 }).min(left);
         let block = self.pread(&*file, position, want)?;
-        let mut batches = self.batches(segment, before);
+        let mut batches = self.collector(segment, before);
         match batches.take(&block.as_ref()[..want], from) {
-            Taken::Some if batches.len <= max_bytes || at_least_one => {
-                segment.remember(batches.expected, position + batches.len as u64);
-                segment.found_sound(position, position + batches.len as u64);
-                // Whoever reads counts these bytes, and may keep them for long: not a block that was read for more.
+            CollectResult::Some if batches.len <= max_bytes || at_least_one => {
+                segment.add_hint(batches.expected, position + batches.len as u64);
+                segment.mark_verified(position, position + batches.len as u64);
+                // The caller accounts only for the returned bytes and may keep them for a long time, so an oversized
+                // buffer is not handed out.
                 Ok(block.freeze_compact(batches.len))
             }
-            Taken::None if left < HEADER_LEN => Err(Miss::Bad(segment.clone(), position)),
-            Taken::Some | Taken::None => Ok(Bytes::new()),
-            Taken::Partial(size) if at_least_one && size <= left => {
+            CollectResult::None if left < HEADER_LEN => Err(AttemptError::InvalidBatch(segment.clone(), position)),
+            CollectResult::Some | CollectResult::None => Ok(Bytes::new()),
+            CollectResult::Partial(size) if at_least_one && size <= left => {
                 let block = self.pread(&*file, position, size)?;
                 match batches.take(&block.as_ref()[..size], from) {
-                    Taken::Some => {
-                        segment.remember(batches.expected, position + size as u64);
-                        segment.found_sound(position, position + size as u64);
+                    CollectResult::Some => {
+                        segment.add_hint(batches.expected, position + size as u64);
+                        segment.mark_verified(position, position + size as u64);
                         Ok(block.freeze_compact(size))
                     }
-                    _ => Err(Miss::Bad(segment.clone(), position)),
+                    _ => Err(AttemptError::InvalidBatch(segment.clone(), position)),
                 }
             }
-            Taken::Partial(size) if size > left => Err(Miss::Bad(segment.clone(), position)),
-            Taken::Partial(_) => Ok(Bytes::new()),
-            Taken::Bad => Err(Miss::Bad(segment.clone(), position)),
+            CollectResult::Partial(size) if size > left => Err(AttemptError::InvalidBatch(segment.clone(), position)),
+            CollectResult::Partial(_) => Ok(Bytes::new()),
+            CollectResult::Invalid => Err(AttemptError::InvalidBatch(segment.clone(), position)),
         }
     }
 
-    /// A block that begins with `len` bytes of a file.
+    /// Reads `len` bytes at `position` into the start of a pooled buffer.
     fn pread(&self, file: &dyn File, position: u64, len: usize) -> io::Result<Block> {
         let mut block = self.shared.files.pool().take(len);
         read_exact_at(file, block.first_mut(len), position)?;
@@ -200,25 +227,30 @@ impl LogReader {
     }
 }
 
-/// Batches that are left where they are.
-pub struct Run {
+/// A contiguous range of batches in a segment file, which can be sent without reading it into memory.
+pub struct BatchSlice {
+    /// The file and byte range that contain the batches.
     pub bytes: FileSlice,
-    /// The offset after the last one.
+    /// The offset after the last batch.
     pub next_offset: i64,
 }
 
-/// Batches of fewer bytes than this on average are read: to look at the header of each in its place would cost more.
-const LARGE_BATCH: usize = 8 * 1024;
-/// The shortest run, in bytes.
-const SHORTEST_RUN: usize = 64 * 1024;
+/// The minimum average batch size for a [`BatchSlice`], in bytes. For smaller batches, one bulk read is cheaper than
+/// reading each header separately.
+const MIN_AVG_BATCH_BYTES: usize = 8 * 1024;
+/// The minimum size of a [`BatchSlice`], in bytes.
+const MIN_SLICE_BYTES: usize = 64 * 1024;
 
 impl LogReader {
-    /// Where the batches lie that [`LogReader::read`] would give, by their headers alone. `None` where it takes a closer look, or is not
-    /// worth it because they are few or small: then they have to be read. As what another process wrote has to be once, for its checksums.
-    pub fn run(&self, from: i64, max_bytes: usize, before: i64) -> Option<Run> {
+    /// Locates the batches that [`LogReader::read`] would return, reading only their headers.
+    ///
+    /// Returns `None` if the caller must use [`LogReader::read`] instead: the batches are few or small, the log has
+    /// corruption, or a check fails. Data written by an earlier process is also excluded until a read has verified its
+    /// CRCs.
+    pub fn slice(&self, from: i64, max_bytes: usize, before: i64) -> Option<BatchSlice> {
         let before = before.min(self.shared.end());
-        let is_sound = self.shared.damage.load().is_empty() && !self.shared.is_abandoned();
-        if max_bytes < SHORTEST_RUN || from < self.shared.log_start() || from >= before || !is_sound {
+        let is_healthy = self.shared.corrupt_ranges.load().is_empty() && !self.shared.is_abandoned();
+        if max_bytes < MIN_SLICE_BYTES || from < self.shared.log_start() || from >= before || !is_healthy {
             return None;
         }
         let segments = self.shared.segments.load();
@@ -226,89 +258,91 @@ impl LogReader {
         let offset = locate(&self.shared, segment, from, &[]).ok()??;
         let file = segment.file(&self.shared).ok()?;
         let left =
-            usize::try_from(segment.size().min(segment.sound_from(offset)).checked_sub(offset)?).ok()?.min(max_bytes);
-        if left < SHORTEST_RUN {
+            usize::try_from(segment.size().min(segment.verified_end(offset)).checked_sub(offset)?).ok()?.min(max_bytes);
+        if left < MIN_SLICE_BYTES {
             return None;
         }
-        file.expect_reads(offset, left);
-        let mut batches = self.batches(segment, before);
+        file.prefetch(offset, left);
+        let mut batches = self.collector(segment, before);
         let mut header = [0; HEADER_LEN];
-        let mut looks = 0;
+        let mut headers_read = 0;
         while batches.len + HEADER_LEN <= left {
-            if looks * LARGE_BATCH > LARGE_BATCH + batches.len {
+            if headers_read * MIN_AVG_BATCH_BYTES > MIN_AVG_BATCH_BYTES + batches.len {
                 return None;
             }
-            looks += 1;
+            headers_read += 1;
             read_exact_at(&*file, &mut header, offset + batches.len as u64).ok()?;
-            let header = BatchHeader::parse(&header).filter(|header| self.shared.epochs.load().agrees(header))?;
-            let size = batches.follows(&header, from)?;
+            let header =
+                BatchHeader::parse(&header).filter(|header| self.shared.epochs.load().matches_batch(header))?;
+            let size = batches.validate_next(&header, from)?;
             if header.base_offset >= before || size > left - batches.len {
                 break;
             }
             batches.add(&header, size);
         }
-        if batches.len < SHORTEST_RUN || self.shared.is_abandoned() {
+        if batches.len < MIN_SLICE_BYTES || self.shared.is_abandoned() {
             return None;
         }
-        segment.remember(batches.expected, offset + batches.len as u64);
-        Some(Run { bytes: FileSlice { file, offset, len: batches.len }, next_offset: batches.expected })
+        segment.add_hint(batches.expected, offset + batches.len as u64);
+        Some(BatchSlice { bytes: FileSlice { file, offset, len: batches.len }, next_offset: batches.expected })
     }
 
-    /// None yet, of a segment.
-    fn batches(&self, segment: &Segment, before: i64) -> Batches {
+    /// Returns an empty batch collector for `segment`.
+    fn collector(&self, segment: &Segment, before: i64) -> BatchCollector {
         let limit = self.shared.upper_bound(segment.base_offset).unwrap_or_else(|| self.shared.end());
         let base_offset = segment.base_offset;
-        Batches { base_offset, expected: base_offset, before, limit, len: 0 }
+        BatchCollector { base_offset, expected: base_offset, before, limit, len: 0 }
     }
 }
 
-/// A run of whole batches at the front of some bytes.
-struct Batches {
+/// A cursor that validates and accumulates consecutive complete batches.
+struct BatchCollector {
     base_offset: i64,
-    /// The lowest offset of the next batch.
+    /// The minimum base offset of the next batch.
     expected: i64,
     before: i64,
-    /// Offsets of the segment lie below this; a header that says otherwise is a bad one.
+    /// The exclusive upper bound of the segment's offsets. A header that exceeds it is invalid.
     limit: i64,
     len: usize,
 }
 
-enum Taken {
-    /// At least one batch.
+enum CollectResult {
+    /// At least one complete batch was collected.
     Some,
-    /// The first batch is not wanted, or not even its header is there.
+    /// The first batch is outside the requested range, or its header is incomplete.
     None,
-    /// Only a part of the first batch, which has so many bytes.
+    /// The buffer contains only part of the first batch, whose full size in bytes is given.
     Partial(usize),
-    Bad,
+    Invalid,
 }
 
-impl Batches {
-    /// Takes what is whole and wanted; the first batch must hold `from` or a higher offset.
-    fn take(&mut self, bytes: &[u8], from: i64) -> Taken {
+impl BatchCollector {
+    /// Collects the complete, valid batches in the requested range from `bytes`. The first batch must end at or after
+    /// `from`.
+    fn take(&mut self, bytes: &[u8], from: i64) -> CollectResult {
         while let Some(header) = BatchHeader::parse(&bytes[self.len..]) {
-            let Some(size) = self.follows(&header, from) else {
-                return if self.len > 0 { Taken::Some } else { Taken::Bad };
+            let Some(size) = self.validate_next(&header, from) else {
+                return if self.len > 0 { CollectResult::Some } else { CollectResult::Invalid };
             };
             if header.base_offset >= self.before {
                 break;
             }
             if size > bytes.len() - self.len {
-                return if self.len > 0 { Taken::Some } else { Taken::Partial(size) };
+                return if self.len > 0 { CollectResult::Some } else { CollectResult::Partial(size) };
             }
             if crc_of(&bytes[self.len..self.len + size]) != header.crc {
-                return if self.len > 0 { Taken::Some } else { Taken::Bad };
+                return if self.len > 0 { CollectResult::Some } else { CollectResult::Invalid };
             }
             self.add(&header, size);
         }
-        if self.len > 0 { Taken::Some } else { Taken::None }
+        if self.len > 0 { CollectResult::Some } else { CollectResult::None }
     }
 
-    /// The size of the next batch, if that can be its header.
-    fn follows(&self, header: &BatchHeader, from: i64) -> Option<usize> {
+    /// Returns the size of the batch in bytes, or `None` if `header` is not valid as the next batch.
+    fn validate_next(&self, header: &BatchHeader, from: i64) -> Option<usize> {
         let in_order = header.base_offset >= self.expected && header.last_offset() < self.limit;
-        let holds_first = self.len > 0 || header.last_offset() >= from;
-        plausible(header, self.base_offset).filter(|_| in_order && holds_first)
+        let reaches_from = self.len > 0 || header.last_offset() >= from;
+        validate_header(header, self.base_offset).filter(|_| in_order && reaches_from)
     }
 
     fn add(&mut self, header: &BatchHeader, size: usize) {
@@ -317,40 +351,47 @@ impl Batches {
     }
 }
 
-/// The position of the first batch of a segment that holds `from` or a higher offset; `None` when there is none.
-fn locate(shared: &Shared, segment: &Arc<Segment>, from: i64, damage: &[DamagedRange]) -> Result<Option<u64>, Miss> {
-    if from <= segment.base_offset && damage.iter().all(|range| range.segment != segment.base_offset) {
+/// Returns the position of the first batch in `segment` that ends at or after `from`, or `None` if there is none.
+fn locate(
+    shared: &Shared,
+    segment: &Arc<Segment>,
+    from: i64,
+    corrupt_ranges: &[CorruptRange],
+) -> Result<Option<u64>, AttemptError> {
+    if from <= segment.base_offset && corrupt_ranges.iter().all(|range| range.segment != segment.base_offset) {
         return Ok((segment.size() > 0).then_some(0));
     }
-    let inside = |position| {
-        damage.iter().any(|r| r.segment == segment.base_offset && (r.from_position..r.to_position).contains(&position))
+    let is_corrupt = |position| {
+        corrupt_ranges
+            .iter()
+            .any(|r| r.segment == segment.base_offset && (r.from_position..r.to_position).contains(&position))
     };
-    if let Some(position) = segment.hint(from).filter(|position| !inside(*position)) {
+    if let Some(position) = segment.hint(from).filter(|position| !is_corrupt(*position)) {
         return Ok((position < segment.size()).then_some(position));
     }
-    let mut scan = scan_from(shared, segment, from, damage)?;
+    let mut scan = scan_from(shared, segment, from, corrupt_ranges)?;
     loop {
         match scan.next()? {
-            Step::Batch { header, position, .. } if header.last_offset() >= from => return Ok(Some(position)),
-            Step::Batch { .. } => {}
-            Step::Bad { position, .. } => return Err(Miss::Bad(segment.clone(), position)),
-            Step::End => return Ok(None),
+            ScanItem::Batch { header, position, .. } if header.last_offset() >= from => return Ok(Some(position)),
+            ScanItem::Batch { .. } => {}
+            ScanItem::Invalid { position, .. } => return Err(AttemptError::InvalidBatch(segment.clone(), position)),
+            ScanItem::End => return Ok(None),
         }
     }
 }
 
-/// A scan of a segment's headers from a batch boundary at or before the batch that holds `offset`.
+/// Returns a header scan of `segment` that starts at or before the batch containing `offset`.
 pub(crate) fn scan_from(
     shared: &Shared,
     segment: &Arc<Segment>,
     offset: i64,
-    damage: &[DamagedRange],
+    corrupt_ranges: &[CorruptRange],
 ) -> io::Result<Scan> {
     let size = segment.size();
     let upper = shared.upper_bound(segment.base_offset).unwrap_or_else(|| shared.end());
     let floor = segment.with_indexes(shared, |indexes| indexes.floor(offset))?;
-    let mut scan = Scan::new(segment.file(shared)?, size, segment.base_offset, upper, i64::MAX, damage);
-    scan.pass_unreadable();
+    let mut scan = Scan::new(segment.file(shared)?, size, segment.base_offset, upper, i64::MAX, corrupt_ranges);
+    scan.tolerate_unreadable();
     let position = match floor {
         Some((position, last_offset)) => {
             scan.seek_batch(position, last_offset)?;
@@ -358,8 +399,8 @@ pub(crate) fn scan_from(
         }
         None => 0,
     };
-    let passed = |range: &&DamagedRange| range.segment == segment.base_offset && range.to_offset <= offset;
-    if let Some(range) = damage.iter().rfind(passed)
+    let precedes_offset = |range: &&CorruptRange| range.segment == segment.base_offset && range.to_offset <= offset;
+    if let Some(range) = corrupt_ranges.iter().rfind(precedes_offset)
         && range.to_position > position
     {
         scan.seek(range.to_position, range.to_offset);

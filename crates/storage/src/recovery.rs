@@ -1,9 +1,10 @@
-//! Opening a directory: what is there, what of it can be trusted, and making the rest good.
+//! Log recovery: validates the files in a partition directory and brings them to a consistent state.
 //!
-//! A log has three parts. Below the *proven* offset (the recovery point, or the newest producer snapshot, which is
-//! written only once all before it is durable) a bad batch is damage: it stays, is never served, and is remembered.
-//! From there on it is a torn tail: the log ends before it. What a torn tail still holds that could have been meant is
-//! saved beside the log before it is cut off. Everything is redone alike if recovery is interrupted.
+//! The *durable offset* is the larger of the recovery point and the offset of the latest producer snapshot, which is
+//! written only after all earlier records are durable. An invalid batch below the durable offset is corruption: it
+//! stays in place, is recorded, and is never served. An invalid batch at or above it is a torn tail, and the log is
+//! truncated there. If the tail contains valid batches, it is saved to separate files first. An interrupted recovery
+//! can safely be repeated.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,69 +13,71 @@ use chronik_env::fs::{Disk, File, OpenMode, read_file};
 use chronik_protocol::types::TopicId;
 
 use crate::checkpoint::CheckpointError;
-use crate::cut;
-use crate::damage::{self, DamagedRange, Known};
+use crate::corruption::{self, CorruptRange, StoredRanges};
 use crate::epochs::EpochCache;
 use crate::error::OpenError;
-use crate::listing::{Found, Listing};
+use crate::listing::{Listing, SegmentFile};
 use crate::names;
-use crate::options::{Checkpointed, LogOptions, Start};
+use crate::options::{CheckpointedOffsets, LastShutdown, LogOptions};
 use crate::partition_metadata;
 use crate::producer_snapshot;
 use crate::producers::ProducerStates;
-use crate::repair;
+use crate::recovery_flush;
 use crate::replace;
-use crate::scan::{Scan, Step};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::shared::Shared;
-use crate::sync::remove_if_there;
+use crate::sync::remove_if_exists;
+use crate::torn_tail;
 use crate::walk::Walk;
 
-/// What opening a log found and did.
+/// A report of the problems found and the changes made while opening a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovery {
-    /// Bytes of log read and checked.
+pub struct RecoveryReport {
+    /// The number of log bytes that were scanned.
     pub scanned_bytes: u64,
-    /// Bytes cut off the end of the log, and the log end offset since; saved ones included.
+    /// The number of bytes truncated from the end of the log, including bytes that were saved to `saved_files`.
     pub truncated_bytes: u64,
+    /// The offset at which the log was truncated, or `None` if it had no torn tail.
     pub truncated_at: Option<i64>,
-    /// Files that keep what was cut off, where valid batches followed the first bad one.
-    pub cut_files: Vec<PathBuf>,
-    /// All damaged ranges of the log, old ones included.
-    pub damaged: Vec<DamagedRange>,
-    /// How many of them were not known before.
-    pub newly_damaged: usize,
-    /// Whether files are gone that held the first records: the log starts behind them.
+    /// The files that preserve the truncated data. They are written only if valid batches followed the first invalid
+    /// one.
+    pub saved_files: Vec<PathBuf>,
+    /// All corrupt or missing ranges of the log, including previously known ones.
+    pub corrupt_ranges: Vec<CorruptRange>,
+    /// The number of corrupt ranges that this recovery discovered.
+    pub new_corrupt_ranges: usize,
+    /// Whether the first segments of the log were lost, so that the log now starts after them.
     pub lost_start: bool,
 }
 
-/// A log as recovered.
-pub(crate) struct Opened {
+/// The state of a log after recovery.
+pub(crate) struct RecoveredLog {
     pub segments: Vec<Arc<Segment>>,
-    /// Whether the last segment may be appended to; the next batch begins a new one otherwise.
+    /// Whether the last segment accepts appends. If not, the next append creates a new segment.
     pub appendable: bool,
     pub log_start: i64,
     pub end: i64,
     pub producers: ProducerStates,
     pub epochs: EpochCache,
-    pub damage: Vec<DamagedRange>,
-    /// Offsets of the producer snapshots on disk, ascending.
+    pub corrupt_ranges: Vec<CorruptRange>,
+    /// The offsets of the producer snapshots on disk, in ascending order.
     pub snapshots: Vec<i64>,
-    /// Whether the partition's directory, with its metadata, exists.
+    /// Whether the partition directory and its `partition.metadata` file exist.
     pub dir_exists: bool,
 }
 
 pub(crate) struct Recoverer<'a> {
     pub shared: &'a Shared,
     pub options: &'a LogOptions,
-    pub known: Checkpointed,
-    pub start: Start,
+    pub checkpointed: CheckpointedOffsets,
+    pub last_shutdown: LastShutdown,
     pub now_ms: i64,
     pub listing: Listing,
-    pub damage: Vec<DamagedRange>,
-    /// All below was durable once.
-    pub proven: i64,
-    pub report: Recovery,
+    pub corrupt_ranges: Vec<CorruptRange>,
+    /// The offset below which the log is known to have been durable.
+    pub durable_offset: i64,
+    pub report: RecoveryReport,
 }
 
 /// Recovers the log in `shared.dir`.
@@ -82,43 +85,48 @@ pub(crate) fn recover(
     shared: &Shared,
     topic_id: TopicId,
     options: &LogOptions,
-    known: Checkpointed,
-    start: Start,
+    checkpointed: CheckpointedOffsets,
+    last_shutdown: LastShutdown,
     now_ms: i64,
-) -> Result<(Opened, Recovery), OpenError> {
-    let sane = |offset: i64| if (0..=Listing::MAX_OFFSET).contains(&offset) { offset } else { 0 };
-    let known =
-        Checkpointed { log_start_offset: sane(known.log_start_offset), recovery_point: sane(known.recovery_point) };
+) -> Result<(RecoveredLog, RecoveryReport), OpenError> {
+    let sanitize = |offset: i64| if (0..=Listing::MAX_OFFSET).contains(&offset) { offset } else { 0 };
+    let checkpointed = CheckpointedOffsets {
+        log_start_offset: sanitize(checkpointed.log_start_offset),
+        recovery_point: sanitize(checkpointed.recovery_point),
+    };
     let listing = Listing::read(shared)?;
     let dir_exists = match &listing {
-        Some(listing) => check_owner(shared, topic_id, listing)?,
+        Some(listing) => check_topic_id(shared, topic_id, listing)?,
         None => false,
     };
     let Some(listing) = listing.filter(|listing| !listing.segments.is_empty()) else {
-        return Ok(empty(options, known, dir_exists));
+        return Ok(empty_log(options, checkpointed, dir_exists));
     };
     let mut recoverer = Recoverer {
         shared,
         options,
-        known,
-        start,
+        checkpointed,
+        last_shutdown,
         now_ms,
         listing,
-        damage: Vec::new(),
-        proven: 0,
-        report: Recovery::default(),
+        corrupt_ranges: Vec::new(),
+        durable_offset: 0,
+        report: RecoveryReport::default(),
     };
     let opened = recoverer.run()?;
     Ok((opened, recoverer.report))
 }
 
-/// Refuses another topic's directory; whether the directory says whose it is.
-fn check_owner(shared: &Shared, topic_id: TopicId, listing: &Listing) -> Result<bool, OpenError> {
+/// Verifies that the directory belongs to `topic_id`. Returns whether `partition.metadata` exists, after creating it
+/// for a log that has segments.
+fn check_topic_id(shared: &Shared, topic_id: TopicId, listing: &Listing) -> Result<bool, OpenError> {
     let (disk, dir) = (shared.files.disk(), &shared.dir);
     match partition_metadata::read(disk, dir)? {
-        Some(found) if found != topic_id => Err(OpenError::OtherTopic { dir: dir.clone(), found, expected: topic_id }),
+        Some(found) if found != topic_id => {
+            Err(OpenError::TopicIdMismatch { dir: dir.clone(), found, expected: topic_id })
+        }
         Some(_) => Ok(true),
-        // Kafka before 2.8 had no such file.
+        // Kafka versions before 2.8 did not write `partition.metadata`.
         None if !listing.segments.is_empty() => {
             partition_metadata::write(disk, dir, topic_id).map_err(OpenError::io(dir))?;
             Ok(true)
@@ -127,30 +135,43 @@ fn check_owner(shared: &Shared, topic_id: TopicId, listing: &Listing) -> Result<
     }
 }
 
-/// A log without files. Where it had some, all records are lost; their offsets are not given out again.
-fn empty(options: &LogOptions, known: Checkpointed, dir_exists: bool) -> (Opened, Recovery) {
-    let Checkpointed { log_start_offset, recovery_point } = known;
+/// Returns the state of a log without segments. Any records below the recovery point are reported as lost, and their
+/// offsets are not reused.
+fn empty_log(
+    options: &LogOptions,
+    checkpointed: CheckpointedOffsets,
+    dir_exists: bool,
+) -> (RecoveredLog, RecoveryReport) {
+    let CheckpointedOffsets { log_start_offset, recovery_point } = checkpointed;
     let end = recovery_point.max(log_start_offset);
-    let lost = DamagedRange {
+    let lost = CorruptRange {
         segment: log_start_offset,
         from_position: 0,
         to_position: 0,
         from_offset: log_start_offset,
         to_offset: end,
     };
-    let damaged = if log_start_offset < end { vec![lost] } else { Vec::new() };
-    let opened = Opened {
+    let corrupt_ranges = if log_start_offset < end { vec![lost] } else { Vec::new() };
+    let opened = RecoveredLog {
         segments: Vec::new(),
         appendable: false,
         log_start: end,
         end,
         producers: ProducerStates::new(options.producer_id_expiration_ms),
         epochs: EpochCache::default(),
-        damage: Vec::new(),
+        corrupt_ranges: Vec::new(),
         snapshots: Vec::new(),
         dir_exists,
     };
-    (opened, Recovery { newly_damaged: damaged.len(), lost_start: !damaged.is_empty(), damaged, ..Recovery::default() })
+    (
+        opened,
+        RecoveryReport {
+            new_corrupt_ranges: corrupt_ranges.len(),
+            lost_start: !corrupt_ranges.is_empty(),
+            corrupt_ranges,
+            ..RecoveryReport::default()
+        },
+    )
 }
 
 impl Recoverer<'_> {
@@ -158,119 +179,130 @@ impl Recoverer<'_> {
         self.shared.files.disk()
     }
 
-    fn run(&mut self) -> Result<Opened, OpenError> {
-        let recorded = match self.listing.has_damage.then(|| damage::read(self.disk(), &self.shared.dir)).transpose()? {
+    fn run(&mut self) -> Result<RecoveredLog, OpenError> {
+        let recorded = match self
+            .listing
+            .has_corrupt_ranges
+            .then(|| corruption::read(self.disk(), &self.shared.dir))
+            .transpose()?
+        {
             None => Some(Vec::new()),
-            Some(Known::Ranges(ranges)) => Some(ranges),
-            Some(Known::Unreadable) => None,
+            Some(StoredRanges::Ranges(ranges)) => Some(ranges),
+            Some(StoredRanges::Unreadable) => None,
         };
-        let trusted = recorded.is_some();
-        self.damage = recorded.iter().flatten().filter(|range| self.listing.holds(range)).copied().collect();
-        // A snapshot gets its name last of all, so the name alone proves it, whatever has become of the contents.
-        self.proven = self.known.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(0));
-        self.forget_unfinished()?;
-        self.miss_segments()?;
+        let ranges_known = recorded.is_some();
+        self.corrupt_ranges =
+            recorded.iter().flatten().filter(|range| self.listing.contains_range(range)).copied().collect();
+        // A snapshot is renamed into place last, so its file name proves durability even if its contents are corrupt.
+        self.durable_offset = self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(0));
+        self.discard_partial_repairs()?;
+        self.handle_lost_segments()?;
         let epochs = self.read_epochs()?;
         let snapshot = self.read_snapshot()?;
-        let (mut walk, mut went_wrong) = self.walk_enough(trusted, snapshot.as_ref(), epochs.as_ref())?;
+        let (mut walk, mut full_walk) = self.walk_log(ranges_known, snapshot.as_ref(), epochs.as_ref())?;
         if let Some(epochs) = &epochs
-            && self.restamp(epochs, &walk.epochs)?
+            && self.repair_epoch(epochs, &walk.epochs)?
         {
-            (walk, went_wrong) = self.walk_enough(trusted, snapshot.as_ref(), Some(epochs))?;
+            (walk, full_walk) = self.walk_log(ranges_known, snapshot.as_ref(), Some(epochs))?;
         }
         walk.producers.expire(self.now_ms);
         for &(at, len) in &walk.trimmed {
             self.listing.segments[at].len = len;
         }
         if let Some(torn) = walk.torn {
-            cut::cut_off(self, torn, walk.end)?;
+            torn_tail::truncate(self, torn, walk.end)?;
         }
-        let log_start = self.known.log_start_offset.max(self.listing.segments[0].base_offset);
-        self.settle_end(&mut walk, log_start);
+        let log_start = self.checkpointed.log_start_offset.max(self.listing.segments[0].base_offset);
+        self.finalize_end_offset(&mut walk, log_start);
         walk.epochs.truncate_start(log_start);
         if walk.torn.is_some() {
-            self.damage.retain(|range| self.listing.holds(range) && range.from_offset < walk.end);
+            self.corrupt_ranges.retain(|range| self.listing.contains_range(range) && range.from_offset < walk.end);
         }
-        self.report.newly_damaged += walk.found.len();
-        self.damage.append(&mut walk.found);
-        self.damage.sort_unstable();
-        self.clip_damage(walk.end);
-        self.report.damaged = self.damage.clone();
-        if recorded.as_ref() != Some(&self.damage) {
+        self.report.new_corrupt_ranges += walk.corrupt_ranges.len();
+        self.corrupt_ranges.append(&mut walk.corrupt_ranges);
+        self.corrupt_ranges.sort_unstable();
+        self.clip_corrupt_ranges(walk.end);
+        self.report.corrupt_ranges = self.corrupt_ranges.clone();
+        if recorded.as_ref() != Some(&self.corrupt_ranges) {
             let dir = &self.shared.dir;
-            damage::write(self.disk(), dir, &self.damage).map_err(OpenError::io(dir))?;
+            corruption::write(self.disk(), dir, &self.corrupt_ranges).map_err(OpenError::io(dir))?;
         }
-        repair::make_durable(self, &walk, went_wrong, epochs.as_ref())?;
-        Ok(self.opened(walk, log_start))
+        recovery_flush::make_durable(self, &walk, full_walk, epochs.as_ref())?;
+        Ok(self.build_log(walk, log_start))
     }
 
-    /// No range reaches past the end of the log: it would hide the batches that are appended there.
-    fn clip_damage(&mut self, end: i64) {
-        self.damage.retain(|range| range.from_offset < end);
-        self.damage.iter_mut().for_each(|range| range.to_offset = range.to_offset.min(end));
+    /// Limits the corrupt ranges to offsets below `end`, so that they do not hide batches appended later.
+    fn clip_corrupt_ranges(&mut self, end: i64) {
+        self.corrupt_ranges.retain(|range| range.from_offset < end);
+        self.corrupt_ranges.iter_mut().for_each(|range| range.to_offset = range.to_offset.min(end));
     }
 
-    /// The log never ends below what was proven, nor below its start: offsets are not given out twice.
-    fn settle_end(&mut self, walk: &mut Walk, log_start: i64) {
+    /// Raises the log end offset to at least the durable offset and the log start offset, so that offsets are never
+    /// reused. Durable offsets beyond the last batch are recorded as missing.
+    fn finalize_end_offset(&mut self, walk: &mut Walk, log_start: i64) {
         let last = self.listing.segments[self.listing.segments.len() - 1];
         let lost_from = walk.end.max(log_start);
-        if lost_from < self.proven {
-            walk.found.push(DamagedRange {
+        if lost_from < self.durable_offset {
+            walk.corrupt_ranges.push(CorruptRange {
                 segment: last.base_offset,
                 from_position: last.len,
                 to_position: last.len,
                 from_offset: lost_from,
-                to_offset: self.proven,
+                to_offset: self.durable_offset,
             });
         }
-        let end = walk.end.max(self.proven).max(log_start);
+        let end = walk.end.max(self.durable_offset).max(log_start);
         walk.appendable &= end == walk.end;
         walk.end = end;
     }
 
-    /// What was being put back at the end of a file when the process died may not be on the disk yet: it is asked for once more, and written
-    /// over.
-    fn forget_unfinished(&mut self) -> Result<(), OpenError> {
-        for range in std::mem::take(&mut self.damage) {
+    /// Ignores batches that an interrupted repair appended to a segment, because they may not be durable. The next
+    /// repair fetches them again and overwrites them.
+    fn discard_partial_repairs(&mut self) -> Result<(), OpenError> {
+        for range in std::mem::take(&mut self.corrupt_ranges) {
             let at = self.listing.floor(range.segment);
-            let found = self.listing.segments[at];
-            let mut is_right = true;
-            if range.is_gone() && range.from_position < found.len {
-                let (file, path) = self.open(found)?;
-                let mut scan = Scan::new(file, found.len, found.base_offset, i64::MAX, i64::MIN, &[]);
-                scan.seek(range.from_position, found.base_offset);
-                while let Step::Batch { header, .. } = scan.next().map_err(OpenError::io(&path))? {
-                    // Where the file has other records there the list is wrong, and hides none of them.
-                    is_right &= range.from_offset <= header.base_offset && header.last_offset() < range.to_offset;
+            let segment_file = self.listing.segments[at];
+            let mut range_is_valid = true;
+            if range.is_missing() && range.from_position < segment_file.len {
+                let (file, path) = self.open(segment_file)?;
+                let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MIN, &[]);
+                scan.seek(range.from_position, segment_file.base_offset);
+                while let ScanItem::Batch { header, .. } = scan.next().map_err(OpenError::io(&path))? {
+                    // A batch outside the range shows that the recorded range is wrong. The range is then dropped so
+                    // that it hides no valid records.
+                    range_is_valid &= range.from_offset <= header.base_offset && header.last_offset() < range.to_offset;
                 }
-                if is_right {
+                if range_is_valid {
                     self.listing.segments[at].len = range.from_position;
                 }
             }
-            self.damage.extend(Some(range).filter(|_| is_right));
+            self.corrupt_ranges.extend(Some(range).filter(|_| range_is_valid));
         }
         Ok(())
     }
 
-    /// Whether a segment has records from `offset` on. An index that begins there is of no file that was lost, wherever it comes from.
-    fn reaches(&self, at: usize, offset: i64) -> Result<bool, OpenError> {
-        let found = self.listing.segments[at];
-        let path = self.shared.dir.join(names::log(found.base_offset));
-        Ok(replace::end_of(self.shared, &path, found).map_err(OpenError::io(&path))? > offset)
+    /// Returns whether the segment at index `at` contains records at or after `offset`. If so, an orphaned index with
+    /// that base offset does not indicate a lost segment.
+    fn extends_past(&self, at: usize, offset: i64) -> Result<bool, OpenError> {
+        let segment_file = self.listing.segments[at];
+        let path = self.shared.dir.join(names::log(segment_file.base_offset));
+        Ok(replace::scan_end_offset(self.shared, &path, segment_file).map_err(OpenError::io(&path))? > offset)
     }
 
-    /// Puts an empty file in the place of each that was lost, into which other replicas may give back what it held. Where none is left before
-    /// it, the log starts later.
-    fn miss_segments(&mut self) -> Result<(), OpenError> {
-        let (lost, known) = (std::mem::take(&mut self.listing.lost), self.damage.len());
+    /// Creates an empty file for each lost segment, so that its records can be restored from another replica. If no
+    /// earlier segment exists, the log starts after the lost segment instead.
+    fn handle_lost_segments(&mut self) -> Result<(), OpenError> {
+        let (lost, known_count) = (std::mem::take(&mut self.listing.lost), self.corrupt_ranges.len());
         for &base_offset in lost.iter().rev() {
-            let at = self.listing.segments.partition_point(|found| found.base_offset < base_offset);
-            let end = self.listing.segments.get(at).map_or(self.proven, |next| next.base_offset);
+            let at = self.listing.segments.partition_point(|file| file.base_offset < base_offset);
+            let end = self.listing.segments.get(at).map_or(self.durable_offset, |next| next.base_offset);
             if at == 0 {
-                self.report.lost_start |= base_offset >= self.known.log_start_offset;
-            } else if base_offset.max(self.known.log_start_offset) < end && !self.reaches(at - 1, base_offset)? {
-                self.listing.segments.insert(at, Found { base_offset, len: 0 });
-                self.damage.push(DamagedRange {
+                self.report.lost_start |= base_offset >= self.checkpointed.log_start_offset;
+            } else if base_offset.max(self.checkpointed.log_start_offset) < end
+                && !self.extends_past(at - 1, base_offset)?
+            {
+                self.listing.segments.insert(at, SegmentFile { base_offset, len: 0 });
+                self.corrupt_ranges.push(CorruptRange {
                     segment: base_offset,
                     from_position: 0,
                     to_position: 0,
@@ -280,46 +312,48 @@ impl Recoverer<'_> {
             }
         }
         let (disk, dir) = (self.disk(), &self.shared.dir);
-        let missed: Vec<_> = self.damage[known..].iter().map(DamagedRange::file_name).collect();
-        // In this order: an empty file alone would pass for one in which compaction left nothing, and without the index nobody would know.
-        if !missed.is_empty() {
-            damage::write(disk, dir, &self.damage).map_err(OpenError::io(dir))?;
+        let missing: Vec<_> = self.corrupt_ranges[known_count..].iter().map(CorruptRange::file_name).collect();
+        // The missing range is recorded first and the orphaned indexes are deleted last. Otherwise, a crash could leave
+        // an empty file that looks like a fully compacted segment, or no evidence of the loss.
+        if !missing.is_empty() {
+            corruption::write(disk, dir, &self.corrupt_ranges).map_err(OpenError::io(dir))?;
         }
-        for name in &missed {
+        for name in &missing {
             let path = dir.join(name);
             disk.open(&path, OpenMode::CreateNew).map_err(OpenError::io(&path))?;
         }
-        if !missed.is_empty() {
+        if !missing.is_empty() {
             disk.sync_dir(dir).map_err(OpenError::io(dir))?;
         }
         for name in lost.iter().flat_map(|base_offset| names::indexes(*base_offset)) {
             let path = dir.join(name);
-            remove_if_there(disk, &path).map_err(OpenError::io(&path))?;
+            remove_if_exists(disk, &path).map_err(OpenError::io(&path))?;
         }
-        self.report.newly_damaged = missed.len();
+        self.report.new_corrupt_ranges = missing.len();
         Ok(())
     }
 
-    fn opened(&mut self, mut walk: Walk, log_start: i64) -> Opened {
+    fn build_log(&mut self, mut walk: Walk, log_start: i64) -> RecoveredLog {
         let segments: Vec<_> =
-            self.listing.segments.iter().map(|found| Segment::new(found.base_offset, found.len, self.now_ms)).collect();
+            self.listing.segments.iter().map(|file| Segment::new(file.base_offset, file.len, self.now_ms)).collect();
         for (segment, indexes) in segments[walk.first..].iter().zip(walk.indexes.drain(..)) {
-            segment.keep_indexes(self.shared, Arc::new(indexes), segment.size());
+            segment.cache_indexes(self.shared, Arc::new(indexes), segment.size());
         }
-        Opened {
+        RecoveredLog {
             segments,
             appendable: walk.appendable,
             log_start,
             end: walk.end,
             producers: walk.producers,
             epochs: walk.epochs,
-            damage: std::mem::take(&mut self.damage),
+            corrupt_ranges: std::mem::take(&mut self.corrupt_ranges),
             snapshots: std::mem::take(&mut self.listing.snapshots),
             dir_exists: true,
         }
     }
 
-    /// `None` when the checkpoint is missing or makes no sense: the log knows better.
+    /// Reads the leader epoch checkpoint. Returns `None` if it is missing or malformed, in which case it is rebuilt
+    /// from the log.
     fn read_epochs(&self) -> Result<Option<EpochCache>, OpenError> {
         match EpochCache::read(self.disk(), &self.shared.dir) {
             Ok(epochs) => Ok(epochs),
@@ -329,11 +363,11 @@ impl Recoverer<'_> {
         }
     }
 
-    /// The newest producer snapshot that is whole.
+    /// Returns the offset and contents of the latest valid producer snapshot.
     fn read_snapshot(&mut self) -> Result<Option<(i64, ProducerStates)>, OpenError> {
         for &offset in self.listing.snapshots.iter().rev() {
             let path = self.shared.dir.join(names::snapshot(offset));
-            let bytes = read_file(self.disk(), &path, Listing::MAX_SNAPSHOT).map_err(OpenError::io(&path))?;
+            let bytes = read_file(self.disk(), &path, Listing::MAX_SNAPSHOT_BYTES).map_err(OpenError::io(&path))?;
             if let Some(producers) =
                 bytes.and_then(|bytes| producer_snapshot::decode(&bytes, self.options.producer_id_expiration_ms))
             {
@@ -343,8 +377,8 @@ impl Recoverer<'_> {
         Ok(None)
     }
 
-    pub fn open(&self, found: Found) -> Result<(Arc<dyn File>, PathBuf), OpenError> {
-        let path = self.shared.dir.join(names::log(found.base_offset));
+    pub fn open(&self, segment_file: SegmentFile) -> Result<(Arc<dyn File>, PathBuf), OpenError> {
+        let path = self.shared.dir.join(names::log(segment_file.base_offset));
         let file = self.disk().open(&path, OpenMode::ReadWrite).map_err(OpenError::io(&path))?;
         Ok((file, path))
     }

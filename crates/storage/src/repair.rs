@@ -1,95 +1,183 @@
-//! The last step of recovery: what is going to be exposed is made durable, and the files that describe it are put
-//! right.
+//! In-place repair of corrupt or missing ranges, using batches fetched from another replica.
 
-use chronik_env::fs::replace_file;
+use std::io;
+use std::sync::Arc;
 
-use crate::cut::each_chunk;
-use crate::epochs::{self, EpochCache};
-use crate::error::OpenError;
-use crate::names;
-use crate::options::Start;
-use crate::recovery::Recoverer;
-use crate::summary::{self, Summary};
-use crate::walk::Walk;
+use chronik_env::fs::{is_resource_exhausted, is_unreadable};
+use chronik_protocol::batch::BatchHeader;
 
-/// Syncs everything above the recovery point and rewrites what does not agree with the log. `scanned` says whether more
-/// than the tail was looked at, `on_disk` what the epoch checkpoint says.
-pub(crate) fn make_durable(
-    recoverer: &Recoverer<'_>,
-    walk: &Walk,
-    scanned: bool,
-    on_disk: Option<&EpochCache>,
-) -> Result<(), OpenError> {
-    if scanned {
-        sync_segments(recoverer, walk)?;
+use crate::corruption::{self, CorruptRange};
+use crate::error::ChangeError;
+use crate::follower::check_batches;
+use crate::log::Log;
+use crate::scan::is_dense;
+use crate::segment::Segment;
+
+/// The maximum size of a segment file in bytes, limited by the 32-bit positions in the offset index.
+const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
+
+impl Log {
+    /// Repairs the beginning of `range` with complete `batches` fetched from another replica.
+    ///
+    /// The batches overwrite the corrupt bytes, or are appended to the segment file if the bytes are missing. They are
+    /// accepted only if they match the original data:
+    ///
+    /// - Each batch must have the leader epoch that this log recorded for its offset. A leader never assigns an offset
+    ///   twice, so epoch and offset identify a batch.
+    /// - Batches that overwrite corrupt bytes must fit the range in both bytes and offsets. This rejects data that the
+    ///   other replica compacted differently.
+    /// - Batches that replace missing bytes must have no offset gaps, because the other replica may have compacted away
+    ///   a tombstone for a key that is still in this log.
+    ///
+    /// Returns `true` once the batches are durable. Any part of the range that they do not cover remains corrupt.
+    /// Returns `false` if the batches do not match, the range is no longer recorded, or the write fails with `EIO`.
+    ///
+    /// Mark the partition in [`crate::unclean::UncleanPartitions`] first, because a repair rewrites auxiliary files.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error during the write fails the log,
+    /// unless the cause is a full disk or the open file limit.
+    pub fn repair(&mut self, range: &CorruptRange, batches: &[u8], now_ms: i64) -> Result<bool, ChangeError> {
+        if self.failed {
+            return Err(ChangeError::Failed);
+        }
+        let segments = self.shared.segments.load_full();
+        let segment = segments.iter().find(|segment| segment.base_offset == range.segment);
+        let Some(segment) = segment.filter(|_| self.shared.corrupt_ranges.load().contains(range)) else {
+            return Ok(false);
+        };
+        let Ok(checked) = check_batches(batches, range.from_offset, -1) else { return Ok(false) };
+        let headers = checked.into_iter().map(|(header, _)| header).collect::<Vec<_>>();
+        let epoch_matches =
+            |header: &BatchHeader| self.epochs.at(header.last_offset()) == Some(header.partition_leader_epoch);
+        let Some(last) = headers.last().filter(|_| headers.iter().all(epoch_matches)) else { return Ok(false) };
+        let from_position = range.from_position + batches.len() as u64;
+        let rest = CorruptRange {
+            from_position,
+            to_position: range.to_position.max(from_position),
+            from_offset: last.next_offset(),
+            ..*range
+        };
+        let (lacks_bytes, lacks_offsets) = (!rest.is_missing(), rest.from_offset < rest.to_offset);
+        let (fits, is_complete) = match range.is_missing() {
+            true => {
+                let first = range.from_offset.max(self.shared.log_start());
+                (from_position <= MAX_SEGMENT_BYTES && has_no_gaps(&headers, first), !lacks_offsets)
+            }
+            false => (from_position <= range.to_position && (lacks_offsets || !lacks_bytes), !lacks_bytes),
+        };
+        if !fits || rest.from_offset > rest.to_offset {
+            return Ok(false);
+        }
+        if range.is_missing() {
+            segment.make_indexes_writable(&self.shared)?;
+        }
+        let written = segment.file(&self.shared).and_then(|file| file.write_all_at(&[batches], range.from_position));
+        if written.as_ref().is_err_and(is_unreadable) {
+            // A partial page write makes the kernel read the rest of the page, which fails on a bad sector. The range
+            // stays marked as corrupt, so readers never see a partial write.
+            return Ok(false);
+        }
+        written
+            .and_then(|()| self.commit_repair(segment, range, Some(rest).filter(|_| !is_complete), &headers))
+            .and_then(|()| match range.is_missing() {
+                true if is_complete => self.seal_repaired(segment),
+                true => Ok(()),
+                false => self.reindex(segment),
+            })
+            .inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
+        self.apply_repaired(&headers, now_ms);
+        Ok(true)
     }
-    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
-    let io = OpenError::io;
-    if on_disk != Some(&walk.epochs) && (on_disk.is_some() || !walk.epochs.entries().is_empty()) {
-        let path = dir.join(epochs::FILE_NAME);
-        replace_file(disk, &path, &walk.epochs.encode()).map_err(io(&path))?;
+
+    /// Flushes the batches written into `range` and updates the list of corrupt ranges. `rest` is the part that still
+    /// needs repair.
+    fn commit_repair(
+        &self,
+        segment: &Arc<Segment>,
+        range: &CorruptRange,
+        rest: Option<CorruptRange>,
+        headers: &[BatchHeader],
+    ) -> io::Result<()> {
+        let file = segment.file(&self.shared)?;
+        // A failed fsync leaves the disk contents unknown. The error is wrapped so that `ENOSPC` is not treated as
+        // retriable.
+        file.sync_data().map_err(io::Error::other)?;
+        let updated = |ranges: &Arc<Vec<CorruptRange>>| {
+            let unaffected = ranges.iter().filter(|existing| *existing != range).copied();
+            let mut remaining: Vec<_> = unaffected.chain(rest).collect();
+            remaining.sort_unstable();
+            remaining
+        };
+        // The list on disk is updated before the list in memory, so that the repair can be retried if the disk is full.
+        corruption::write(
+            self.shared.files.disk(),
+            &self.shared.dir,
+            &updated(&self.shared.corrupt_ranges.load_full()),
+        )?;
+        if range.is_missing() {
+            self.publish_repaired(segment, headers);
+        }
+        self.shared.corrupt_ranges.rcu(updated);
+        Ok(())
     }
-    write_indexes(recoverer, walk)
+
+    /// Indexes the batches that a repair appended to `segment` and makes them visible to readers.
+    fn publish_repaired(&self, segment: &Segment, headers: &[BatchHeader]) {
+        let mut position = segment.size();
+        for header in headers {
+            let size = header.size().unwrap_or_default() as u64;
+            segment.update_indexes(|indexes| indexes.add(header, position, size, self.options.index_interval_bytes));
+            position += size;
+        }
+        segment.publish(position);
+    }
+
+    /// Seals the indexes of a segment whose missing records have all been restored, and schedules the index files to be
+    /// written.
+    fn seal_repaired(&mut self, segment: &Arc<Segment>) -> io::Result<()> {
+        match segment.seal_indexes(&self.shared) {
+            Some(indexes) => self.write_sealed(segment.base_offset, segment.size(), &indexes),
+            None => Ok(()),
+        }
+    }
+
+    /// Rebuilds or invalidates the indexes of a repaired segment, because they omit batches that were corrupt when the
+    /// indexes were built.
+    fn reindex(&mut self, segment: &Arc<Segment>) -> io::Result<()> {
+        if segment.update_indexes(|_| ()).is_some() {
+            let (indexes, _) = self.shared.scan_indexes(segment, segment.size())?;
+            segment.update_indexes(|growing| *growing = indexes);
+            return Ok(());
+        }
+        // The next lookup rebuilds the indexes from the log file, so the rebuild does not block appends.
+        self.shared.with_summaries(|all| all.remove(&segment.base_offset))?;
+        self.write_summaries()?;
+        segment.invalidate_indexes();
+        Ok(())
+    }
+
+    /// Applies the repaired batches to the producer state, which may not include them, and re-enables compaction.
+    fn apply_repaired(&mut self, headers: &[BatchHeader], now_ms: i64) {
+        self.shared.set_uncleanable(0);
+        let log_start = self.shared.log_start();
+        let mut producers_changed = false;
+        for header in headers.iter().filter(|header| header.last_offset() >= log_start) {
+            producers_changed |= self.producers.update_if_latest(header, header.max_timestamp.min(now_ms));
+        }
+        if producers_changed {
+            self.snapshot_producers();
+        }
+        self.changed = true;
+    }
 }
 
-/// What a killed process wrote, cut off or removed is so in the page cache, but not yet on the disk.
-///
-/// The bytes above the recovery point are written once more before they are synced: after a failed sync the page cache
-/// holds bytes that it takes for written and no later sync would write (Rebello et al., "Can Applications Recover from
-/// fsync Failures?", USENIX ATC 2020).
-fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
-    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
-    if recoverer.start == Start::Clean {
-        return Ok(());
-    }
-    let dirty = recoverer.listing.floor(recoverer.known.recovery_point);
-    for (at, found) in recoverer.listing.segments.iter().enumerate().skip(dirty) {
-        let (file, path) = recoverer.open(*found)?;
-        let indexes = at.checked_sub(walk.first).and_then(|walked| walk.indexes.get(walked));
-        let from = indexes
-            .and_then(|indexes| indexes.floor(recoverer.known.recovery_point))
-            .map_or(0, |(position, _)| position);
-        let again = |chunk: &[u8], position| file.write_all_at(&[chunk], position).map(|()| true);
-        each_chunk(&*file, from.min(found.len), found.len, again).map_err(OpenError::io(&path))?;
-        file.sync_data().map_err(OpenError::io(&path))?;
-    }
-    disk.sync_dir(dir).map_err(OpenError::io(dir))?;
-    match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => disk.sync_dir(parent).map_err(OpenError::io(parent)),
-        _ => Ok(()),
-    }
-}
-
-/// Writes the index files of walked segments that are closed, where they are not there as they should be.
-fn write_indexes(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
-    let (shared, listing) = (recoverer.shared, &recoverer.listing);
-    let (disk, dir) = (shared.files.disk(), &shared.dir);
-    let io = OpenError::io;
-    let closed = listing.segments.len() - usize::from(walk.appendable);
-    let mut changed = recoverer.report.truncated_at.is_some();
-    for (at, indexes) in (walk.first..closed).zip(&walk.indexes) {
-        let found = listing.segments[at];
-        let (offsets, times) = (indexes.encode_offsets(), indexes.encode_times());
-        let summary = Summary::new(indexes, found.len, &offsets, &times);
-        let known = shared.summary(found.base_offset, found.len).map_err(io(dir))?;
-        let there =
-            listing.offset_indexes.contains(&found.base_offset) && listing.time_indexes.contains(&found.base_offset);
-        if known == Some(summary) && there {
-            continue;
-        }
-        for (name, contents) in
-            [(names::offset_index(found.base_offset), offsets), (names::time_index(found.base_offset), times)]
-        {
-            let path = dir.join(name);
-            replace_file(disk, &path, &contents).map_err(io(&path))?;
-        }
-        shared.with_summaries(|all| all.insert(found.base_offset, summary)).map_err(io(dir))?;
-        changed = true;
-    }
-    if changed {
-        let path = dir.join(summary::FILE_NAME);
-        let contents = shared.with_summaries(|all| summary::encode(all)).map_err(io(&path))?;
-        replace_file(disk, &path, &contents).map_err(io(&path))?;
-    }
-    Ok(())
+/// Returns whether the batches contain a record for every offset from `next` through the end of the last batch.
+fn has_no_gaps(headers: &[BatchHeader], mut next: i64) -> bool {
+    headers.iter().all(|header| {
+        let follows = header.base_offset <= next && is_dense(header);
+        next = header.next_offset();
+        follows
+    })
 }

@@ -1,116 +1,123 @@
-//! Putting a rewritten segment in the place of old ones, so that a crash leaves one or the other.
+//! Crash-safe replacement of segments with a compacted segment. A crash leaves either the old segments or the new one.
 //!
-//! As in Kafka: the new file is whole and durable as `X.log.cleaned`. Renamed to `X.log.swap` it stands for all segments that begin
-//! within its offsets; then those go, and it takes the name `X.log`. Where that was interrupted, opening the log finishes it.
+//! As in Kafka, the new segment is first made durable as `X.log.cleaned`. Renaming it to `X.log.swap` commits the
+//! replacement of all segments that start within its offset range. Those segments are then deleted and the file is
+//! renamed to `X.log`. Opening the log completes an interrupted replacement.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_env::fs::{Dir, OpenMode, is_shortage};
+use chronik_env::fs::{Dir, OpenMode, is_resource_exhausted};
 
-use crate::compaction::{Rewritten, cleaned_path};
-use crate::damage::DamagedRange;
+use crate::compaction::{CleanedSegment, cleaned_path};
+use crate::corruption::CorruptRange;
 use crate::error::ChangeError;
-use crate::listing::Found;
+use crate::listing::SegmentFile;
 use crate::log::Log;
 use crate::names;
-use crate::scan::{Scan, Step};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::shared::Shared;
 use crate::summary;
-use crate::sync::remove_if_there;
+use crate::sync::remove_if_exists;
 
 impl Log {
-    /// Puts a rewritten segment in the place of those it was made from; durable when this returns. Readers go on with what
-    /// they hold open. Where not all of the old ones are in the log any more, or it was cut or began anew since the
-    /// compaction was found to be due, nothing changes, and the answer is false.
+    /// Durably replaces the original segments with their compacted version. Reads in progress continue on the old
+    /// files.
+    ///
+    /// Returns `false` and leaves the log unchanged if an original segment was deleted or found corrupt, or if the log
+    /// was truncated or reset after the compaction was planned.
     ///
     /// # Errors
-    /// After an error of the disk the log has failed, see [`Log::is_failed`]; not after a lack of room or of open files, which
-    /// changes nothing.
-    pub fn replace(&mut self, new: Rewritten) -> Result<bool, ChangeError> {
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error may fail the log (see
+    /// [`Log::is_failed`]). If the disk is full or the open file limit is reached before the commit, the old segments
+    /// stay in place and the log remains usable.
+    pub fn replace_segments(&mut self, new: CleanedSegment) -> Result<bool, ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
         let segments = self.shared.segments.load_full();
-        let same = |(known, replaced): (&Arc<Segment>, &Arc<Segment>)| Arc::ptr_eq(known, replaced);
-        let at = segments.iter().position(|known| Arc::ptr_eq(known, &new.replaced[0]));
+        let same = |(current, replaced): (&Arc<Segment>, &Arc<Segment>)| Arc::ptr_eq(current, replaced);
+        let at = segments.iter().position(|current| Arc::ptr_eq(current, &new.replaced[0]));
         let Some(at) = at.filter(|_| new.generation == self.shared.generation()) else {
-            self.forget_rewritten(&new);
+            self.delete_cleaned_file(&new);
             return Ok(false);
         };
         let count = new.replaced.len();
-        // Where damage was found meanwhile, it is mended first: nothing may go by its place in the old file.
-        let is_damaged = self.shared.damage.load().iter().any(|range| is_replaced(&new.replaced, range));
-        if is_damaged || segments.len() <= at + count || !segments[at..at + count].iter().zip(&new.replaced).all(same) {
-            self.forget_rewritten(&new);
+        // Corrupt ranges refer to byte positions in the old files, so they must be repaired before those files are
+        // replaced.
+        let is_corrupt = self.shared.corrupt_ranges.load().iter().any(|range| is_replaced(&new.replaced, range));
+        if is_corrupt || segments.len() <= at + count || !segments[at..at + count].iter().zip(&new.replaced).all(same) {
+            self.delete_cleaned_file(&new);
             return Ok(false);
         }
-        // All that may be short, before the first file changes.
+        // The steps that can fail at the open file limit run before any file changes.
         self.shared.with_summaries(|_| ())?;
         let dir = self.shared.files.disk().open_dir(&self.shared.dir)?;
         match self.commit(&new.replaced, &*dir) {
-            // The old segments stand for themselves. Their indexes are made anew when they are asked for.
-            Err(error) if is_shortage(&error) => {
-                self.forget_rewritten(&new);
+            // The old segments remain valid. Their indexes are rebuilt on demand.
+            Err(error) if is_resource_exhausted(&error) => {
+                self.delete_cleaned_file(&new);
                 self.write_summaries()?;
                 return Err(error.into());
             }
             committed => committed.inspect_err(|_| self.failed = true)?,
         }
-        self.put_in_place(new, at, &*dir).inspect_err(|_| self.failed = true)?;
+        self.swap_in(new, at, &*dir).inspect_err(|_| self.failed = true)?;
         Ok(true)
     }
 
-    /// From here on the new segment stands for the old ones. There may be no room for what is written here.
+    /// Commits the replacement by renaming the `.cleaned` file to `.swap`. This step can fail if the disk is full.
     fn commit(&mut self, replaced: &[Arc<Segment>], dir: &dyn Dir) -> io::Result<()> {
         let (disk, path) = (self.shared.files.disk(), |name: String| self.shared.dir.join(name));
-        // What is known of an old segment must not meet a new one of the same size.
+        // The old summaries and indexes are deleted first, because they would appear valid for a new segment of the
+        // same size.
         let indexes: Vec<PathBuf> = replaced.iter().flat_map(|old| names::indexes(old.base_offset)).map(path).collect();
-        self.unsynced.withdraw(&[path(summary::FILE_NAME.into())], &self.shared);
-        summary::forget(disk, &self.shared.dir, replaced.iter().map(|old| old.base_offset))?;
-        self.unsynced.withdraw(&indexes, &self.shared);
-        indexes.iter().try_for_each(|index| remove_if_there(disk, index))?;
+        self.unsynced.cancel(&[path(summary::FILE_NAME.into())], &self.shared);
+        summary::remove(disk, &self.shared.dir, replaced.iter().map(|old| old.base_offset))?;
+        self.unsynced.cancel(&indexes, &self.shared);
+        indexes.iter().try_for_each(|index| remove_if_exists(disk, index))?;
         dir.sync()?;
         let log = names::log(replaced[0].base_offset);
         disk.rename(&path(log.clone() + names::CLEANED), &path(log + names::SWAP))?;
         dir.sync()
     }
 
-    fn forget_rewritten(&self, new: &Rewritten) {
-        // Where that fails it goes when the log is opened next.
-        _ = remove_if_there(self.shared.files.disk(), &cleaned_path(&self.shared, new.replaced[0].base_offset));
+    fn delete_cleaned_file(&self, new: &CleanedSegment) {
+        // If the deletion fails, the file is deleted when the log is next opened.
+        _ = remove_if_exists(self.shared.files.disk(), &cleaned_path(&self.shared, new.replaced[0].base_offset));
     }
 
-    fn put_in_place(&mut self, new: Rewritten, at: usize, dir: &dyn Dir) -> io::Result<()> {
+    fn swap_in(&mut self, new: CleanedSegment, at: usize, dir: &dyn Dir) -> io::Result<()> {
         let shared = self.shared.clone();
         let base_offset = new.replaced[0].base_offset;
         let segment = Segment::new(base_offset, new.size, new.replaced[0].created_ms);
         {
-            let _names = shared.change_names();
+            let _names = shared.lock_names_exclusive();
             complete(&shared, &new.replaced, dir)?;
             new.replaced.iter().for_each(|old| old.set_replaced());
-            segment.hold(&shared, new.file);
+            segment.cache_file(&shared, new.file);
             let mut segments = Vec::clone(&shared.segments.load());
             segments.splice(at..at + new.replaced.len(), [segment.clone()]);
             shared.segments.store(Arc::new(segments));
-            // Found by a read since.
-            let kept = |range: &&DamagedRange| !is_replaced(&new.replaced, range);
-            shared.damage.rcu(|known| known.iter().filter(kept).copied().collect::<Vec<_>>());
+            // A concurrent read may have found corruption in the old segments after the earlier check.
+            let kept = |range: &&CorruptRange| !is_replaced(&new.replaced, range);
+            shared.corrupt_ranges.rcu(|ranges| ranges.iter().filter(kept).copied().collect::<Vec<_>>());
         }
         shared.with_summaries(|all| new.replaced.iter().for_each(|old| _ = all.remove(&old.base_offset)))?;
         self.write_sealed(base_offset, new.size, &new.indexes)?;
-        segment.keep_indexes(&shared, Arc::new(new.indexes), new.size);
+        segment.cache_indexes(&shared, Arc::new(new.indexes), new.size);
         Ok(())
     }
 }
 
-fn is_replaced(replaced: &[Arc<Segment>], range: &DamagedRange) -> bool {
+fn is_replaced(replaced: &[Arc<Segment>], range: &CorruptRange) -> bool {
     replaced.iter().any(|old| old.base_offset == range.segment)
 }
 
-/// Removes the old segments and gives the new one its name.
+/// Deletes the old segments and renames `X.log.swap` to `X.log`.
 fn complete(shared: &Shared, replaced: &[Arc<Segment>], dir: &dyn Dir) -> io::Result<()> {
     let disk = shared.files.disk();
     for segment in &replaced[1..] {
@@ -124,15 +131,16 @@ fn complete(shared: &Shared, replaced: &[Arc<Segment>], dir: &dyn Dir) -> io::Re
     dir.sync()
 }
 
-/// Before a log is opened: finishes a replacement that was committed and not completed. `segments` are those of the directory.
-pub(crate) fn finish(shared: &Shared, segments: &mut Vec<Found>, swap: Found) -> io::Result<()> {
+/// Completes a committed but interrupted replacement while the log is being opened, and updates the directory listing
+/// `segments`.
+pub(crate) fn resume(shared: &Shared, segments: &mut Vec<SegmentFile>, swap: SegmentFile) -> io::Result<()> {
     let disk = shared.files.disk();
     let log = shared.dir.join(names::log(swap.base_offset));
     let path = shared.dir.join(names::log(swap.base_offset) + names::SWAP);
-    let end = end_of(shared, &path, swap)?;
+    let end = scan_end_offset(shared, &path, swap)?;
     let dir = disk.open_dir(&shared.dir)?;
     for old in segments.iter().filter(|old| swap.base_offset < old.base_offset && old.base_offset < end) {
-        remove_if_there(disk, &shared.dir.join(names::log(old.base_offset)))?;
+        remove_if_exists(disk, &shared.dir.join(names::log(old.base_offset)))?;
     }
     dir.sync()?;
     disk.rename(&path, &log)?;
@@ -143,16 +151,17 @@ pub(crate) fn finish(shared: &Shared, segments: &mut Vec<Found>, swap: Found) ->
     Ok(())
 }
 
-/// The offset after the last batch of a segment's file. Old segments behind that of a rewritten one hold nothing that is not superseded.
-pub(crate) fn end_of(shared: &Shared, path: &Path, found: Found) -> io::Result<i64> {
+/// Returns the offset after the last valid batch in a segment file. If original segments lie beyond this offset in a
+/// compacted segment, they contain only superseded records.
+pub(crate) fn scan_end_offset(shared: &Shared, path: &Path, segment_file: SegmentFile) -> io::Result<i64> {
     let file = shared.files.disk().open(path, OpenMode::Read)?;
-    let mut scan = Scan::new(file, found.len, found.base_offset, i64::MAX, i64::MAX, &[]);
+    let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MAX, &[]);
     loop {
         match scan.next()? {
-            Step::Batch { .. } => {}
-            // A damaged batch hides none that follow it.
-            Step::Bad { .. } if scan.resync()?.is_some() => {}
-            Step::Bad { .. } | Step::End => return Ok(scan.expected()),
+            ScanItem::Batch { .. } => {}
+            // The scan continues past a corrupt batch to find any valid batches after it.
+            ScanItem::Invalid { .. } if scan.resync()?.is_some() => {}
+            ScanItem::Invalid { .. } | ScanItem::End => return Ok(scan.expected_offset()),
         }
     }
 }

@@ -1,81 +1,103 @@
-//! Deleting whole segments from the front: by age, by size, and below the log start offset.
+//! Retention: deletion of the oldest segments by age, by log size, or because they are below the log start offset.
 
 use std::io;
 use std::sync::Arc;
 
-use chronik_env::fs::{Dir, is_shortage};
+use chronik_env::fs::{Dir, is_resource_exhausted};
 
-use crate::damage;
+use crate::corruption;
 use crate::error::ChangeError;
 use crate::log::Log;
 use crate::names;
 use crate::segment::Segment;
 use crate::summary;
-use crate::sync::remove_if_there;
+use crate::sync::remove_if_exists;
 
-/// Segments removed at once, for each of which the disk is waited for (2.2 ms on ext4).
-const AT_ONCE: usize = 16;
+/// The maximum number of segments deleted per call. Each deletion waits for an fsync (2.2 ms on ext4).
+const MAX_DELETIONS_PER_CALL: usize = 16;
 
-/// What retention did.
+/// The result of one call to [`Log::apply_retention`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retained {
-    /// The log start offset now.
+pub struct RetentionResult {
+    /// The log start offset after the deletion.
     pub log_start_offset: i64,
-    /// Bytes of the removed log files.
+    /// The total size of the deleted segment files, in bytes.
     pub removed_bytes: u64,
+    /// The number of deleted segments.
     pub removed_segments: usize,
 }
 
 impl Log {
-    /// Removes the oldest segments as far as Kafka's rules allow: all below the log start offset; and, where
-    /// `cleanup.policy` has `delete`, those whose largest timestamp is older than `retention_ms`, or without which
-    /// `retention_bytes` still remain. Never one with offsets at or above `high_watermark`. If the last segment goes
-    /// too, an empty one is begun first, so that offsets go on. Removes a few at a time, so that writers can go on in
-    /// between: there may be more as long as it removes any.
+    /// Deletes the oldest segments according to Kafka's retention rules.
     ///
-    /// Each removal is durable before the next one. After an error of the disk the log has failed, see
-    /// [`Log::is_failed`]; not after a lack of room or of open files, which it meets before anything is removed.
-    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Result<Retained, ChangeError> {
+    /// Segments below the log start offset are always eligible. If `cleanup.policy` includes `delete`, so are segments
+    /// whose maximum timestamp is older than `retention.ms` and segments without which the log still has
+    /// `retention.bytes`. A segment with offsets at or above `high_watermark` is never deleted. Before the active
+    /// segment is deleted, an empty one is rolled to preserve the log end offset.
+    ///
+    /// Each call deletes only a few segments so that appends are not blocked for long. Repeat the call until it deletes
+    /// none. Each deletion is durable before the next one starts.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has already failed. An I/O error during the deletion fails the log
+    /// (see [`Log::is_failed`]). An error before the deletion starts, such as reaching the open file limit, does not.
+    pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Result<RetentionResult, ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
-        let count = self.expired(now_ms, high_watermark)?.min(AT_ONCE);
+        let count = self.deletable_count(now_ms, high_watermark)?.min(MAX_DELETIONS_PER_CALL);
         if count == 0 {
-            return Ok(Retained { log_start_offset: self.shared.log_start(), removed_bytes: 0, removed_segments: 0 });
+            return Ok(RetentionResult {
+                log_start_offset: self.shared.log_start(),
+                removed_bytes: 0,
+                removed_segments: 0,
+            });
         }
-        // All that may be short, before the first file goes.
+        // The steps that can fail at the open file limit run before any file is deleted.
         self.shared.with_summaries(|_| ())?;
         let dir = self.shared.files.disk().open_dir(&self.shared.dir)?;
-        let removed = self.remove_first(count, now_ms, &*dir).inspect_err(|_| self.failed = true);
+        let removed = self.delete_oldest(count, now_ms, &*dir).inspect_err(|_| self.failed = true);
         let (removed_segments, removed_bytes) = removed?;
-        Ok(Retained { log_start_offset: self.shared.log_start(), removed_bytes, removed_segments })
+        Ok(RetentionResult { log_start_offset: self.shared.log_start(), removed_bytes, removed_segments })
     }
 
-    /// Whether [`Log::apply_retention`] would change a file now.
+    /// Returns whether any segment is eligible for deletion by [`Log::apply_retention`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if a segment's maximum timestamp
+    /// cannot be read.
     pub fn is_retention_due(&self, now_ms: i64, high_watermark: i64) -> Result<bool, ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
         }
-        Ok(self.expired(now_ms, high_watermark)? > 0)
+        Ok(self.deletable_count(now_ms, high_watermark)? > 0)
     }
 
-    /// When the oldest segment outlives `retention_ms`, in wall-clock milliseconds. `None` when that is known only while
-    /// the log is open, because a segment has no timestamps; `i64::MAX` for never.
+    /// Returns the wall-clock time in milliseconds at which the oldest non-empty segment exceeds `retention.ms`, or
+    /// `i64::MAX` if no segment expires by age.
+    ///
+    /// Returns `None` if the segment has no timestamps, because its age is then tracked only while the log is open.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ChangeError::Io`] if the segment's maximum timestamp cannot be read.
     pub fn oldest_expires_ms(&self) -> Result<Option<i64>, ChangeError> {
         let segments = self.shared.segments.load();
         let options = &self.options;
-        let mut filled = segments.iter().filter(|segment| segment.size() > 0);
-        let Some(oldest) = filled.next().filter(|_| options.delete && options.retention_ms >= 0) else {
+        let mut non_empty = segments.iter().filter(|segment| segment.size() > 0);
+        let Some(oldest) = non_empty.next().filter(|_| options.delete && options.retention_ms >= 0) else {
             return Ok(Some(i64::MAX));
         };
         let largest = oldest.max_timestamp(&self.shared)?;
         Ok((largest >= 0).then(|| largest.saturating_add(options.retention_ms)))
     }
 
-    /// How many of the oldest segments may go.
-    fn expired(&self, now_ms: i64, high_watermark: i64) -> io::Result<usize> {
+    /// Returns how many of the oldest segments are eligible for deletion.
+    fn deletable_count(&self, now_ms: i64, high_watermark: i64) -> io::Result<usize> {
         let segments = self.shared.segments.load();
-        let mut left: u64 = segments.iter().map(|segment| segment.size()).sum();
+        let mut remaining_bytes: u64 = segments.iter().map(|segment| segment.size()).sum();
         let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
             let next = segments.get(at + 1).map(|next| next.base_offset);
@@ -84,12 +106,13 @@ impl Log {
                 break;
             }
             let below_start = next.is_some_and(|next| next <= self.shared.log_start());
-            left -= segment.size();
+            remaining_bytes -= segment.size();
             if !below_start && segment.size() == 0 {
-                // Compaction left nothing in it. It goes with what follows: the log does not start later for it.
+                // A segment emptied by compaction is deleted only together with a later segment, so that it does not
+                // advance the log start offset by itself.
                 continue;
             }
-            if !below_start && !self.outlived(segment, left, now_ms)? {
+            if !below_start && !self.breaches_retention(segment, remaining_bytes, now_ms)? {
                 break;
             }
             count = at + 1;
@@ -97,13 +120,14 @@ impl Log {
         Ok(count)
     }
 
-    /// Whether a segment may go by `cleanup.policy=delete`; `left` bytes would remain.
-    fn outlived(&self, segment: &Arc<Segment>, left: u64, now_ms: i64) -> io::Result<bool> {
+    /// Returns whether `segment` breaches `retention.ms` or `retention.bytes`. `remaining_bytes` is the log size after
+    /// deleting it.
+    fn breaches_retention(&self, segment: &Arc<Segment>, remaining_bytes: u64, now_ms: i64) -> io::Result<bool> {
         let options = &self.options;
         if !options.delete {
             return Ok(false);
         }
-        if u64::try_from(options.retention_bytes).is_ok_and(|keep| left >= keep) {
+        if u64::try_from(options.retention_bytes).is_ok_and(|keep| remaining_bytes >= keep) {
             return Ok(true);
         }
         if options.retention_ms < 0 {
@@ -114,19 +138,19 @@ impl Log {
         Ok(now_ms.saturating_sub(since) > options.retention_ms)
     }
 
-    /// How many segments went, and the bytes of their log files.
-    fn remove_first(&mut self, mut count: usize, now_ms: i64, dir: &dyn Dir) -> io::Result<(usize, u64)> {
+    /// Deletes up to `count` of the oldest segments. Returns the number deleted and their total size in bytes.
+    fn delete_oldest(&mut self, mut count: usize, now_ms: i64, dir: &dyn Dir) -> io::Result<(usize, u64)> {
         if count == self.shared.segments.load().len() {
             match self.roll_to_empty(now_ms) {
-                // On a full disk the last segment stays, so that the others can go.
-                Err(error) if is_shortage(&error) => count -= 1,
-                begun => begun?,
+                // A full disk prevents rolling, so the active segment is kept and only the older ones are deleted.
+                Err(error) if is_resource_exhausted(&error) => count -= 1,
+                result => result?,
             }
         }
         if count == 0 {
             return Ok((0, 0));
         }
-        // A crash must not find the old segments gone and the new ones not there yet.
+        // The directory entries of newer segments must be durable before the older segments are deleted.
         self.unsynced.sync_dirs()?;
         let segments = self.shared.segments.load_full();
         let (removed, kept) = segments.split_at(count);
@@ -134,17 +158,17 @@ impl Log {
         self.advance_log_start(first_kept);
         self.shared.segments.store(Arc::new(kept.to_vec()));
         self.shared
-            .damage
-            .rcu(|known| known.iter().filter(|range| range.segment >= first_kept).copied().collect::<Vec<_>>());
+            .corrupt_ranges
+            .rcu(|ranges| ranges.iter().filter(|range| range.segment >= first_kept).copied().collect::<Vec<_>>());
         self.remove_indexes(removed, dir)?;
         for segment in removed {
             self.remove_log(segment, dir)?;
         }
-        self.forget_before(first_kept)?;
+        self.prune_auxiliary_files(first_kept)?;
         Ok((count, removed.iter().map(|segment| segment.size()).sum()))
     }
 
-    /// Goes on in an empty segment.
+    /// Rolls a new empty segment and flushes the log.
     fn roll_to_empty(&mut self, now_ms: i64) -> io::Result<()> {
         if self.appendable {
             self.seal()?;
@@ -153,31 +177,32 @@ impl Log {
         self.sync_now()
     }
 
-    /// The indexes go first and durably: an index without a log file tells of one that was lost.
-    fn remove_indexes(&mut self, segments: &[Arc<Segment>], opened: &dyn Dir) -> io::Result<()> {
+    /// Durably deletes the index files of `segments`. This must precede deleting the log files, because recovery treats
+    /// an index without a log file as a lost segment.
+    fn remove_indexes(&mut self, segments: &[Arc<Segment>], dir_handle: &dyn Dir) -> io::Result<()> {
         let (disk, dir) = (self.shared.files.disk(), &self.shared.dir);
         for segment in segments {
             let indexes = names::indexes(segment.base_offset).map(|name| dir.join(name));
-            self.unsynced.withdraw(&indexes, &self.shared);
-            indexes.iter().try_for_each(|index| remove_if_there(disk, index))?;
-            remove_if_there(disk, &dir.join(format!("{:020}.txnindex", segment.base_offset)))?;
+            self.unsynced.cancel(&indexes, &self.shared);
+            indexes.iter().try_for_each(|index| remove_if_exists(disk, index))?;
+            remove_if_exists(disk, &dir.join(format!("{:020}.txnindex", segment.base_offset)))?;
         }
-        opened.sync()
+        dir_handle.sync()
     }
 
-    /// Durably: later log files never vanish before earlier ones.
-    fn remove_log(&mut self, segment: &Arc<Segment>, opened: &dyn Dir) -> io::Result<()> {
+    /// Deletes a segment's log file and flushes the directory, so that a crash cannot reorder segment deletions.
+    fn remove_log(&mut self, segment: &Arc<Segment>, dir_handle: &dyn Dir) -> io::Result<()> {
         if let Some(file) = self.unsynced.file(segment.base_offset) {
             file.sync_data()?;
         }
         self.shared.files.disk().remove_file(&segment.path(&self.shared))?;
-        opened.sync()?;
-        self.unsynced.forget_file(segment.base_offset);
+        dir_handle.sync()?;
+        self.unsynced.remove_file(segment.base_offset);
         Ok(())
     }
 
-    /// Brings the files that speak of removed segments up to date.
-    fn forget_before(&mut self, first_kept: i64) -> io::Result<()> {
+    /// Removes the deleted segments from `index-summaries` and `damaged-ranges`.
+    fn prune_auxiliary_files(&mut self, first_kept: i64) -> io::Result<()> {
         let dir = self.shared.dir.clone();
         let summaries = self.shared.with_summaries(|all| {
             let before = all.len();
@@ -185,14 +210,14 @@ impl Log {
             (all.len() != before).then(|| summary::encode(all))
         })?;
         if let Some(contents) = summaries {
-            self.unsynced.then_write(dir.join(summary::FILE_NAME), contents);
+            self.unsynced.schedule_write(dir.join(summary::FILE_NAME), contents);
         }
         let disk = self.shared.files.disk();
-        let damaged = dir.join(damage::FILE_NAME);
-        if disk.exists(&damaged)? {
-            match damage::write(disk, &dir, &self.shared.damage.load()) {
-                // Recovery passes over ranges of segments that are gone.
-                Err(error) if is_shortage(&error) => {}
+        let ranges_path = dir.join(corruption::FILE_NAME);
+        if disk.exists(&ranges_path)? {
+            match corruption::write(disk, &dir, &self.shared.corrupt_ranges.load()) {
+                // A stale file is harmless, because recovery ignores ranges in deleted segments.
+                Err(error) if is_resource_exhausted(&error) => {}
                 other => other?,
             }
         }

@@ -1,4 +1,4 @@
-//! Walking the batches of a segment's file from front to back, believing nothing.
+//! Sequential scanning of the batches in a segment file, treating the file's contents as untrusted.
 
 use std::io;
 use std::sync::Arc;
@@ -6,125 +6,129 @@ use std::sync::Arc;
 use chronik_env::fs::{File, is_unreadable, read_exact_at};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 
-use crate::damage::DamagedRange;
+use crate::corruption::CorruptRange;
 
-/// Bytes read at once when only headers are wanted, and when everything is checked.
+/// The read size in bytes when scanning only headers.
 const HEADER_CHUNK: usize = 8 << 10;
-const CHECK_CHUNK: usize = 256 << 10;
-/// Bytes that a disk reads together, or not at all.
-const PAGE: usize = 4 << 10;
-/// While looking for a good batch after a bad one, at most this many times the file is checksummed.
+/// The read size in bytes when verifying CRCs.
+const VERIFY_CHUNK: usize = 256 << 10;
+/// The unit in bytes in which a disk read succeeds or fails.
+const PAGE_BYTES: usize = 4 << 10;
+/// The limit on bytes checksummed while searching for a valid batch after an invalid one, as a multiple of the file
+/// size.
 const RESYNC_FACTOR: u64 = 4;
 
-/// What a scan met.
+/// The result of one scan step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ScanItem {
     Batch {
         header: BatchHeader,
         position: u64,
         size: u64,
     },
-    /// The bytes from `position` on are no batch that could follow; it would have held `offset`.
-    Bad {
+    /// The bytes at `position` are not a valid next batch. `offset` is the offset that was expected there.
+    Invalid {
         position: u64,
         offset: i64,
     },
     End,
 }
 
-/// A scan of one segment. Memory: one chunk or the largest batch, whichever is larger, never more than the file.
+/// A scan of one segment. Its buffer is the size of one chunk or the largest batch, and never exceeds the file size.
 pub(crate) struct Scan {
     window: Window,
     base_offset: i64,
-    /// Offsets of the segment lie below this.
+    /// The exclusive upper bound of the segment's offsets.
     upper: i64,
-    /// Checksums are checked for batches from this offset on.
-    check_from: i64,
-    known: Vec<DamagedRange>,
+    /// The offset from which batch CRCs are verified.
+    verify_from: i64,
+    corrupt_ranges: Vec<CorruptRange>,
     position: u64,
-    /// Invariant: no batch so far holds this offset or a higher one.
+    /// The minimum base offset of the next batch. All batches scanned so far end below it.
     expected: i64,
-    /// The newest leader epoch so far, where epochs that go back are bad.
+    /// The latest leader epoch seen so far, or `None` if epoch ordering is not checked.
     leader_epoch: Option<i32>,
-    /// Epochs of batches below this offset neither count nor are looked at.
+    /// The offset below which leader epochs are ignored.
     epochs_from: i64,
-    /// The log once ended here, so no gap reaches across.
-    old_end: Option<i64>,
+    /// A previous log end offset, which no offset gap may span.
+    previous_end: Option<i64>,
     resync_budget: u64,
 }
 
 impl Scan {
-    /// Starts at the front of a file whose first `len` bytes count. Offsets are at least `base_offset` and below
-    /// `upper`; checksums are checked for batches that end at `check_from` or later. Ranges in `known` are stepped
-    /// over.
+    /// Creates a scan of the first `len` bytes of `file`.
+    ///
+    /// Valid offsets are in `base_offset..upper`. CRCs are verified for batches that end at or after `verify_from`. The
+    /// scan skips `corrupt_ranges`.
     pub fn new(
         file: Arc<dyn File>,
         len: u64,
         base_offset: i64,
         upper: i64,
-        check_from: i64,
-        known: &[DamagedRange],
+        verify_from: i64,
+        corrupt_ranges: &[CorruptRange],
     ) -> Self {
-        let known = known.iter().filter(|range| range.segment == base_offset).copied().collect();
+        let corrupt_ranges = corrupt_ranges.iter().filter(|range| range.segment == base_offset).copied().collect();
         Scan {
-            window: Window { file, len, buf: Vec::new(), start: 0, filled: 0, passes_unreadable: false },
+            window: Window { file, len, buf: Vec::new(), start: 0, filled: 0, tolerates_unreadable: false },
             base_offset,
             upper,
-            check_from,
-            known,
+            verify_from,
+            corrupt_ranges,
             position: 0,
             expected: base_offset,
             leader_epoch: None,
             epochs_from: i64::MIN,
-            old_end: None,
+            previous_end: None,
             resync_budget: len.saturating_mul(RESYNC_FACTOR),
         }
     }
 
-    /// From now on pages that the disk does not read are taken for zeros, where it reads others beside them: for a log in use, of which
-    /// other replicas may have them.
-    pub fn pass_unreadable(&mut self) {
-        self.window.passes_unreadable = true;
+    /// Makes the scan treat unreadable pages (`EIO`) as zeros if other pages in the same read succeed. An open log uses
+    /// this to record bad sectors as corrupt ranges that another replica can repair.
+    pub fn tolerate_unreadable(&mut self) {
+        self.window.tolerates_unreadable = true;
     }
 
-    /// Goes on from a batch boundary where offsets are at least `offset`.
+    /// Moves to the batch boundary at `position` and expects offsets of at least `offset` from there.
     pub fn seek(&mut self, position: u64, offset: i64) {
         self.position = position;
         self.expected = offset.max(self.base_offset);
     }
 
-    /// Goes on from the batch at `position`, which the index says ends with `last_offset`. Where it does, it is believed to
-    /// begin where it says, be there a gap before it.
+    /// Moves to the batch at `position`, which ends at `last_offset` according to the index. If the header agrees, its
+    /// base offset is trusted even if an offset gap precedes it.
     pub fn seek_batch(&mut self, position: u64, last_offset: i64) -> io::Result<()> {
         let header = self.window.header(position, HEADER_CHUNK)?;
-        let indexed = header.filter(|h| plausible(h, self.base_offset).is_some() && h.last_offset() == last_offset);
+        let indexed =
+            header.filter(|h| validate_header(h, self.base_offset).is_some() && h.last_offset() == last_offset);
         self.seek(position, indexed.map_or(self.base_offset, |header| header.base_offset));
         Ok(())
     }
 
-    /// From now on checks the checksums of batches that end at `offset` or later only.
-    pub fn check_from(&mut self, offset: i64) {
-        self.check_from = offset;
+    /// Verifies CRCs only for batches that end at or after `offset`.
+    pub fn set_verify_from(&mut self, offset: i64) {
+        self.verify_from = offset;
     }
 
-    /// From now on leader epochs start at `epoch` and may not go back.
-    pub fn follow_epoch(&mut self, epoch: i32) {
+    /// Enables the check that leader epochs never decrease, starting from `epoch`.
+    pub fn check_epochs(&mut self, epoch: i32) {
         self.leader_epoch = Some(epoch);
     }
 
-    /// From now on a gap that reaches across `offset`, where the log once ended, is bad, be it before a batch or within
-    /// one. Compaction may leave one, but not in the last segment.
-    pub fn ended_at(&mut self, offset: i64) {
-        self.old_end = Some(offset);
+    /// Treats an offset gap that spans `offset`, a previous log end offset, as invalid, whether the gap is before a
+    /// batch or inside one. Compaction can create such a gap, but never in the last segment.
+    pub fn set_previous_end(&mut self, offset: i64) {
+        self.previous_end = Some(offset);
     }
 
-    /// From now on only the epochs of batches from `offset` on may not go back. No checksum covers an epoch: a rotten
-    /// one must not make bad what was once good.
-    pub fn follow_epoch_from(&mut self, offset: i64) {
+    /// Limits the leader epoch check to batches at or after `offset`. The CRC does not cover the epoch, and a corrupt
+    /// epoch must not invalidate batches that were already durable.
+    pub fn check_epochs_from(&mut self, offset: i64) {
         self.epochs_from = offset;
     }
 
-    /// The newest leader epoch so far, -1 = none.
+    /// Returns the latest leader epoch seen so far, or -1 if there is none.
     pub fn leader_epoch(&self) -> i32 {
         self.leader_epoch.unwrap_or(-1)
     }
@@ -133,48 +137,48 @@ impl Scan {
         self.window.file.clone()
     }
 
-    /// The lowest offset the next batch may hold.
-    pub fn expected(&self) -> i64 {
+    /// Returns the minimum base offset of the next batch.
+    pub fn expected_offset(&self) -> i64 {
         self.expected
     }
 
-    pub fn next(&mut self) -> io::Result<Step> {
+    pub fn next(&mut self) -> io::Result<ScanItem> {
         while let Some(range) =
-            self.known.iter().find(|r| r.from_position <= self.position && self.position < r.to_position)
+            self.corrupt_ranges.iter().find(|r| r.from_position <= self.position && self.position < r.to_position)
         {
             self.expected = self.expected.max(range.to_offset);
             self.position = range.to_position;
         }
         let position = self.position;
         if position >= self.window.len {
-            return Ok(Step::End);
+            return Ok(ScanItem::End);
         }
         let batch = match self.batch_at(position, self.expected)? {
-            Some((header, size)) if !self.strays(&header, position + size)? => Some((header, size)),
+            Some((header, size)) if !self.has_corrupt_base_offset(&header, position + size)? => Some((header, size)),
             _ => None,
         };
-        let Some((header, size)) = batch else { return Ok(Step::Bad { position, offset: self.expected }) };
-        self.step_over(&header, position, size);
-        Ok(Step::Batch { header, position, size })
+        let Some((header, size)) = batch else { return Ok(ScanItem::Invalid { position, offset: self.expected }) };
+        self.advance(&header, position, size);
+        Ok(ScanItem::Batch { header, position, size })
     }
 
-    /// The whole of a batch that was just met.
+    /// Returns the bytes of a batch that `next` has just reported.
     pub fn batch(&mut self, position: u64, size: u64) -> io::Result<&[u8]> {
-        self.window.get(position, size as usize, CHECK_CHUNK)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        self.window.get(position, size as usize, VERIFY_CHUNK)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Whether a batch that leaves a gap before it is the one in the wrong: the next batch, at `next`, would fit
-    /// without it. No checksum covers a base offset.
-    fn strays(&mut self, header: &BatchHeader, next: u64) -> io::Result<bool> {
+    /// Returns whether a batch that follows an offset gap has a corrupt base offset, which the CRC does not cover. This
+    /// is assumed if the batch at position `next` conflicts with it but would be valid without it.
+    fn has_corrupt_base_offset(&mut self, header: &BatchHeader, next: u64) -> io::Result<bool> {
         if header.base_offset == self.expected {
             return Ok(false);
         }
         let Some(next) = self.window.header(next, HEADER_CHUNK)? else { return Ok(false) };
-        let fits = plausible(&next, self.base_offset).is_some() && next.base_offset >= self.expected;
+        let fits = validate_header(&next, self.base_offset).is_some() && next.base_offset >= self.expected;
         Ok(fits && next.base_offset < header.next_offset())
     }
 
-    fn step_over(&mut self, header: &BatchHeader, position: u64, size: u64) {
+    fn advance(&mut self, header: &BatchHeader, position: u64, size: u64) {
         self.position = position + size;
         self.expected = header.next_offset();
         if header.base_offset >= self.epochs_from {
@@ -182,12 +186,12 @@ impl Scan {
         }
     }
 
-    /// After a bad batch, moves to the next good one, which is always checksummed: its position and base offset, or
-    /// `None` when the rest of the file has none.
+    /// Skips from an invalid batch to the next batch with a valid CRC. Returns its position and base offset, or `None`
+    /// if the rest of the file has no valid batch.
     pub fn resync(&mut self) -> io::Result<Option<(u64, i64)>> {
-        let check_from = std::mem::replace(&mut self.check_from, i64::MIN);
-        let found = self.find_good(self.position);
-        self.check_from = check_from;
+        let verify_from = std::mem::replace(&mut self.verify_from, i64::MIN);
+        let found = self.find_next_valid(self.position);
+        self.verify_from = verify_from;
         let found = found?;
         if let Some((position, base_offset)) = found {
             self.position = position;
@@ -196,16 +200,17 @@ impl Scan {
         Ok(found)
     }
 
-    fn find_good(&mut self, bad: u64) -> io::Result<Option<(u64, i64)>> {
-        // The length of the bad batch is probably right, and what its records hold may look like a batch.
-        if let Some(header) = self.window.header(bad, HEADER_CHUNK)?
+    fn find_next_valid(&mut self, invalid_position: u64) -> io::Result<Option<(u64, i64)>> {
+        // The invalid batch's length field is tried first, because it is probably intact and record data can look like
+        // a batch.
+        if let Some(header) = self.window.header(invalid_position, HEADER_CHUNK)?
             && let Some(size) = header.size()
-            && let Some((next, _)) = self.batch_at(bad.saturating_add(size as u64), self.expected)?
+            && let Some((next, _)) = self.batch_at(invalid_position.saturating_add(size as u64), self.expected)?
         {
-            return Ok(Some((bad + size as u64, next.base_offset)));
+            return Ok(Some((invalid_position + size as u64, next.base_offset)));
         }
-        for position in bad + 1..self.window.len {
-            let Some(bytes) = self.window.get(position, HEADER_LEN, CHECK_CHUNK)? else { return Ok(None) };
+        for position in invalid_position + 1..self.window.len {
+            let Some(bytes) = self.window.get(position, HEADER_LEN, VERIFY_CHUNK)? else { return Ok(None) };
             if bytes[16] != 2 || self.resync_budget == 0 {
                 continue;
             }
@@ -216,15 +221,15 @@ impl Scan {
         Ok(None)
     }
 
-    /// The batch at `position`, if it is one that may hold `expected` or higher offsets.
+    /// Returns the header and size of the batch at `position` if it is valid and starts at or after offset `expected`.
     fn batch_at(&mut self, position: u64, expected: i64) -> io::Result<Option<(BatchHeader, u64)>> {
-        let chunk = if self.check_from <= expected { CHECK_CHUNK } else { HEADER_CHUNK };
+        let chunk = if self.verify_from <= expected { VERIFY_CHUNK } else { HEADER_CHUNK };
         let Some(header) = self.window.header(position, chunk)? else { return Ok(None) };
-        let Some(size) = plausible(&header, self.base_offset) else { return Ok(None) };
+        let Some(size) = validate_header(&header, self.base_offset) else { return Ok(None) };
         let epoch = header.partition_leader_epoch;
         let follows = header.base_offset >= expected
             && header.last_offset() < self.upper
-            && self.old_end.is_none_or(|end| expected >= end || keeps_to(&header, end))
+            && self.previous_end.is_none_or(|end| expected >= end || is_consistent_with_end(&header, end))
             && self
                 .leader_epoch
                 .is_none_or(|newest| epoch < 0 || epoch >= newest || header.base_offset < self.epochs_from);
@@ -232,10 +237,10 @@ impl Scan {
         if !follows || !fits {
             return Ok(None);
         }
-        if header.last_offset() >= self.check_from || doubtful(&header, expected) {
+        if header.last_offset() >= self.verify_from || has_gap(&header, expected) {
             self.resync_budget =
-                self.resync_budget.saturating_sub(if self.check_from == i64::MIN { size as u64 } else { 0 });
-            match self.window.get(position, size, CHECK_CHUNK)? {
+                self.resync_budget.saturating_sub(if self.verify_from == i64::MIN { size as u64 } else { 0 });
+            match self.window.get(position, size, VERIFY_CHUNK)? {
                 Some(batch) if crc_of(batch) == header.crc => {}
                 _ => return Ok(None),
             }
@@ -244,49 +249,52 @@ impl Scan {
     }
 }
 
-/// Whether a batch in a log that once ended at `end` leaves that end where it was.
-fn keeps_to(header: &BatchHeader, end: i64) -> bool {
+/// Returns whether a batch is consistent with `end` having been the log end offset, meaning that no offset gap spans
+/// `end`.
+fn is_consistent_with_end(header: &BatchHeader, end: i64) -> bool {
     header.base_offset <= end && (header.last_offset() < end || header.base_offset == end || is_dense(header))
 }
 
-/// Whether a batch has a record for each of its offsets.
+/// Returns whether a batch has a record for every offset in its range.
 pub(crate) fn is_dense(header: &BatchHeader) -> bool {
     i64::from(header.records_count) == i64::from(header.last_offset_delta) + 1
 }
 
-/// Whether offsets are missing within a batch or before it. Compaction leaves such a one, but so does a rotten header,
-/// which hides the batches it overlaps: the checksum tells.
-fn doubtful(header: &BatchHeader, expected: i64) -> bool {
+/// Returns whether there is an offset gap before or inside a batch. Both compaction and header corruption cause gaps,
+/// so the CRC of such a batch must be verified.
+fn has_gap(header: &BatchHeader, expected: i64) -> bool {
     header.base_offset != expected || !is_dense(header)
 }
 
-/// Whether a header may be that of a batch in a segment that starts at `base_offset`: the whole batch's size in bytes.
-pub(crate) fn plausible(header: &BatchHeader, base_offset: i64) -> Option<usize> {
+/// Returns the size of a batch in bytes, or `None` if its header is not valid for a segment that starts at
+/// `base_offset`.
+pub(crate) fn validate_header(header: &BatchHeader, base_offset: i64) -> Option<usize> {
     let relative = header.base_offset.checked_sub(base_offset)?.checked_add(i64::from(header.last_offset_delta))?;
     let offsets = header.base_offset >= base_offset && header.last_offset_delta >= 0 && relative <= i64::from(i32::MAX);
     let next = header.base_offset.checked_add(i64::from(header.last_offset_delta))?.checked_add(1)?;
     (header.magic == 2 && offsets && next > 0 && header.records_count >= 0).then(|| header.size())?
 }
 
-/// A file read in chunks.
+/// A buffered view of a file that is read in chunks.
 struct Window {
     file: Arc<dyn File>,
-    /// Bytes of the file that count.
+    /// The number of bytes of the file to scan.
     len: u64,
     buf: Vec<u8>,
     start: u64,
     filled: usize,
-    /// See [`Scan::pass_unreadable`].
-    passes_unreadable: bool,
+    /// Whether unreadable pages are read as zeros. See [`Scan::tolerate_unreadable`].
+    tolerates_unreadable: bool,
 }
 
 impl Window {
-    /// `want` bytes at `position`, reading `chunk` bytes when they are not at hand; `None` when the file ends before.
+    /// Returns `want` bytes at `position`, or `None` if the file is too short. Reads ahead by up to `chunk` bytes if
+    /// the range is not buffered.
     fn get(&mut self, position: u64, want: usize, chunk: usize) -> io::Result<Option<&[u8]>> {
         let Some(left) = self.len.checked_sub(position).filter(|&left| left >= want as u64) else { return Ok(None) };
         let at = position.wrapping_sub(self.start);
-        let held = position >= self.start && at.saturating_add(want as u64) <= self.filled as u64;
-        if !held {
+        let is_buffered = position >= self.start && at.saturating_add(want as u64) <= self.filled as u64;
+        if !is_buffered {
             let read = want.max(chunk).min(usize::try_from(left).unwrap_or(usize::MAX));
             if self.buf.len() < read {
                 self.buf = vec![0; read];
@@ -304,24 +312,24 @@ impl Window {
     }
 
     fn read(&mut self, len: usize, position: u64) -> io::Result<()> {
-        let refused = match read_exact_at(&*self.file, &mut self.buf[..len], position) {
-            Err(error) if self.passes_unreadable && is_unreadable(&error) => error,
+        let read_error = match read_exact_at(&*self.file, &mut self.buf[..len], position) {
+            Err(error) if self.tolerates_unreadable && is_unreadable(&error) => error,
             other => return other,
         };
-        let (mut at, mut is_answered) = (0, false);
+        let (mut at, mut any_page_read) = (0, false);
         while at < len {
-            let end = len.min(at + PAGE - (position as usize + at) % PAGE);
+            let end = len.min(at + PAGE_BYTES - (position as usize + at) % PAGE_BYTES);
             let page = &mut self.buf[at..end];
             let mut read = || read_exact_at(&*self.file, page, position + at as u64);
-            // Once more: what is whole must not pass for damaged because a disk hesitates.
-            let outcome = read().or_else(|error| if is_unreadable(&error) { read() } else { Err(error) });
-            match outcome {
+            // Each page is retried once, so that a transient error does not mark valid data as corrupt.
+            let result = read().or_else(|error| if is_unreadable(&error) { read() } else { Err(error) });
+            match result {
                 Err(error) if is_unreadable(&error) => page.fill(0),
-                other => is_answered |= other.map(|()| true)?,
+                other => any_page_read |= other.map(|()| true)?,
             }
             at = end;
         }
-        if is_answered { Ok(()) } else { Err(refused) }
+        if any_page_read { Ok(()) } else { Err(read_error) }
     }
 
     fn header(&mut self, position: u64, chunk: usize) -> io::Result<Option<BatchHeader>> {

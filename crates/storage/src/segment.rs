@@ -1,4 +1,4 @@
-//! One segment: a log file, its indexes and what readers remember of it.
+//! A log segment: its file, its indexes and cached read positions.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,50 +14,52 @@ use crate::index::Indexes;
 use crate::names;
 use crate::shared::Shared;
 
-/// Where reads ended lately: a consumer goes on there, without a search.
-const HINTS: usize = 4;
+/// The number of recent read end positions cached per segment, so that sequential consumers skip the index lookup.
+const HINT_COUNT: usize = 4;
 
-const UNKNOWN: i64 = i64::MIN;
+const UNKNOWN_TIMESTAMP: i64 = i64::MIN;
 
-/// A segment, shared by the writer and all readers. A truncated segment is replaced by a new value, so what a value
-/// says stays true.
+/// A log segment, shared by the writer and all readers. Truncation creates a new `Segment`, so the size of an existing
+/// one never shrinks.
 pub(crate) struct Segment {
     pub base_offset: i64,
-    /// When this process opened or created it, in milliseconds: its age where no record has a timestamp.
+    /// The time in milliseconds at which this process opened or created the segment. It determines the segment's age if
+    /// no record has a timestamp.
     pub created_ms: i64,
-    /// Bytes of whole batches; readers look no further. Only ever grows.
+    /// The size in bytes that is visible to readers. It covers only complete batches and never decreases.
     size: AtomicU64,
-    /// All bytes below were found to have their checksums when they were read.
-    sound_to: AtomicU64,
-    /// All bytes from here on were written by this process.
+    /// The position below which reads have verified all CRCs.
+    verified_to: AtomicU64,
+    /// The position from which all bytes were written by this process.
     written_from: u64,
     file: ArcSwapOption<OpenFile>,
-    /// Others stand in its place: what bears its name is theirs.
+    /// Whether compaction or a reset replaced this segment, so that its file name may refer to a different file.
     replaced: AtomicBool,
-    read: AtomicBool,
-    searched: AtomicBool,
-    indexes: RwLock<Slot>,
-    /// The largest timestamp, once asked for while the indexes were not in memory; [`UNKNOWN`] before.
-    largest: AtomicI64,
+    file_used: AtomicBool,
+    indexes_used: AtomicBool,
+    indexes: RwLock<IndexState>,
+    /// The maximum timestamp, cached for use while the indexes are not loaded. [`UNKNOWN_TIMESTAMP`] if it is not
+    /// cached.
+    cached_max_timestamp: AtomicI64,
     hints: Mutex<Hints>,
 }
 
 struct OpenFile(Arc<dyn File>);
 
-/// The indexes of a segment.
-enum Slot {
-    /// On disk, or to be rebuilt.
+/// The state of a segment's indexes.
+enum IndexState {
+    /// The indexes are not in memory and must be read from disk or rebuilt.
     Unloaded,
-    /// Of a segment nobody appends to; may be dropped at any time.
+    /// The indexes are read-only and may be evicted at any time.
     Loaded(Arc<Indexes>),
-    /// Of the segment that is being appended to.
-    Growing(Box<Indexes>),
+    /// The indexes are being appended to and cannot be evicted.
+    Writable(Box<Indexes>),
 }
 
 #[derive(Default)]
 struct Hints {
     next: usize,
-    ends: [(i64, u32); HINTS],
+    ends: [(i64, u32); HINT_COUNT],
 }
 
 impl Segment {
@@ -66,15 +68,15 @@ impl Segment {
             base_offset,
             created_ms,
             size: AtomicU64::new(size),
-            sound_to: AtomicU64::new(0),
+            verified_to: AtomicU64::new(0),
             written_from: size,
             file: ArcSwapOption::empty(),
             replaced: AtomicBool::new(false),
-            read: AtomicBool::new(false),
-            searched: AtomicBool::new(false),
-            indexes: RwLock::new(Slot::Unloaded),
-            largest: AtomicI64::new(UNKNOWN),
-            hints: Mutex::new(Hints { next: 0, ends: [(-1, 0); HINTS] }),
+            file_used: AtomicBool::new(false),
+            indexes_used: AtomicBool::new(false),
+            indexes: RwLock::new(IndexState::Unloaded),
+            cached_max_timestamp: AtomicI64::new(UNKNOWN_TIMESTAMP),
+            hints: Mutex::new(Hints { next: 0, ends: [(-1, 0); HINT_COUNT] }),
         })
     }
 
@@ -82,46 +84,47 @@ impl Segment {
         self.size.load(Ordering::Acquire)
     }
 
-    /// Lets readers see up to `size`. Only the writer calls this.
+    /// Makes the first `size` bytes visible to readers. Only the writer may call this.
     pub fn publish(&self, size: u64) {
         debug_assert!(size >= self.size.load(Ordering::Relaxed));
         self.size.store(size, Ordering::Release);
     }
 
-    /// Notes that the bytes of some batches have their checksums.
-    pub fn found_sound(&self, from: u64, to: u64) {
-        if from <= self.sound_to.load(Ordering::Relaxed) {
-            self.sound_to.fetch_max(to, Ordering::Relaxed);
+    /// Records that the CRCs of the batches in the byte range `from..to` were verified.
+    pub fn mark_verified(&self, from: u64, to: u64) {
+        if from <= self.verified_to.load(Ordering::Relaxed) {
+            self.verified_to.fetch_max(to, Ordering::Relaxed);
         }
     }
 
-    /// Up to where the bytes from `position` on may be sent without another look.
-    pub fn sound_from(&self, position: u64) -> u64 {
-        let sound_to = self.sound_to.load(Ordering::Relaxed);
-        if self.written_from <= position.max(sound_to) { self.size() } else { sound_to }
+    /// Returns the position up to which the bytes from `position` can be served without verifying their CRCs.
+    pub fn verified_end(&self, position: u64) -> u64 {
+        let verified_to = self.verified_to.load(Ordering::Relaxed);
+        if self.written_from <= position.max(verified_to) { self.size() } else { verified_to }
     }
 
     pub fn path(&self, shared: &Shared) -> PathBuf {
         shared.dir.join(names::log(self.base_offset))
     }
 
-    /// The file, opened if need be; not found where the segment was replaced meanwhile, as where it was deleted.
+    /// Returns the segment file, opening it if necessary. Fails with `NotFound` if it must be opened but the segment
+    /// was replaced or deleted.
     pub fn file(self: &Arc<Self>, shared: &Shared) -> io::Result<Arc<dyn File>> {
         if let Some(open) = &*self.file.load() {
-            self.read.store(true, Ordering::Relaxed);
+            self.file_used.store(true, Ordering::Relaxed);
             return Ok(open.0.clone());
         }
-        let _names = shared.hold_names();
+        let _names = shared.lock_names_shared();
         if self.is_replaced() {
             return Err(io::ErrorKind::NotFound.into());
         }
         let file = shared.files.disk().open(&self.path(shared), OpenMode::ReadWrite)?;
-        self.hold(shared, file.clone());
+        self.cache_file(shared, file.clone());
         Ok(file)
     }
 
-    /// Largest timestamp of the first batch in milliseconds, -1 = none. Nothing but a damaged start may be left of a segment that
-    /// was cut there.
+    /// Returns the maximum timestamp of the first batch in milliseconds, or -1 if there is none. After a truncation, a
+    /// segment may contain only a corrupt fragment that is shorter than a header.
     pub fn first_timestamp(self: &Arc<Self>, shared: &Shared) -> io::Result<i64> {
         if self.size() < HEADER_LEN as u64 {
             return Ok(-1);
@@ -131,14 +134,14 @@ impl Segment {
         Ok(BatchHeader::parse(&bytes).map_or(-1, |header| header.max_timestamp))
     }
 
-    /// Keeps an open file for later.
-    pub fn hold(self: &Arc<Self>, shared: &Shared, file: Arc<dyn File>) {
+    /// Caches the open file and registers it with the shared file cache.
+    pub fn cache_file(self: &Arc<Self>, shared: &Shared, file: Arc<dyn File>) {
         if self.file.swap(Some(Arc::new(OpenFile(file)))).is_none() {
-            shared.files.opened(self);
+            shared.files.register_file(self);
         }
     }
 
-    /// The caller holds the names of the log's files for itself.
+    /// Marks the segment as replaced. The caller must hold the guard from [`Shared::lock_names_exclusive`].
     pub fn set_replaced(&self) {
         self.replaced.store(true, Ordering::Release);
     }
@@ -151,124 +154,126 @@ impl Segment {
         self.file.store(None);
     }
 
-    pub fn was_read(&self) -> bool {
-        self.read.swap(false, Ordering::Relaxed)
+    pub fn take_file_used(&self) -> bool {
+        self.file_used.swap(false, Ordering::Relaxed)
     }
 
-    pub fn was_searched(&self) -> bool {
-        self.searched.swap(false, Ordering::Relaxed)
+    pub fn take_indexes_used(&self) -> bool {
+        self.indexes_used.swap(false, Ordering::Relaxed)
     }
 
-    /// Runs `f` on the indexes, loading them if need be.
+    /// Calls `f` with the indexes, loading them if necessary.
     pub fn with_indexes<R>(self: &Arc<Self>, shared: &Shared, f: impl FnOnce(&Indexes) -> R) -> io::Result<R> {
         match &*self.indexes.read() {
-            Slot::Growing(indexes) => return Ok(f(indexes)),
-            Slot::Loaded(indexes) => {
-                self.searched.store(true, Ordering::Relaxed);
+            IndexState::Writable(indexes) => return Ok(f(indexes)),
+            IndexState::Loaded(indexes) => {
+                self.indexes_used.store(true, Ordering::Relaxed);
                 return Ok(f(indexes));
             }
-            Slot::Unloaded => {}
+            IndexState::Unloaded => {}
         }
         let size = self.size();
         let loaded = Arc::new(shared.load_indexes(self, size)?);
-        self.keep_indexes(shared, loaded.clone(), size);
+        self.cache_indexes(shared, loaded.clone(), size);
         Ok(f(&loaded))
     }
 
-    /// Keeps indexes that cover `size` bytes, unless there are others or the segment has grown.
-    pub fn keep_indexes(self: &Arc<Self>, shared: &Shared, loaded: Arc<Indexes>, size: u64) {
-        let memory = loaded.memory();
+    /// Caches indexes that cover `size` bytes, unless indexes are already loaded or the segment has grown.
+    pub fn cache_indexes(self: &Arc<Self>, shared: &Shared, loaded: Arc<Indexes>, size: u64) {
+        let memory = loaded.memory_bytes();
         {
-            let mut slot = self.indexes.write();
-            if !matches!(*slot, Slot::Unloaded) || self.size() != size {
+            let mut state = self.indexes.write();
+            if !matches!(*state, IndexState::Unloaded) || self.size() != size {
                 return;
             }
-            *slot = Slot::Loaded(loaded);
+            *state = IndexState::Loaded(loaded);
         }
-        shared.files.indexed(self, memory);
+        shared.files.register_indexes(self, memory);
     }
 
-    /// The largest timestamp of any batch in milliseconds, -1 = none.
+    /// Returns the maximum timestamp of any batch in milliseconds, or -1 if there is none.
     pub fn max_timestamp(self: &Arc<Self>, shared: &Shared) -> io::Result<i64> {
-        if !matches!(*self.indexes.read(), Slot::Unloaded) {
+        if !matches!(*self.indexes.read(), IndexState::Unloaded) {
             return self.with_indexes(shared, Indexes::max_timestamp);
         }
-        let known = self.largest.load(Ordering::Relaxed);
-        if known != UNKNOWN {
-            return Ok(known);
+        let cached = self.cached_max_timestamp.load(Ordering::Relaxed);
+        if cached != UNKNOWN_TIMESTAMP {
+            return Ok(cached);
         }
         let largest = match shared.summary(self.base_offset, self.size())? {
             Some(summary) => summary.max_timestamp,
             None => self.with_indexes(shared, Indexes::max_timestamp)?,
         };
-        self.largest.store(largest, Ordering::Relaxed);
+        self.cached_max_timestamp.store(largest, Ordering::Relaxed);
         Ok(largest)
     }
 
-    /// Makes the indexes ready to be added to. Only the writer calls this, before it writes to the file.
-    pub fn grow_indexes(self: &Arc<Self>, shared: &Shared) -> io::Result<()> {
-        if matches!(*self.indexes.read(), Slot::Growing(_)) {
+    /// Loads the indexes and makes them writable. Only the writer may call this, and must do so before it writes to the
+    /// file.
+    pub fn make_indexes_writable(self: &Arc<Self>, shared: &Shared) -> io::Result<()> {
+        if matches!(*self.indexes.read(), IndexState::Writable(_)) {
             return Ok(());
         }
         let indexes = self.with_indexes(shared, Indexes::clone)?;
-        *self.indexes.write() = Slot::Growing(Box::new(indexes));
-        self.largest.store(UNKNOWN, Ordering::Relaxed);
+        *self.indexes.write() = IndexState::Writable(Box::new(indexes));
+        self.cached_max_timestamp.store(UNKNOWN_TIMESTAMP, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Gives up indexes that are not growing, for the log file is not what they were made from.
-    pub fn forget_indexes(&self) {
+    /// Drops read-only indexes and the cached maximum timestamp after the log file has changed.
+    pub fn invalidate_indexes(&self) {
         self.drop_indexes();
-        self.largest.store(UNKNOWN, Ordering::Relaxed);
+        self.cached_max_timestamp.store(UNKNOWN_TIMESTAMP, Ordering::Relaxed);
     }
 
-    /// Changes the growing indexes; `None` when they are not growing.
-    pub fn change_indexes<R>(&self, f: impl FnOnce(&mut Indexes) -> R) -> Option<R> {
+    /// Calls `f` with the writable indexes. Returns `None` if the indexes are not writable.
+    pub fn update_indexes<R>(&self, f: impl FnOnce(&mut Indexes) -> R) -> Option<R> {
         match &mut *self.indexes.write() {
-            Slot::Growing(indexes) => Some(f(indexes)),
+            IndexState::Writable(indexes) => Some(f(indexes)),
             _ => None,
         }
     }
 
-    /// Seals growing indexes, which may be dropped from then on, and returns them.
+    /// Seals the writable indexes, which makes them evictable, and returns them. Returns `None` if they are not
+    /// writable.
     pub fn seal_indexes(self: &Arc<Self>, shared: &Shared) -> Option<Arc<Indexes>> {
         let sealed = {
-            let mut slot = self.indexes.write();
-            match std::mem::replace(&mut *slot, Slot::Unloaded) {
-                Slot::Growing(mut indexes) => {
+            let mut state = self.indexes.write();
+            match std::mem::replace(&mut *state, IndexState::Unloaded) {
+                IndexState::Writable(mut indexes) => {
                     indexes.seal();
                     Arc::new(*indexes)
                 }
                 other => {
-                    *slot = other;
+                    *state = other;
                     return None;
                 }
             }
         };
-        self.keep_indexes(shared, sealed.clone(), self.size());
+        self.cache_indexes(shared, sealed.clone(), self.size());
         Some(sealed)
     }
 
     pub fn drop_indexes(&self) {
-        let mut slot = self.indexes.write();
-        if matches!(*slot, Slot::Loaded(_)) {
-            *slot = Slot::Unloaded;
+        let mut state = self.indexes.write();
+        if matches!(*state, IndexState::Loaded(_)) {
+            *state = IndexState::Unloaded;
         }
     }
 
-    /// The position of the batch that starts at `offset`, if a read ended there lately.
+    /// Returns the position at which to continue reading from `offset`, if a recent read ended there.
     pub fn hint(&self, offset: i64) -> Option<u64> {
         let hints = self.hints.lock();
         hints.ends.iter().find(|(end, _)| *end == offset).map(|(_, position)| u64::from(*position))
     }
 
-    /// Remembers that the batch before `offset` ends at `position`.
-    pub fn remember(&self, offset: i64, position: u64) {
+    /// Records that a read ended at `position` and that `offset` is the next offset to read.
+    pub fn add_hint(&self, offset: i64, position: u64) {
         let mut hints = self.hints.lock();
         if hints.ends.iter().all(|(end, _)| *end != offset) {
             let at = hints.next;
             hints.ends[at] = (offset, position as u32);
-            hints.next = (at + 1) % HINTS;
+            hints.next = (at + 1) % HINT_COUNT;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the writer of a log and its readers share.
+//! The state shared between a log's writer and its readers, including index loading and corruption detection.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,58 +9,59 @@ use arc_swap::ArcSwap;
 use chronik_env::fs::read_file;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::damage::DamagedRange;
+use crate::corruption::CorruptRange;
 use crate::epochs::EpochCache;
-use crate::files::Files;
+use crate::files::FileCache;
 use crate::index::Indexes;
 use crate::names;
-use crate::scan::{Scan, Step};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::summary::{self, Fingerprint, Summaries, Summary};
 
-/// The readable state of one log.
+/// The state of one log that readers, sync tickets and compactions share with the writer.
 pub(crate) struct Shared {
-    pub files: Files,
+    pub files: FileCache,
     pub dir: PathBuf,
-    /// By base offset, ascending. The last one may be appended to.
+    /// The segments in ascending order of base offset. Only the last one receives appends.
     pub segments: ArcSwap<Vec<Arc<Segment>>>,
-    /// Ascending, disjoint.
-    pub damage: ArcSwap<Vec<DamagedRange>>,
-    /// A copy of the writer's, which may be a batch behind.
+    /// The known corrupt ranges, sorted and disjoint.
+    pub corrupt_ranges: ArcSwap<Vec<CorruptRange>>,
+    /// A copy of the writer's leader epoch cache, which may lag by one batch.
     pub epochs: ArcSwap<EpochCache>,
-    /// Held while a segment's file is cut: other batches take the places of those that were there.
-    pub shortening: Mutex<()>,
+    /// A lock held while a segment file is truncated, so that an epoch repair cannot write to a position that new
+    /// batches reuse.
+    pub truncation_lock: Mutex<()>,
     log_start: AtomicI64,
     end: AtomicI64,
     index_interval: AtomicU32,
-    /// `index-summaries`, once read.
+    /// The contents of `index-summaries`, or `None` if the file has not been loaded.
     summaries: Mutex<Option<Summaries>>,
-    /// Held while a ticket writes its small files, one after the other.
-    pub small_files: Mutex<()>,
-    /// Set once the directory is about to go. Held shared while files are reached by their names.
+    /// A lock that serializes the writing of auxiliary files by sync tickets.
+    pub aux_files_lock: Mutex<()>,
+    /// Whether the directory is about to be deleted. The read lock is held while files are accessed by name.
     abandoned: RwLock<bool>,
-    /// The same for readers, which take no lock.
+    /// A lock-free copy of `abandoned` for readers.
     was_abandoned: AtomicBool,
-    /// Grows whenever the log is cut or begins anew: what was read of it before says nothing any more.
+    /// A counter that is incremented by each truncation or reset, to invalidate compactions in progress.
     generation: AtomicU32,
-    /// The generation in which a compaction met what it could not read, 0 = none.
+    /// The generation in which compaction found corruption, or 0 if it found none.
     uncleanable: AtomicU32,
 }
 
 impl Shared {
-    pub fn new(files: Files, dir: PathBuf, index_interval: u32) -> Self {
+    pub fn new(files: FileCache, dir: PathBuf, index_interval: u32) -> Self {
         Shared {
             files,
             dir,
             segments: ArcSwap::default(),
-            damage: ArcSwap::default(),
+            corrupt_ranges: ArcSwap::default(),
             epochs: ArcSwap::default(),
-            shortening: Mutex::new(()),
+            truncation_lock: Mutex::new(()),
             log_start: AtomicI64::new(0),
             end: AtomicI64::new(0),
             index_interval: AtomicU32::new(index_interval),
             summaries: Mutex::new(None),
-            small_files: Mutex::new(()),
+            aux_files_lock: Mutex::new(()),
             abandoned: RwLock::new(false),
             generation: AtomicU32::new(1),
             uncleanable: AtomicU32::new(0),
@@ -76,7 +77,7 @@ impl Shared {
         self.log_start.store(offset, Ordering::Release);
     }
 
-    /// The log end offset.
+    /// Returns the log end offset.
     pub fn end(&self) -> i64 {
         self.end.load(Ordering::Acquire)
     }
@@ -85,8 +86,8 @@ impl Shared {
         self.end.store(offset, Ordering::Release);
     }
 
-    /// The log is empty, and goes on at `offset`. Its start is at no time behind its end; a reader that looks at one
-    /// after the other may still find the old start and the new end.
+    /// Sets both the log start offset and the log end offset to `offset`, in an order that keeps start ≤ end at all
+    /// times. A concurrent reader may still see the old start with the new end.
     pub fn set_bounds(&self, offset: i64) {
         if offset > self.end() {
             self.set_end(offset);
@@ -101,23 +102,24 @@ impl Shared {
         self.was_abandoned.store(true, Ordering::Release);
     }
 
-    /// Runs `f`, which goes by the names of the log's files, unless the directory may be another log's by now.
+    /// Runs `f`, which accesses the log's files by name. Returns `None` instead if the log was abandoned, because the
+    /// directory may belong to another log.
     pub fn unless_abandoned<R>(&self, f: impl FnOnce() -> R) -> Option<R> {
         let abandoned = self.abandoned.read();
         (!*abandoned).then(f)
     }
 
-    /// Until the guard is dropped every name stands for what it does now.
-    pub fn hold_names(&self) -> RwLockReadGuard<'_, bool> {
+    /// Returns a guard that prevents compaction and resets from replacing the log's files.
+    pub fn lock_names_shared(&self) -> RwLockReadGuard<'_, bool> {
         self.abandoned.read()
     }
 
-    /// Until the guard is dropped nobody else reaches a file by its name.
-    pub fn change_names(&self) -> RwLockWriteGuard<'_, bool> {
+    /// Returns a guard that prevents other threads from accessing the log's files by name.
+    pub fn lock_names_exclusive(&self) -> RwLockWriteGuard<'_, bool> {
         self.abandoned.write()
     }
 
-    /// As [`Shared::unless_abandoned`] would tell, without waiting for what writes files now.
+    /// Returns whether the log was abandoned, without taking a lock.
     pub fn is_abandoned(&self) -> bool {
         self.was_abandoned.load(Ordering::Acquire)
     }
@@ -126,8 +128,8 @@ impl Shared {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// To be called before the first record goes.
-    pub fn begin_generation(&self) {
+    /// Increments the generation. Must be called before a truncation or reset removes any record.
+    pub fn bump_generation(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -147,7 +149,7 @@ impl Shared {
         self.index_interval.store(bytes, Ordering::Relaxed);
     }
 
-    /// Runs `f` on the summaries, reading the file if it has not been.
+    /// Calls `f` with the index summaries, loading them from disk if necessary.
     pub fn with_summaries<R>(&self, f: impl FnOnce(&mut Summaries) -> R) -> io::Result<R> {
         let mut summaries = self.summaries.lock();
         if summaries.is_none() {
@@ -156,8 +158,8 @@ impl Shared {
         Ok(f(summaries.get_or_insert_default()))
     }
 
-    /// What the closing of a segment left, if it had `size` bytes then. The file is not kept in memory for a single
-    /// segment.
+    /// Returns a segment's index summary if it was written for a segment of `size` bytes. The summaries are cached only
+    /// if the log has more than one segment.
     pub fn summary(&self, base_offset: i64, size: u64) -> io::Result<Option<Summary>> {
         let find = |all: &Summaries| all.get(&base_offset).filter(|summary| summary.log_size == size).copied();
         let mut summaries = self.summaries.lock();
@@ -172,7 +174,8 @@ impl Shared {
         Ok(found)
     }
 
-    /// The first `size` bytes' indexes, from their files where those are as they were written, else from the log.
+    /// Loads the indexes for the first `size` bytes of `segment`. Uses the index files if they match their summary, and
+    /// otherwise rebuilds the indexes from the log.
     pub fn load_indexes(&self, segment: &Arc<Segment>, size: u64) -> io::Result<Indexes> {
         if size == 0 {
             return Ok(Indexes::new(segment.base_offset));
@@ -182,7 +185,7 @@ impl Shared {
         }
         let (indexes, found) = self.scan_indexes(segment, size)?;
         if !found.is_empty() {
-            self.note_damage(segment, &found);
+            self.record_corruption(segment, &found);
         }
         Ok(indexes)
     }
@@ -190,8 +193,8 @@ impl Shared {
     fn read_indexes(&self, base_offset: i64, size: u64) -> io::Result<Option<Indexes>> {
         let Some(summary) = self.summary(base_offset, size)? else { return Ok(None) };
         let (offsets_len, times_len) = summary.index_len();
-        let Some(offsets) = self.read_whole(names::offset_index(base_offset), offsets_len)? else { return Ok(None) };
-        let Some(times) = self.read_whole(names::time_index(base_offset), times_len)? else { return Ok(None) };
+        let Some(offsets) = self.read_bounded(names::offset_index(base_offset), offsets_len)? else { return Ok(None) };
+        let Some(times) = self.read_bounded(names::time_index(base_offset), times_len)? else { return Ok(None) };
         if Fingerprint::of(&offsets) != summary.offset_index || Fingerprint::of(&times) != summary.time_index {
             return Ok(None);
         }
@@ -199,16 +202,17 @@ impl Shared {
         Ok(Indexes::decode(base_offset, &offsets, &times, size, max))
     }
 
-    /// A file of at most `limit` bytes; `None` when it is missing or longer.
-    fn read_whole(&self, name: String, limit: u64) -> io::Result<Option<Vec<u8>>> {
+    /// Reads a file in the partition directory. Returns `None` if it is missing or larger than `limit` bytes.
+    fn read_bounded(&self, name: String, limit: u64) -> io::Result<Option<Vec<u8>>> {
         match read_file(self.files.disk(), &self.dir.join(name), limit) {
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Ok(None),
             other => other,
         }
     }
 
-    /// Indexes and damage of a segment's first `size` bytes, from their headers.
-    pub fn scan_indexes(&self, segment: &Arc<Segment>, size: u64) -> io::Result<(Indexes, Vec<DamagedRange>)> {
+    /// Scans the batch headers in the first `size` bytes of `segment`. Returns the rebuilt indexes and any new corrupt
+    /// ranges.
+    pub fn scan_indexes(&self, segment: &Arc<Segment>, size: u64) -> io::Result<(Indexes, Vec<CorruptRange>)> {
         let upper = self.upper_bound(segment.base_offset);
         let file = segment.file(self)?;
         let mut scan = Scan::new(
@@ -217,21 +221,23 @@ impl Shared {
             segment.base_offset,
             upper.unwrap_or_else(|| self.end()),
             i64::MAX,
-            &self.damage.load(),
+            &self.corrupt_ranges.load(),
         );
-        scan.pass_unreadable();
+        scan.tolerate_unreadable();
         let mut indexes = Indexes::new(segment.base_offset);
         let mut found = Vec::new();
         loop {
             match scan.next()? {
-                Step::Batch { header, position, size } => indexes.add(&header, position, size, self.index_interval()),
-                Step::End => break,
-                Step::Bad { position, offset } => {
+                ScanItem::Batch { header, position, size } => {
+                    indexes.add(&header, position, size, self.index_interval())
+                }
+                ScanItem::End => break,
+                ScanItem::Invalid { position, offset } => {
                     if upper.is_some_and(|upper| offset >= upper) {
                         break;
                     }
                     let end = (size, upper.unwrap_or_else(|| self.end()));
-                    let range = pass_over(&mut scan, segment.base_offset, (position, offset), end)?;
+                    let range = skip_corruption(&mut scan, segment.base_offset, (position, offset), end)?;
                     found.push(range);
                     if range.to_position == size {
                         break;
@@ -243,31 +249,34 @@ impl Shared {
         Ok((indexes, found))
     }
 
-    /// Looks for what a read for `offset` met in a segment, and remembers what is damaged. Batches before that are judged by their
-    /// headers, the others by their checksums up to the first whole one. With `is_unreadable` all have to be whole up to what the
-    /// disk does not read: each batch that lies on such a page in part is damaged.
-    pub fn inspect(&self, segment: &Arc<Segment>, offset: i64, is_unreadable: bool) -> io::Result<()> {
+    /// Scans `segment` after a failed read at `offset`, and records the corrupt ranges that it finds.
+    ///
+    /// Batches before `offset` are checked by header. Later batches are checked by CRC, up to the first valid one. If
+    /// `is_unreadable` is set, all CRCs are verified up to the unreadable page, and every batch that overlaps that page
+    /// is marked as corrupt.
+    pub fn detect_corruption(&self, segment: &Arc<Segment>, offset: i64, is_unreadable: bool) -> io::Result<()> {
         let (size, upper) = (segment.size(), self.upper_bound(segment.base_offset).unwrap_or_else(|| self.end()));
-        let damage = self.damage.load();
-        let check_from = if is_unreadable { i64::MIN } else { offset };
-        let mut scan = Scan::new(segment.file(self)?, size, segment.base_offset, upper, check_from, &damage);
-        scan.pass_unreadable();
+        let corrupt_ranges = self.corrupt_ranges.load();
+        let verify_from = if is_unreadable { i64::MIN } else { offset };
+        let mut scan = Scan::new(segment.file(self)?, size, segment.base_offset, upper, verify_from, &corrupt_ranges);
+        scan.tolerate_unreadable();
         let mut found = Vec::new();
         loop {
             match scan.next()? {
-                Step::Batch { header, .. } if header.last_offset() < offset || (is_unreadable && found.is_empty()) => {}
-                Step::Bad { position, offset } if offset < upper => {
-                    found.push(pass_over(&mut scan, segment.base_offset, (position, offset), (size, upper))?);
+                ScanItem::Batch { header, .. }
+                    if header.last_offset() < offset || (is_unreadable && found.is_empty()) => {}
+                ScanItem::Invalid { position, offset } if offset < upper => {
+                    found.push(skip_corruption(&mut scan, segment.base_offset, (position, offset), (size, upper))?);
                 }
-                Step::Batch { .. } | Step::Bad { .. } | Step::End => break,
+                ScanItem::Batch { .. } | ScanItem::Invalid { .. } | ScanItem::End => break,
             }
         }
-        self.note_damage(segment, &found);
+        self.record_corruption(segment, &found);
         Ok(())
     }
 
-    fn note_damage(&self, segment: &Arc<Segment>, found: &[DamagedRange]) {
-        // A segment that was replaced, truncated or deleted meanwhile was scanned in vain.
+    fn record_corruption(&self, segment: &Arc<Segment>, found: &[CorruptRange]) {
+        // The scan result is obsolete if the segment was concurrently replaced, truncated or deleted.
         let is_current = || self.segments.load().iter().any(|current| Arc::ptr_eq(current, segment));
         if self.is_abandoned() || !is_current() {
             return;
@@ -279,23 +288,25 @@ impl Shared {
                 to_position = range.to_position,
                 from_offset = range.from_offset,
                 to_offset = range.to_offset,
-                "damaged bytes in the log"
+                "found a corrupt range in a log segment; its offsets cannot be read until it is repaired"
             );
         }
-        self.damage.rcu(|known| {
-            let mut all = Vec::clone(known);
+        self.corrupt_ranges.rcu(|ranges| {
+            let mut all = Vec::clone(ranges);
             all.extend(found);
             all.sort_unstable();
             all.dedup();
             all
         });
         if !is_current() {
-            // Whoever changed that may have looked at the damage before this was added.
-            self.damage.rcu(|known| known.iter().filter(|range| !found.contains(range)).copied().collect::<Vec<_>>());
+            // The thread that removed the segment may have pruned the corrupt ranges before these were added.
+            self.corrupt_ranges
+                .rcu(|ranges| ranges.iter().filter(|range| !found.contains(range)).copied().collect::<Vec<_>>());
         }
     }
 
-    /// Base offset of the segment after the one that starts at `base_offset`.
+    /// Returns the base offset of the segment after the one that starts at `base_offset`, or `None` for the last
+    /// segment.
     pub fn upper_bound(&self, base_offset: i64) -> Option<i64> {
         let segments = self.segments.load();
         let next = segments.partition_point(|segment| segment.base_offset <= base_offset);
@@ -303,9 +314,9 @@ impl Shared {
     }
 }
 
-/// Has a scan go on after what is damaged at a position, where an offset was expected; at the `end` of the segment where nothing good
-/// follows.
-fn pass_over(scan: &mut Scan, segment: i64, from: (u64, i64), end: (u64, i64)) -> io::Result<DamagedRange> {
+/// Advances `scan` past the corruption that starts at `from` and returns the corrupt range. The range extends to `end`
+/// if no valid batch follows. `from` and `end` are (position, offset) pairs.
+fn skip_corruption(scan: &mut Scan, segment: i64, from: (u64, i64), end: (u64, i64)) -> io::Result<CorruptRange> {
     let (to_position, to_offset) = match scan.resync()? {
         Some(next) => next,
         None => {
@@ -314,5 +325,5 @@ fn pass_over(scan: &mut Scan, segment: i64, from: (u64, i64), end: (u64, i64)) -
         }
     };
     let (from_position, from_offset) = from;
-    Ok(DamagedRange { segment, from_position, to_position, from_offset, to_offset: to_offset.max(from_offset) })
+    Ok(CorruptRange { segment, from_position, to_position, from_offset, to_offset: to_offset.max(from_offset) })
 }

@@ -1,10 +1,11 @@
-//! `index-summaries`: what each closed segment's index files must look like, and its largest timestamp.
+//! The `index-summaries` file, which stores the length and checksum of each closed segment's index files, and the
+//! segment's maximum timestamp.
 //!
-//! Kafka's index files carry no checksum, so a flipped bit would answer wrongly for ever. An index that does not match
-//! its summary, or has none, is rebuilt from the log. Likewise this file: when it is damaged it is as if it were not
-//! there.
+//! Kafka's index files have no checksum, so a flipped bit would cause wrong lookups indefinitely. An index that has no
+//! matching summary is rebuilt from the log. A corrupt `index-summaries` file is treated as missing.
 //!
-//! Version (2 bytes), CRC-32C of the rest (4), count (4), then per segment 48 bytes, big-endian.
+//! Format (big-endian): version (2 bytes), CRC-32C of the remaining bytes (4 bytes), count (4 bytes), then 48 bytes per
+//! segment.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,18 +19,19 @@ pub(crate) const FILE_NAME: &str = "index-summaries";
 const VERSION: u16 = 1;
 const HEAD_LEN: usize = 10;
 const ENTRY_LEN: usize = 48;
-/// The largest file read, in bytes.
-const LIMIT: u64 = 256 << 20;
+/// The maximum file size in bytes. A larger file is treated as missing.
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
-/// One closed segment.
+/// The index summary of one closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
-    /// Bytes of the log file when it was closed; another size makes the summary void.
+    /// The size of the log file in bytes when the segment was closed. The summary is invalid for any other size.
     pub log_size: u64,
     pub offset_index: Fingerprint,
     pub time_index: Fingerprint,
-    /// Milliseconds, -1 = none; last offset of the first batch that has it.
+    /// The maximum timestamp in milliseconds, or -1 if there is none.
     pub max_timestamp: i64,
+    /// The last offset of the first batch that has `max_timestamp`.
     pub max_timestamp_offset: i64,
 }
 
@@ -45,7 +47,7 @@ impl Fingerprint {
     }
 }
 
-/// By base offset.
+/// Index summaries, keyed by segment base offset.
 pub(crate) type Summaries = BTreeMap<i64, Summary>;
 
 impl Summary {
@@ -59,23 +61,23 @@ impl Summary {
         }
     }
 
-    /// Bytes the two index files have together.
+    /// Returns the sizes of the offset index file and the time index file, in bytes.
     pub fn index_len(&self) -> (u64, u64) {
         (u64::from(self.offset_index.len), u64::from(self.time_index.len))
     }
 }
 
-/// The summaries of a directory; none when the file is missing or damaged.
+/// Reads the summaries in `dir`. Returns an empty map if the file is missing or corrupt.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Summaries> {
-    match read_file(disk, &dir.join(FILE_NAME), LIMIT) {
+    match read_file(disk, &dir.join(FILE_NAME), MAX_FILE_BYTES) {
         Ok(bytes) => Ok(bytes.and_then(|bytes| decode(&bytes)).unwrap_or_default()),
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Ok(Summaries::new()),
         Err(error) => Err(error),
     }
 }
 
-/// Takes segments out of a directory's summaries, durably.
-pub(crate) fn forget(disk: &dyn Disk, dir: &Path, segments: impl Iterator<Item = i64>) -> io::Result<()> {
+/// Durably removes the summaries of the given segments from the file in `dir`.
+pub(crate) fn remove(disk: &dyn Disk, dir: &Path, segments: impl Iterator<Item = i64>) -> io::Result<()> {
     let mut summaries = read(disk, dir)?;
     let before = summaries.len();
     segments.for_each(|base_offset| _ = summaries.remove(&base_offset));
@@ -116,15 +118,15 @@ fn decode(bytes: &[u8]) -> Option<Summaries> {
 }
 
 fn decode_entry(entry: &[u8]) -> (i64, Summary) {
-    let number = |at: usize| i64::from_be_bytes(std::array::from_fn(|k| entry[at + k]));
-    let half = |at: usize| u32::from_be_bytes(std::array::from_fn(|k| entry[at + k]));
-    let fingerprint = |at: usize| Fingerprint { len: half(at), crc: half(at + 4) };
+    let read_i64 = |at: usize| i64::from_be_bytes(std::array::from_fn(|k| entry[at + k]));
+    let read_u32 = |at: usize| u32::from_be_bytes(std::array::from_fn(|k| entry[at + k]));
+    let fingerprint = |at: usize| Fingerprint { len: read_u32(at), crc: read_u32(at + 4) };
     let summary = Summary {
-        log_size: number(8) as u64,
+        log_size: read_i64(8) as u64,
         offset_index: fingerprint(16),
         time_index: fingerprint(24),
-        max_timestamp: number(32),
-        max_timestamp_offset: number(40),
+        max_timestamp: read_i64(32),
+        max_timestamp_offset: read_i64(40),
     };
-    (number(0), summary)
+    (read_i64(0), summary)
 }

@@ -1,8 +1,8 @@
-//! What is not durable yet, and tickets to make it so.
+//! Tracking of unflushed writes, and the sync tickets that flush them.
 //!
-//! A ticket is run without holding the log, on any thread: first the files' data, then the directories that got new
-//! entries, then the small files that may exist only once the data is durable (closed indexes, producer snapshots,
-//! leader epochs).
+//! A ticket runs on any thread, without access to the [`crate::Log`]. It flushes the segment files, then the
+//! directories that have new entries. Finally, it writes the *auxiliary files* (indexes, producer snapshots and the
+//! leader epoch checkpoint), which must not reach the disk before the data that they describe.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,103 +10,112 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_env::fs::{Dir, Disk, File, is_shortage, replace_file_in};
+use chronik_env::fs::{Dir, Disk, File, is_resource_exhausted, replace_file_without_dir_sync};
 use parking_lot::Mutex;
 
-use crate::files::{Files, Held};
+use crate::files::{FileCache, UnsyncedHandle};
 use crate::shared::Shared;
 
-/// Tickets remembered. A caller that asks more often without ever reporting loses all but the first, which may be
+/// The maximum number of outstanding tickets tracked. On overflow, all are invalidated except the oldest, which may be
 /// running.
 const MAX_TICKETS: usize = 4096;
 
-/// The right to make everything below an offset durable. At most one ticket of a log runs at a time.
+/// A flush job that makes all records below an offset durable. At most one ticket per log may run at a time.
 pub struct SyncTicket {
     shared: Arc<Shared>,
     end_offset: i64,
-    /// The last change covered: no two tickets that differ have the same.
-    covered: u64,
-    /// By base offset of the segment.
+    /// The sequence number of the last change that this ticket flushes, which also identifies the ticket.
+    last_change: u64,
+    /// The segment files to flush, with their base offsets.
     files: Vec<(i64, Arc<dyn File>)>,
     dirs: Vec<Arc<dyn Dir>>,
-    after: Vec<Pending>,
-    /// There was no room for all the small files: they wait for the next ticket.
+    aux_files: Vec<PendingOp>,
+    /// Whether the auxiliary files were deferred to the next ticket because the disk was full or the open file limit
+    /// was reached.
     postponed: AtomicBool,
 }
 
-/// What is done once the data is durable.
+/// An operation on an auxiliary file, performed after the log data is durable.
 #[derive(Clone)]
-enum After {
+enum AuxFileOp {
     Write(PathBuf, Bytes),
     Remove(PathBuf),
 }
 
-impl After {
+impl AuxFileOp {
     fn path(&self) -> &Path {
         match self {
-            After::Write(path, _) | After::Remove(path) => path,
+            AuxFileOp::Write(path, _) | AuxFileOp::Remove(path) => path,
         }
     }
 }
 
-/// A small file that waits for the data.
+/// An auxiliary file operation that is waiting for the next flush.
 #[derive(Clone)]
-struct Pending {
+struct PendingOp {
     change: u64,
-    what: After,
-    /// The newest change of this path that is on the disk, or `WITHDRAWN`. Shared by all changes that wait at the same
-    /// time: a ticket that began earlier may end later.
-    done: Arc<AtomicU64>,
+    op: AuxFileOp,
+    /// The sequence number of the latest change applied to this path, or `CANCELED`. All pending operations on the path
+    /// share it, so that a slow older ticket cannot overwrite a newer file.
+    applied: Arc<AtomicU64>,
 }
 
-const WITHDRAWN: u64 = u64::MAX;
+const CANCELED: u64 = u64::MAX;
 
 impl SyncTicket {
-    /// All below this offset is durable once [`SyncTicket::run`] has succeeded.
+    /// Returns the offset below which all records are durable once [`SyncTicket::run`] succeeds.
     pub fn end_offset(&self) -> i64 {
         self.end_offset
     }
 
-    /// Blocks until the disk has it all, but for small files that there was no room for: those describe what is durable
-    /// now, and wait for the next ticket.
+    /// Flushes the data and writes the auxiliary files, blocking until both are durable. If the disk is full or the
+    /// open file limit is reached, the auxiliary files are deferred to the next ticket.
     ///
     /// # Errors
-    /// What was written is in doubt for ever: call [`crate::Log::fail`]. A lack of open files is no cause: all that is
-    /// synced is open already.
+    ///
+    /// Returns an error if an fsync or write fails or a segment file was deleted externally. The state on disk is then
+    /// unknown, so the caller must call [`crate::Log::mark_failed`]. The open file limit cannot cause an error, because
+    /// the files to flush are already open.
     pub fn run(&self) -> io::Result<()> {
         if self.shared.is_abandoned() {
-            // Nobody waits for what is about to go.
+            // The log is being deleted, so its data does not need to be durable.
             return Ok(());
         }
-        // Not even a lack of room makes a sync that failed worth another try.
+        // The error is wrapped because a failed fsync must never be retried, even for `ENOSPC`.
         for (_, file) in &self.files {
             file.sync_data().map_err(io::Error::other)?;
         }
         self.dirs.iter().try_for_each(|dir| dir.sync())?;
-        self.shared.unless_abandoned(|| self.check_names().and_then(|()| self.write_after())).unwrap_or(Ok(()))
+        self.shared
+            .unless_abandoned(|| self.check_files_exist().and_then(|()| self.write_or_postpone_aux_files()))
+            .unwrap_or(Ok(()))
     }
 
-    /// What is synced into a file that somebody removed from under the broker is not there after a restart.
-    fn check_names(&self) -> io::Result<()> {
+    /// Returns an error if a flushed segment file was deleted externally, because its data would not survive a restart.
+    fn check_files_exist(&self) -> io::Result<()> {
         for (base_offset, file) in &self.files {
-            if file.has_name()? {
+            if file.is_linked()? {
                 continue;
             }
-            // Retention and compaction take files out of the log first, or put others in their place.
+            // Retention and compaction also unlink files, but they remove the segment from the list first or put a new
+            // file in its place.
             let segments = self.shared.segments.load();
             let Some(segment) = segments.iter().find(|segment| segment.base_offset == *base_offset) else { continue };
             let path = segment.path(&self.shared);
             if !self.shared.files.disk().exists(&path)? {
-                return Err(io::Error::other(format!("{} was removed while it was written to", path.display())));
+                return Err(io::Error::other(format!(
+                    "segment file {} was deleted externally while the broker was writing to it",
+                    path.display()
+                )));
             }
         }
         Ok(())
     }
 
-    fn write_after(&self) -> io::Result<()> {
-        match self.write_small_files() {
-            // The files of those names are what they were: only their successors found no room.
-            Err(error) if is_shortage(&error) => {
+    fn write_or_postpone_aux_files(&self) -> io::Result<()> {
+        match self.write_aux_files() {
+            // The existing auxiliary files are intact, so the new versions can be written later.
+            Err(error) if is_resource_exhausted(&error) => {
                 self.postponed.store(true, Ordering::Release);
                 Ok(())
             }
@@ -114,134 +123,138 @@ impl SyncTicket {
         }
     }
 
-    fn write_small_files(&self) -> io::Result<()> {
-        if self.after.is_empty() {
+    fn write_aux_files(&self) -> io::Result<()> {
+        if self.aux_files.is_empty() {
             return Ok(());
         }
         let disk = self.shared.files.disk();
-        let _alone = self.shared.small_files.lock();
+        let _guard = self.shared.aux_files_lock.lock();
         let dir = disk.open_dir(&self.shared.dir)?;
-        let is_due = |pending: &&Pending| pending.done.load(Ordering::Relaxed) < pending.change;
-        let due: Vec<&Pending> = self.after.iter().filter(is_due).collect();
+        let is_due = |pending: &&PendingOp| pending.applied.load(Ordering::Relaxed) < pending.change;
+        let due: Vec<&PendingOp> = self.aux_files.iter().filter(is_due).collect();
         for pending in &due {
-            if let After::Write(path, contents) = &pending.what {
-                replace_file_in(disk, path, contents)?;
+            if let AuxFileOp::Write(path, contents) = &pending.op {
+                replace_file_without_dir_sync(disk, path, contents)?;
             }
         }
         dir.sync().map_err(io::Error::other)?;
-        // Only now: a crash must not keep the removal of old snapshots and lose the new ones, which prove as much. It may
-        // bring back the old ones, which are still true: what would make them untrue syncs the directory first.
+        // Old snapshots are deleted only after the new ones are durable, so that a crash cannot lose both. A crash may
+        // restore an old snapshot, which is harmless because any operation that invalidates snapshots flushes the
+        // directory first.
         for pending in &due {
-            if let After::Remove(path) = &pending.what {
-                remove_if_there(disk, path)?;
+            if let AuxFileOp::Remove(path) = &pending.op {
+                remove_if_exists(disk, path)?;
             }
         }
-        due.iter().for_each(|pending| pending.done.store(pending.change, Ordering::Relaxed));
+        due.iter().for_each(|pending| pending.applied.store(pending.change, Ordering::Relaxed));
         Ok(())
     }
 
-    /// Whether small files wait for the next ticket.
+    /// Returns whether the auxiliary files were deferred to the next ticket.
     pub(crate) fn has_postponed(&self) -> bool {
         self.postponed.load(Ordering::Acquire)
     }
 }
 
-pub(crate) fn remove_if_there(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Everything a log still has to sync. Each entry carries the number of the change that made it, so that a ticket
-/// clears exactly what it covered.
+/// The unflushed writes of one log. Each entry has a change sequence number, so that a completed ticket clears exactly
+/// the writes that it flushed.
 #[derive(Default)]
-pub(crate) struct Unsynced {
+pub(crate) struct PendingWrites {
     changes: u64,
-    /// By base offset of the segment; held open until synced.
-    files: Vec<(u64, i64, Held<dyn File>)>,
-    /// Opened before they got their new entries, so that their sync cannot run short of open files.
-    dirs: Vec<(u64, Held<dyn Dir>)>,
-    after: Vec<Pending>,
-    /// The last change that each ticket given out covers.
+    /// The segment files with unflushed data, as (change number, base offset, file). They stay open until they are
+    /// flushed.
+    files: Vec<(u64, i64, UnsyncedHandle<dyn File>)>,
+    /// The directories with unflushed entries. They are opened in advance, so that flushing cannot fail at the open
+    /// file limit.
+    dirs: Vec<(u64, UnsyncedHandle<dyn Dir>)>,
+    aux_files: Vec<PendingOp>,
+    /// The last change number of each outstanding ticket.
     tickets: Mutex<Vec<u64>>,
 }
 
-impl Unsynced {
-    /// Notes a write to the file of the segment that starts at `base_offset`.
-    pub fn wrote(&mut self, base_offset: i64, file: &Arc<dyn File>, files: &Files) {
+impl PendingWrites {
+    /// Records a write to the segment that starts at `base_offset`.
+    pub fn add_file(&mut self, base_offset: i64, file: &Arc<dyn File>, files: &FileCache) {
         self.changes += 1;
         match self.files.iter_mut().find(|(_, base, _)| *base == base_offset) {
             Some((change, _, _)) => *change = self.changes,
-            None => self.files.push((self.changes, base_offset, files.hold(file.clone()))),
+            None => self.files.push((self.changes, base_offset, files.track_unsynced(file.clone()))),
         }
     }
 
-    /// Notes a new entry in a directory.
-    pub fn entered(&mut self, dir: Box<dyn Dir>, files: &Files) {
+    /// Records that a directory has a new entry to flush.
+    pub fn add_dir(&mut self, dir: Box<dyn Dir>, files: &FileCache) {
         self.changes += 1;
-        self.dirs.push((self.changes, files.hold(dir.into())));
+        self.dirs.push((self.changes, files.track_unsynced(dir.into())));
     }
 
-    /// Notes a small file to be replaced once all data written so far is durable.
-    pub fn then_write(&mut self, path: PathBuf, contents: Vec<u8>) {
-        self.then(After::Write(path, contents.into()));
+    /// Schedules an auxiliary file to be replaced after all data written so far is durable.
+    pub fn schedule_write(&mut self, path: PathBuf, contents: Vec<u8>) {
+        self.schedule(AuxFileOp::Write(path, contents.into()));
     }
 
-    pub fn then_remove(&mut self, path: PathBuf) {
-        self.then(After::Remove(path));
+    pub fn schedule_remove(&mut self, path: PathBuf) {
+        self.schedule(AuxFileOp::Remove(path));
     }
 
-    fn then(&mut self, what: After) {
+    fn schedule(&mut self, op: AuxFileOp) {
         self.changes += 1;
-        let known = self.after.iter().position(|known| known.what.path() == what.path());
-        let done = known.map_or_else(Arc::default, |at| self.after.remove(at).done);
-        self.after.push(Pending { change: self.changes, what, done });
+        let existing = self.aux_files.iter().position(|existing| existing.op.path() == op.path());
+        let applied = existing.map_or_else(Arc::default, |at| self.aux_files.remove(at).applied);
+        self.aux_files.push(PendingOp { change: self.changes, op, applied });
     }
 
-    /// Gives up what waits to be done to small files. When this returns no ticket does it any more, nor is doing it.
-    pub fn withdraw(&mut self, paths: &[PathBuf], shared: &Shared) {
-        let _alone = shared.small_files.lock();
-        self.after.retain(|pending| {
-            let is_kept = paths.iter().all(|path| path != pending.what.path());
+    /// Cancels the pending operations on `paths`. After this returns, no ticket is performing them or will perform
+    /// them.
+    pub fn cancel(&mut self, paths: &[PathBuf], shared: &Shared) {
+        let _guard = shared.aux_files_lock.lock();
+        self.aux_files.retain(|pending| {
+            let is_kept = paths.iter().all(|path| path != pending.op.path());
             if !is_kept {
-                pending.done.store(WITHDRAWN, Ordering::Relaxed);
+                pending.applied.store(CANCELED, Ordering::Relaxed);
             }
             is_kept
         });
     }
 
-    /// The file of a segment with unsynced data.
+    /// Returns the file of the segment at `base_offset` if it has unflushed data.
     pub fn file(&self, base_offset: i64) -> Option<&Arc<dyn File>> {
-        self.files.iter().find(|(_, base, _)| *base == base_offset).map(|(_, _, held)| held.open())
+        self.files.iter().find(|(_, base, _)| *base == base_offset).map(|(_, _, handle)| handle.handle())
     }
 
-    pub fn forget_file(&mut self, base_offset: i64) {
+    pub fn remove_file(&mut self, base_offset: i64) {
         self.files.retain(|(_, base, _)| *base != base_offset);
     }
 
-    /// Makes the names of all segments durable, whatever their contents.
+    /// Flushes the pending directory entries, which makes the names of new segments durable but not their contents.
     pub fn sync_dirs(&mut self) -> io::Result<()> {
-        self.dirs.iter().try_for_each(|(_, dir)| dir.open().sync())?;
+        self.dirs.iter().try_for_each(|(_, dir)| dir.handle().sync())?;
         self.dirs.clear();
         Ok(())
     }
 
-    /// Whether a small file of this path is yet to be written.
-    pub fn awaits(&self, path: &Path) -> bool {
-        self.after.iter().any(|pending| pending.what.path() == path)
+    /// Returns whether an operation on the auxiliary file at `path` is pending.
+    pub fn is_pending(&self, path: &Path) -> bool {
+        self.aux_files.iter().any(|pending| pending.op.path() == path)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.dirs.is_empty() && self.after.is_empty()
+        self.files.is_empty() && self.dirs.is_empty() && self.aux_files.is_empty()
     }
 
-    /// Forgets everything: it is durable by other means, or void. Tickets given out clear nothing any more.
+    /// Discards all pending writes, because they are already durable or obsolete. Outstanding tickets are invalidated.
     pub fn clear(&mut self) {
-        *self = Unsynced { changes: self.changes, ..Unsynced::default() };
+        *self = PendingWrites { changes: self.changes, ..PendingWrites::default() };
     }
 
-    /// A ticket for all of it; `None` when there is nothing.
+    /// Returns a ticket for all pending writes, or `None` if there are none.
     pub fn ticket(&self, shared: &Arc<Shared>, end_offset: i64) -> Option<SyncTicket> {
         if self.is_empty() {
             return None;
@@ -256,24 +269,24 @@ impl Unsynced {
         Some(SyncTicket {
             shared: shared.clone(),
             end_offset,
-            covered: self.changes,
-            files: self.files.iter().map(|(_, base, held)| (*base, held.open().clone())).collect(),
-            dirs: self.dirs.iter().map(|(_, dir)| dir.open().clone()).collect(),
-            after: self.after.clone(),
+            last_change: self.changes,
+            files: self.files.iter().map(|(_, base, handle)| (*base, handle.handle().clone())).collect(),
+            dirs: self.dirs.iter().map(|(_, dir)| dir.handle().clone()).collect(),
+            aux_files: self.aux_files.clone(),
             postponed: AtomicBool::new(false),
         })
     }
 
-    /// Clears what a ticket covered; false when it is not known.
-    pub fn synced(&mut self, ticket: &SyncTicket) -> bool {
+    /// Clears the writes that `ticket` flushed. Returns `false` if the ticket is no longer valid.
+    pub fn complete(&mut self, ticket: &SyncTicket) -> bool {
         let tickets = self.tickets.get_mut();
-        let covered = ticket.covered;
-        let Some(at) = tickets.iter().position(|known| *known == covered) else { return false };
+        let last_change = ticket.last_change;
+        let Some(at) = tickets.iter().position(|existing| *existing == last_change) else { return false };
         tickets.drain(..=at);
-        self.files.retain(|(change, _, _)| *change > covered);
-        self.dirs.retain(|(change, _)| *change > covered);
+        self.files.retain(|(change, _, _)| *change > last_change);
+        self.dirs.retain(|(change, _)| *change > last_change);
         if !ticket.has_postponed() {
-            self.after.retain(|pending| pending.change > covered);
+            self.aux_files.retain(|pending| pending.change > last_change);
         }
         true
     }

@@ -1,4 +1,5 @@
-//! Looking up offsets by time, exact to the record: inside compressed batches, and where timestamps go back and forth.
+//! Offset lookup by timestamp. Results are exact to the record, even for compressed batches and out-of-order
+//! timestamps.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -10,18 +11,21 @@ use chronik_protocol::records::{Limits, RecordMeta, walk};
 
 use crate::error::ReadError;
 use crate::reader::{LogReader, scan_from};
-use crate::scan::{Scan, Step};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 
-/// A record's offset and timestamp (milliseconds), and the leader epoch of its batch.
+/// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampedOffset {
+    /// The offset of the record.
     pub offset: i64,
+    /// The timestamp of the record, in milliseconds.
     pub timestamp: i64,
+    /// The leader epoch of the record's batch.
     pub leader_epoch: i32,
 }
 
-/// The offsets a search may answer with, end exclusive; `before` is a batch boundary.
+/// The offset range `from..before` of a search. `before` must be a batch boundary.
 #[derive(Clone, Copy)]
 struct Bounds {
     from: i64,
@@ -29,10 +33,16 @@ struct Bounds {
 }
 
 impl LogReader {
-    /// The first record, by offset, between the log start offset and `before` (a batch boundary) whose timestamp is at
-    /// least `timestamp` milliseconds. Damaged ranges are passed over.
+    /// Returns the first record whose timestamp is at least `timestamp` (in milliseconds), or `None` if there is none.
+    ///
+    /// The search covers the offsets from the log start offset up to `before`, which must be a batch boundary. Known
+    /// corrupt ranges are skipped.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError`] if a candidate batch cannot be decoded, the log was deleted, or an I/O error occurs.
     pub fn offset_for_timestamp(&self, timestamp: i64, before: i64) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.unless_removed(self.in_segments(before, |segments, bounds| self.search(timestamp, segments, bounds)))
+        self.unless_removed(self.search_segments(before, |segments, bounds| self.search(timestamp, segments, bounds)))
     }
 
     fn search(
@@ -52,10 +62,15 @@ impl LogReader {
         Ok(None)
     }
 
-    /// The first record, by offset, of those with the largest timestamp between the log start offset and `before` (a
-    /// batch boundary). `None` where no record has a timestamp.
+    /// Returns the first record that has the maximum timestamp, or `None` if no record has a timestamp.
+    ///
+    /// The search covers the offsets from the log start offset up to `before`, which must be a batch boundary.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError`] if a candidate batch cannot be decoded, the log was deleted, or an I/O error occurs.
     pub fn max_timestamp(&self, before: i64) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.unless_removed(self.in_segments(before, |segments, bounds| self.search_max(segments, bounds)))
+        self.unless_removed(self.search_segments(before, |segments, bounds| self.search_max(segments, bounds)))
     }
 
     fn search_max(
@@ -65,22 +80,23 @@ impl LogReader {
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let mut best: Option<TimestampedOffset> = None;
         for (segment, upper) in segments {
-            let beaten = best.map_or(-1, |best| best.timestamp);
-            let Some(max) = unless_deleted(segment.max_timestamp(&self.shared))?.filter(|&max| max > beaten) else {
+            let best_timestamp = best.map_or(-1, |best| best.timestamp);
+            let Some(max) = unless_deleted(segment.max_timestamp(&self.shared))?.filter(|&max| max > best_timestamp)
+            else {
                 continue;
             };
-            let whole = segment.base_offset >= bounds.from && *upper <= bounds.before;
-            let found = if whole { self.first_at_or_after(segment, max, bounds)? } else { None };
-            // The record that had it may be gone, and its batch still be there.
-            let found = if found.is_none() { self.largest(segment, beaten, bounds)? } else { found };
+            let fully_in_bounds = segment.base_offset >= bounds.from && *upper <= bounds.before;
+            let found = if fully_in_bounds { self.first_at_or_after(segment, max, bounds)? } else { None };
+            // Compaction may have removed the record with the maximum timestamp while retaining its batch header.
+            let found = if found.is_none() { self.scan_max_timestamp(segment, best_timestamp, bounds)? } else { found };
             best = found.or(best);
         }
         Ok(best)
     }
 
-    /// Searches the segments below `before`: again where compaction replaced one meanwhile, which is then passed over as if it had
-    /// been deleted.
-    fn in_segments<T>(
+    /// Runs `search` on the segments below `before`. Retries if compaction concurrently replaced a segment, because the
+    /// search would have skipped it as deleted.
+    fn search_segments<T>(
         &self,
         before: i64,
         search: impl Fn(&[(Arc<Segment>, i64)], Bounds) -> Result<T, ReadError>,
@@ -95,7 +111,7 @@ impl LogReader {
         }
     }
 
-    /// The segments that may hold offsets within bounds, each with the offset its own ones lie below.
+    /// Returns the segments that overlap `bounds`, each with the exclusive upper bound of its offsets.
     fn segments_in(&self, bounds: Bounds) -> Vec<(Arc<Segment>, i64)> {
         let segments = self.shared.segments.load();
         let uppers = segments.iter().skip(1).map(|next| next.base_offset).chain([self.shared.end()]);
@@ -115,11 +131,15 @@ impl LogReader {
         };
         let mut found = None;
         self.each_batch(segment, floor.max(bounds.from), timestamp, bounds, |header, body| {
-            let mut visit = |offset, at| {
-                if at < timestamp || offset < bounds.from {
+            let mut visit = |offset, record_timestamp| {
+                if record_timestamp < timestamp || offset < bounds.from {
                     return ControlFlow::Continue(());
                 }
-                found = Some(TimestampedOffset { offset, timestamp: at, leader_epoch: header.partition_leader_epoch });
+                found = Some(TimestampedOffset {
+                    offset,
+                    timestamp: record_timestamp,
+                    leader_epoch: header.partition_leader_epoch,
+                });
                 ControlFlow::Break(())
             };
             each_record(header, body, &mut visit)?;
@@ -128,19 +148,24 @@ impl LogReader {
         Ok(found)
     }
 
-    /// The first of the records with the largest timestamp above `beaten`, looking at every batch.
-    fn largest(
+    /// Scans every batch of `segment` for the first record with the maximum timestamp. Returns `None` unless that
+    /// timestamp exceeds `best_timestamp`.
+    fn scan_max_timestamp(
         &self,
         segment: &Arc<Segment>,
-        beaten: i64,
+        best_timestamp: i64,
         bounds: Bounds,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let mut best = TimestampedOffset { offset: -1, timestamp: beaten, leader_epoch: -1 };
-        self.each_batch(segment, bounds.from, beaten.saturating_add(1), bounds, |header, body| {
+        let mut best = TimestampedOffset { offset: -1, timestamp: best_timestamp, leader_epoch: -1 };
+        self.each_batch(segment, bounds.from, best_timestamp.saturating_add(1), bounds, |header, body| {
             if header.max_timestamp > best.timestamp {
-                let mut visit = |offset, at| {
-                    if at > best.timestamp && offset >= bounds.from {
-                        best = TimestampedOffset { offset, timestamp: at, leader_epoch: header.partition_leader_epoch };
+                let mut visit = |offset, record_timestamp| {
+                    if record_timestamp > best.timestamp && offset >= bounds.from {
+                        best = TimestampedOffset {
+                            offset,
+                            timestamp: record_timestamp,
+                            leader_epoch: header.partition_leader_epoch,
+                        };
                     }
                     ControlFlow::Continue(())
                 };
@@ -151,8 +176,8 @@ impl LogReader {
         Ok((best.offset >= 0).then_some(best))
     }
 
-    /// Visits, with their bodies, the batches within bounds whose largest timestamp is at least `timestamp`, from the
-    /// one that holds `offset` on. A visitor that answers `None` found the batch damaged.
+    /// Calls `visit` with the header and body of each batch within `bounds` whose maximum timestamp is at least
+    /// `timestamp`, starting near `offset`. `visit` returns `None` to report a corrupt batch.
     fn each_batch(
         &self,
         segment: &Arc<Segment>,
@@ -161,11 +186,12 @@ impl LogReader {
         bounds: Bounds,
         mut visit: impl FnMut(&BatchHeader, &[u8]) -> Option<ControlFlow<()>>,
     ) -> Result<(), ReadError> {
-        let Some(mut scan) = unless_deleted(scan_from(&self.shared, segment, offset, &self.shared.damage.load()))?
+        let Some(mut scan) =
+            unless_deleted(scan_from(&self.shared, segment, offset, &self.shared.corrupt_ranges.load()))?
         else {
             return Ok(());
         };
-        while let Some((header, position, size)) = next_good(&mut scan)? {
+        while let Some((header, position, size)) = next_valid_batch(&mut scan)? {
             if header.base_offset >= bounds.before {
                 break;
             }
@@ -179,45 +205,45 @@ impl LogReader {
             match visit(&header, body) {
                 Some(ControlFlow::Continue(())) => {}
                 Some(ControlFlow::Break(())) => break,
-                None => return Err(ReadError::Damaged { file: segment.path(&self.shared), position }),
+                None => return Err(ReadError::Corrupt { file: segment.path(&self.shared), position }),
             }
         }
         Ok(())
     }
 }
 
-/// The next batch, damaged bytes passed over.
-fn next_good(scan: &mut Scan) -> io::Result<Option<(BatchHeader, u64, u64)>> {
+/// Returns the header, position and size of the next valid batch, skipping corrupt bytes.
+fn next_valid_batch(scan: &mut Scan) -> io::Result<Option<(BatchHeader, u64, u64)>> {
     loop {
         match scan.next()? {
-            Step::Batch { header, position, size } => return Ok(Some((header, position, size))),
-            Step::Bad { .. } => {
+            ScanItem::Batch { header, position, size } => return Ok(Some((header, position, size))),
+            ScanItem::Invalid { .. } => {
                 if scan.resync()?.is_none() {
                     return Ok(None);
                 }
             }
-            Step::End => return Ok(None),
+            ScanItem::End => return Ok(None),
         }
     }
 }
 
-/// Visits offset and timestamp of each record; `None` when the batch is damaged.
+/// Calls `visit` with the offset and timestamp of each record. Returns `None` if the batch is corrupt.
 fn each_record(header: &BatchHeader, body: &[u8], visit: &mut dyn FnMut(i64, i64) -> ControlFlow<()>) -> Option<()> {
-    let mut outside = false;
-    let at = |record: RecordMeta| {
+    let mut out_of_range = false;
+    let on_record = |record: RecordMeta| {
         if !(0..=header.last_offset_delta).contains(&record.offset_delta) {
-            outside = true;
+            out_of_range = true;
             return ControlFlow::Break(());
         }
-        let own = header.base_timestamp.saturating_add(record.timestamp_delta);
-        let timestamp = if header.is_log_append_time() { header.max_timestamp } else { own };
+        let create_time = header.base_timestamp.saturating_add(record.timestamp_delta);
+        let timestamp = if header.is_log_append_time() { header.max_timestamp } else { create_time };
         visit(header.base_offset.saturating_add(i64::from(record.offset_delta)), timestamp)
     };
-    walk(header, body, Limits::NONE, at).ok()?;
-    (!outside).then_some(())
+    walk(header, body, Limits::NONE, on_record).ok()?;
+    (!out_of_range).then_some(())
 }
 
-/// `None` for what retention deleted since the list of segments was read.
+/// Maps `NotFound` to `None`, because retention may delete a segment after the segment list is loaded.
 fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -1,9 +1,9 @@
-//! Which partitions of a data directory have been written to since their logs were last closed.
+//! The `unclean-partitions` file, which lists the partitions of a data directory that were written to since their logs
+//! were last closed. Only these partitions need recovery after a crash.
 //!
-//! Only they need recovery after a crash. The file `unclean-partitions` starts with a line `0`, the version; each line
-//! after it is `<topic id> <partition> <CRC-32C of what precedes, in hex>`. A line is durable before the first byte is
-//! written to the partition's log, and lines are only ever taken away by replacing the whole file. Where the file leaves
-//! any doubt, every partition counts as unclean.
+//! The first line is the version, `0`. Each further line is `<topic ID> <partition> <CRC-32C of the preceding text, in
+//! hex>`. A partition's line is durable before the first write to its log. Lines are removed only by replacing the
+//! whole file. If the file is missing or invalid, every partition is treated as unclean.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -11,43 +11,52 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_env::fs::{Disk, File, OpenMode, is_shortage, read_file, replace_file};
+use chronik_env::fs::{Disk, File, OpenMode, is_resource_exhausted, read_file, replace_file};
 use chronik_protocol::types::{PartitionId, TopicId};
 
-use crate::checkpoint::number;
+use crate::checkpoint::parse_number;
 use crate::partition_metadata::{decode_id, encode_id};
 
+/// The name of the file, relative to the data directory.
 pub const FILE_NAME: &str = "unclean-partitions";
 
 const VERSION: &str = "0\n";
-/// The largest file believed, in bytes: a million lines and more.
-const LIMIT: u64 = 64 << 20;
+/// The maximum file size in bytes, enough for more than a million partitions. A larger file is treated as invalid.
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
-/// Partitions by topic id and index.
+/// A set of partitions, identified by topic ID and partition index.
 pub type Partitions = BTreeSet<(TopicId, PartitionId)>;
 
-/// The file in use.
+/// A writer for the list of partitions that need recovery after a crash.
 pub struct UncleanPartitions {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// `None` after it was replaced and could not be opened again, for want of open files.
+    /// The open file, or `None` if reopening it after a replacement failed, for example at the open file limit.
     file: Option<Arc<dyn File>>,
     len: u64,
     marked: Partitions,
 }
 
 impl UncleanPartitions {
-    /// What the file in `dir` says. `None` where it is missing, damaged or of an unknown version: any partition may be
-    /// unclean.
+    /// Reads the list in `dir`. Returns `None` if the file is missing, corrupt or of an unsupported version, in which
+    /// case any partition may be unclean.
+    ///
+    /// # Errors
+    ///
+    /// Returns an I/O error if the file exists but cannot be read.
     pub fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Option<Partitions>> {
-        match read_file(disk, &dir.join(FILE_NAME), LIMIT) {
+        match read_file(disk, &dir.join(FILE_NAME), MAX_FILE_BYTES) {
             Ok(bytes) => Ok(bytes.and_then(|bytes| decode(&bytes))),
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Begins a file in `dir` that names `marked`; durable when this returns.
+    /// Creates or replaces the list in `dir` with the partitions in `marked`. The file is durable on return.
+    ///
+    /// # Errors
+    ///
+    /// Returns any I/O error from writing, flushing or reopening the file.
     pub fn create(disk: Arc<dyn Disk>, dir: &Path, marked: Partitions) -> io::Result<Self> {
         let path = dir.join(FILE_NAME);
         let contents = encode(&marked);
@@ -56,36 +65,39 @@ impl UncleanPartitions {
         Ok(UncleanPartitions { disk, path, file: Some(file), len: contents.len() as u64, marked })
     }
 
-    /// Marks a partition; durable when this returns. Costs one sync, and nothing where it is marked already.
+    /// Durably marks a partition as unclean. Costs one fsync, or no I/O if the partition is already marked.
     ///
     /// # Errors
-    /// After a lack of room or of open files nothing has changed; any other error leaves the file in doubt.
+    ///
+    /// If the disk is full or the open file limit is reached, the file is unchanged. After any other error, its
+    /// contents are unknown.
     pub fn mark(&mut self, topic: TopicId, partition: PartitionId) -> io::Result<()> {
         if self.marked.contains(&(topic, partition)) {
             return Ok(());
         }
         let file = self.file()?;
         let mut text = String::new();
-        line(&mut text, topic, partition);
+        encode_line(&mut text, topic, partition);
         match file.write_all_at(&[text.as_bytes()], self.len) {
-            Err(error) if is_shortage(&error) => {
+            Err(error) if is_resource_exhausted(&error) => {
                 file.set_len(self.len)?;
                 return Err(error);
             }
             other => other?,
         }
-        // A sync that finds no room for what it was handed is as final as any other that fails.
+        // The error kind is dropped because a failed fsync must never be retried, even for `ENOSPC`.
         file.sync_data().map_err(|error| io::Error::other(error.to_string()))?;
         self.len += text.len() as u64;
         self.marked.insert((topic, partition));
         Ok(())
     }
 
-    /// Unmarks all but those that `keep` names; durable when this returns. Where nothing goes, nothing is written.
+    /// Durably unmarks every partition for which `keep` returns `false`. Writes nothing if no partition is unmarked.
     ///
     /// # Errors
-    /// After a lack of room or of open files the file may still name what was unmarked, which does no harm; any other
-    /// error leaves it in doubt.
+    ///
+    /// If the disk is full or the open file limit is reached, the file may still list the unmarked partitions, which is
+    /// harmless. After any other error, its contents are unknown.
     pub fn retain(&mut self, mut keep: impl FnMut(TopicId, PartitionId) -> bool) -> io::Result<()> {
         let before = self.marked.len();
         self.marked.retain(|&(topic, partition)| keep(topic, partition));
@@ -93,7 +105,8 @@ impl UncleanPartitions {
             return Ok(());
         }
         let replaced = replace_file(&*self.disk, &self.path, encode(&self.marked).as_bytes());
-        // Whichever file bears the name now, it is the one that must get the next marks.
+        // The file is reopened even if the replacement failed, because later marks must be written to the file that
+        // currently has the name.
         self.file = None;
         let opened = self.file().map(drop);
         replaced.and(opened)
@@ -109,36 +122,36 @@ impl UncleanPartitions {
     }
 }
 
-fn line(out: &mut String, topic: TopicId, partition: PartitionId) {
-    let named = format!("{} {partition}", encode_id(topic));
-    _ = writeln!(out, "{named} {:08x}", crc32c::crc32c(named.as_bytes()));
+fn encode_line(out: &mut String, topic: TopicId, partition: PartitionId) {
+    let key = format!("{} {partition}", encode_id(topic));
+    _ = writeln!(out, "{key} {:08x}", crc32c::crc32c(key.as_bytes()));
 }
 
 fn encode(partitions: &Partitions) -> String {
     let mut text = VERSION.to_owned();
     for &(topic, partition) in partitions {
-        line(&mut text, topic, partition);
+        encode_line(&mut text, topic, partition);
     }
     text
 }
 
 fn decode(bytes: &[u8]) -> Option<Partitions> {
     let lines = std::str::from_utf8(bytes).ok()?.strip_prefix(VERSION)?;
-    lines.split_inclusive('\n').map(|line| entry(line.strip_suffix('\n')?)).collect()
+    lines.split_inclusive('\n').map(|line| decode_line(line.strip_suffix('\n')?)).collect()
 }
 
-fn entry(line: &str) -> Option<(TopicId, PartitionId)> {
-    let (named, crc) = line.rsplit_once(' ')?;
-    if crc != format!("{:08x}", crc32c::crc32c(named.as_bytes())) {
+fn decode_line(line: &str) -> Option<(TopicId, PartitionId)> {
+    let (key, crc) = line.rsplit_once(' ')?;
+    if crc != format!("{:08x}", crc32c::crc32c(key.as_bytes())) {
         return None;
     }
-    let (topic, partition) = named.split_once(' ')?;
-    Some((decode_id(topic)?, number(partition)?))
+    let (topic, partition) = key.split_once(' ')?;
+    Some((decode_id(topic)?, parse_number(partition)?))
 }
 
 #[cfg(test)]
 mod tests {
-    use chronik_env::sim_disk::{Call, Cut, Failure, Rule, SimDisk};
+    use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 
     use super::*;
 
@@ -146,16 +159,19 @@ mod tests {
 
     fn disk() -> SimDisk {
         let disk = SimDisk::new(1);
-        disk.create_dir_all(Path::new(DIR)).and_then(|()| disk.sync_dir(Path::new("/"))).expect("a healthy disk");
+        disk.create_dir_all(Path::new(DIR))
+            .and_then(|()| disk.sync_dir(Path::new("/")))
+            .expect("create the data directory");
         disk
     }
 
     fn create(disk: &SimDisk, marked: Partitions) -> UncleanPartitions {
-        UncleanPartitions::create(Arc::new(disk.clone()), Path::new(DIR), marked).expect("a healthy disk")
+        UncleanPartitions::create(Arc::new(disk.clone()), Path::new(DIR), marked)
+            .expect("create the unclean partition list")
     }
 
     fn read(disk: &SimDisk) -> Option<Partitions> {
-        UncleanPartitions::read(disk, Path::new(DIR)).expect("a healthy disk")
+        UncleanPartitions::read(disk, Path::new(DIR)).expect("read the unclean partition list")
     }
 
     fn id(n: u8) -> TopicId {
@@ -163,110 +179,141 @@ mod tests {
     }
 
     #[test]
-    fn pinned() {
+    fn file_format_is_stable() {
         let text = encode(&BTreeSet::from([(id(1), 0), (id(2), 99_999)]));
         assert_eq!(text, "0\nAQEBAQEBAQEBAQEBAQEBAQ 0 36368a26\nAgICAgICAgICAgICAgICAg 99999 01d5f95d\n");
     }
 
     #[test]
-    fn a_mark_outlives_a_power_cut() {
+    fn marks_survive_power_loss() {
         let disk = disk();
         let mut file = create(&disk, Partitions::new());
-        file.mark(id(1), 7).and_then(|()| file.mark(id(1), 7)).and_then(|()| file.mark(id(2), 0)).expect("room");
-        let after = disk.image(Cut::Nothing, 1);
+        file.mark(id(1), 7)
+            .and_then(|()| file.mark(id(1), 7))
+            .and_then(|()| file.mark(id(2), 0))
+            .expect("mark partitions");
+        let after = disk.image(CrashMode::KeepNone, 1);
         assert_eq!(read(&after), Some(BTreeSet::from([(id(1), 7), (id(2), 0)])));
     }
 
     #[test]
-    fn what_is_unmarked_is_gone_and_marks_go_on() {
+    fn retain_unmarks_partitions_and_allows_new_marks() {
         let disk = disk();
         let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
-        file.retain(|_, partition| partition == 1).and_then(|()| file.mark(id(3), 2)).expect("room");
-        let after = disk.image(Cut::Nothing, 1);
+        file.retain(|_, partition| partition == 1)
+            .and_then(|()| file.mark(id(3), 2))
+            .expect("unmark and mark partitions");
+        let after = disk.image(CrashMode::KeepNone, 1);
         assert_eq!(read(&after), Some(BTreeSet::from([(id(1), 1), (id(3), 2)])));
-        file.mark(id(1), 0).expect("room");
+        file.mark(id(1), 0).expect("mark a partition again");
         assert_eq!(read(&disk), Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(3), 2)])));
     }
 
     #[test]
-    fn a_full_disk_marks_nothing_and_is_no_end() {
+    fn full_disk_errors_are_retriable() {
         let disk = disk();
         let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
         disk.set_capacity(1);
-        let full = |done: io::Result<()>| assert_eq!(done.expect_err("no room").kind(), io::ErrorKind::StorageFull);
-        full(file.mark(id(2), 0));
-        full(file.retain(|_, partition| partition == 0));
+        let assert_disk_full = |result: io::Result<()>| {
+            assert_eq!(result.expect_err("write should fail on a full disk").kind(), io::ErrorKind::StorageFull)
+        };
+        assert_disk_full(file.mark(id(2), 0));
+        assert_disk_full(file.retain(|_, partition| partition == 0));
         disk.set_capacity(u64::MAX);
-        file.mark(id(1), 1).and_then(|()| file.mark(id(2), 0)).expect("room");
-        assert_eq!(read(&disk.image(Cut::Nothing, 1)), Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(2), 0)])));
+        file.mark(id(1), 1).and_then(|()| file.mark(id(2), 0)).expect("mark partitions after freeing disk space");
+        assert_eq!(
+            read(&disk.image(CrashMode::KeepNone, 1)),
+            Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(2), 0)]))
+        );
     }
 
     #[test]
-    fn marks_never_go_to_the_file_that_was_replaced() {
+    fn marks_are_never_written_to_replaced_file() {
         let disk = disk();
         let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
-        let no_second_open =
-            Rule { call: Call::Open, path_contains: FILE_NAME.into(), after: 1, times: 2, failure: Failure::NoSpace };
-        disk.fail(no_second_open);
-        assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| is_shortage(&e)));
-        assert!(file.mark(id(2), 0).is_err_and(|e| is_shortage(&e)), "there is no file to mark it in");
-        file.mark(id(2), 1).expect("there is one again");
-        assert_eq!(read(&disk.image(Cut::Nothing, 1)), Some(BTreeSet::from([(id(1), 0), (id(2), 1)])));
+        let no_second_open = FaultRule {
+            call: DiskCall::Open,
+            path_contains: FILE_NAME.into(),
+            after: 1,
+            times: 2,
+            failure: Failure::NoSpace,
+        };
+        disk.inject_fault(no_second_open);
+        assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| is_resource_exhausted(&e)));
+        assert!(
+            file.mark(id(2), 0).is_err_and(|e| is_resource_exhausted(&e)),
+            "marking should fail while the file cannot be reopened"
+        );
+        file.mark(id(2), 1).expect("mark a partition after the file is reopened");
+        assert_eq!(read(&disk.image(CrashMode::KeepNone, 1)), Some(BTreeSet::from([(id(1), 0), (id(2), 1)])));
     }
 
     #[test]
-    fn a_name_that_may_not_be_durable_is_no_lack_of_room() {
+    fn enospc_from_directory_fsync_is_not_retriable() {
         let disk = disk();
         let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
-        let rule =
-            Rule { call: Call::SyncDir, path_contains: String::new(), after: 0, times: 1, failure: Failure::NoSpace };
-        disk.fail(rule);
-        assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| !is_shortage(&e)));
+        let rule = FaultRule {
+            call: DiskCall::SyncDir,
+            path_contains: String::new(),
+            after: 0,
+            times: 1,
+            failure: Failure::NoSpace,
+        };
+        disk.inject_fault(rule);
+        assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| !is_resource_exhausted(&e)));
     }
 
     #[test]
-    fn a_directory_that_cannot_be_opened_leaves_the_list_as_it_was() {
+    fn directory_open_failure_leaves_list_unchanged() {
         let disk = disk();
         let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
-        let rule =
-            Rule { call: Call::OpenDir, path_contains: String::new(), after: 0, times: 1, failure: Failure::NoSpace };
-        disk.fail(rule);
-        assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| is_shortage(&e)));
-        file.mark(id(2), 0).expect("room");
-        assert_eq!(read(&disk.image(Cut::Nothing, 1)), Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(2), 0)])));
+        let rule = FaultRule {
+            call: DiskCall::OpenDir,
+            path_contains: String::new(),
+            after: 0,
+            times: 1,
+            failure: Failure::NoSpace,
+        };
+        disk.inject_fault(rule);
+        assert!(file.retain(|_, partition| partition == 0).is_err_and(|e| is_resource_exhausted(&e)));
+        file.mark(id(2), 0).expect("mark a partition");
+        assert_eq!(
+            read(&disk.image(CrashMode::KeepNone, 1)),
+            Some(BTreeSet::from([(id(1), 0), (id(1), 1), (id(2), 0)]))
+        );
     }
 
     #[test]
-    fn a_failure_that_is_final_is_not_taken_for_a_lack_of_open_files() {
+    fn fatal_error_is_not_masked_by_retriable_error() {
         let disk = disk();
         let mut file = create(&disk, BTreeSet::from([(id(1), 0), (id(1), 1)]));
-        let rule = |call, after, failure| Rule { call, path_contains: FILE_NAME.into(), after, times: 1, failure };
-        disk.fail(rule(Call::Entry, 0, Failure::Eio));
-        disk.fail(rule(Call::Open, 1, Failure::NoSpace));
+        let rule = |call, after, failure| FaultRule { call, path_contains: FILE_NAME.into(), after, times: 1, failure };
+        disk.inject_fault(rule(DiskCall::Entry, 0, Failure::Eio));
+        disk.inject_fault(rule(DiskCall::Open, 1, Failure::NoSpace));
         let retained = file.retain(|_, partition| partition == 0);
-        assert!(retained.is_err_and(|e| !is_shortage(&e)));
-        assert_eq!(disk.unmet_rules(), 0);
+        assert!(retained.is_err_and(|e| !is_resource_exhausted(&e)));
+        assert_eq!(disk.pending_fault_rules(), 0);
     }
 
     #[test]
-    fn any_doubt_is_every_partition() {
+    fn missing_or_corrupt_file_makes_all_partitions_unclean() {
         let disk = disk();
-        assert_eq!(read(&disk), None, "no file");
+        assert_eq!(read(&disk), None, "file is missing");
         let good = encode(&BTreeSet::from([(id(1), 0), (id(2), 1)]));
         let put = |contents: &[u8]| {
-            replace_file(&disk, &Path::new(DIR).join(FILE_NAME), contents).expect("a healthy disk");
+            replace_file(&disk, &Path::new(DIR).join(FILE_NAME), contents).expect("write the test file");
             read(&disk)
         };
         assert_eq!(put(b"0\n"), Some(Partitions::new()));
         assert!(put(good.as_bytes()).is_some_and(|all| all.len() == 2));
         for len in (0..good.len()).filter(|&len| !good[..len].ends_with('\n')) {
-            assert_eq!(put(&good.as_bytes()[..len]), None, "cut at {len}");
+            assert_eq!(put(&good.as_bytes()[..len]), None, "file truncated to {len} bytes");
         }
         for at in 0..good.len() {
             let mut bytes = good.clone().into_bytes();
             bytes[at] ^= 1;
-            assert_eq!(put(&bytes), None, "a flipped bit at {at}");
+            assert_eq!(put(&bytes), None, "bit flipped in byte {at}");
         }
-        assert_eq!(put(&[good.as_bytes(), &[0; 40]].concat()), None, "zeros at the end");
+        assert_eq!(put(&[good.as_bytes(), &[0; 40]].concat()), None, "file has trailing zeros");
     }
 }

@@ -1,118 +1,123 @@
-//! The walks of recovery: over the tail after a clean stop, over all that may be torn, or is not known otherwise, after
-//! an unclean one.
+//! The segment scans ("walks") that recovery performs.
+//!
+//! After a clean shutdown, only the tail of the last segment is scanned. Otherwise, recovery scans every segment that
+//! may be torn or is needed to rebuild the producer state and leader epochs.
 
 use std::io;
 
 use chronik_env::fs::{OpenMode, read_exact_at};
 use chronik_protocol::batch::BatchHeader;
 
-use crate::damage::DamagedRange;
+use crate::corruption::CorruptRange;
 use crate::epochs::EpochCache;
 use crate::error::OpenError;
 use crate::index::Indexes;
-use crate::listing::Found;
-use crate::options::Start;
+use crate::listing::SegmentFile;
+use crate::options::LastShutdown;
 use crate::producers::ProducerStates;
 use crate::recovery::Recoverer;
-use crate::scan::{Scan, Step};
+use crate::scan::{Scan, ScanItem};
 
-/// What a walk over the last segments found.
+/// The state that recovery rebuilds by scanning the last segments of a log.
 pub(crate) struct Walk {
-    /// Position of the first walked segment in the listing.
+    /// The index of the first scanned segment in the listing.
     pub first: usize,
-    /// Indexes of the walked segments, sealed; empty where only the tail of the last one was walked.
+    /// The sealed indexes of the scanned segments. Empty if only the tail of the last segment was scanned.
     pub indexes: Vec<Indexes>,
     pub producers: ProducerStates,
     pub epochs: EpochCache,
     pub end: i64,
     pub appendable: bool,
-    pub found: Vec<DamagedRange>,
-    pub torn: Option<Torn>,
-    /// Positions in the listing of segments that end before their files do, and where.
+    pub corrupt_ranges: Vec<CorruptRange>,
+    pub torn: Option<TornTail>,
+    /// The segments with trailing bytes from a failed append, as (index in the listing, valid size in bytes).
     pub trimmed: Vec<(usize, u64)>,
-    /// The epoch checkpoint contradicts the log.
-    conflict: bool,
+    /// Whether a scanned batch has an older leader epoch than the leader epoch cache.
+    epoch_conflict: bool,
 }
 
-/// Where the log must be cut off.
+/// The location at which a torn tail starts.
 #[derive(Clone, Copy)]
-pub(crate) struct Torn {
-    /// Position of the segment in the listing.
+pub(crate) struct TornTail {
+    /// The index of the segment in the listing.
     pub segment: usize,
     pub position: u64,
-    /// Whether a valid batch follows within the same segment.
-    pub followed: bool,
+    /// Whether a valid batch follows the invalid one in the same segment.
+    pub has_valid_batches: bool,
 }
 
 impl Recoverer<'_> {
-    /// The shortest walk that will do, and whether that is more than the tail. `trusted`: it is known what was damaged before.
-    pub fn walk_enough(
+    /// Scans as little of the log as is safe. Also returns whether more than the tail was scanned.
+    ///
+    /// `ranges_known` is `false` if the `damaged-ranges` file is corrupt, which forces a scan of the whole log.
+    pub fn walk_log(
         &mut self,
-        trusted: bool,
+        ranges_known: bool,
         snapshot: Option<&(i64, ProducerStates)>,
         epochs: Option<&EpochCache>,
     ) -> Result<(Walk, bool), OpenError> {
-        if let (Start::Clean, Some(epochs), true) = (self.start, epochs, trusted)
+        if let (LastShutdown::Clean, Some(epochs), true) = (self.last_shutdown, epochs, ranges_known)
             && let Some(walk) = self.walk_tail(snapshot, epochs)?
         {
             return Ok((walk, false));
         }
-        Ok((self.walk_all(trusted, snapshot, epochs)?, true))
+        Ok((self.walk_all(ranges_known, snapshot, epochs)?, true))
     }
 
-    /// After a clean stop: only the headers after the last index entry of the last segment. `None` when anything is not
-    /// as a clean stop leaves it.
+    /// Scans only the batches from the last index entry of the last segment. Returns `None` if anything is inconsistent
+    /// with a clean shutdown.
     fn walk_tail(
         &mut self,
         snapshot: Option<&(i64, ProducerStates)>,
         epochs: &EpochCache,
     ) -> Result<Option<Walk>, OpenError> {
         let last = self.listing.segments.len() - 1;
-        let found = self.listing.segments[last];
-        if self.damage.iter().any(|range| range.segment == found.base_offset) {
+        let segment_file = self.listing.segments[last];
+        if self.corrupt_ranges.iter().any(|range| range.segment == segment_file.base_offset) {
             return Ok(None);
         }
-        let (file, path) = self.open(found)?;
+        let (file, path) = self.open(segment_file)?;
         let io = OpenError::io;
-        let mut scan = Scan::new(file, found.len, found.base_offset, i64::MAX, 0, &[]);
-        scan.follow_epoch(-1);
-        let entry = self.last_index_entry(found)?;
-        let mut first_offset = found.base_offset;
-        let mut walk = self.walk_state(last, snapshot, epochs.clone());
+        let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, 0, &[]);
+        scan.check_epochs(-1);
+        let entry = self.last_index_entry(segment_file)?;
+        let mut first_offset = segment_file.base_offset;
+        let mut walk = self.new_walk(last, snapshot, epochs.clone());
         let replay_from = snapshot.map_or(self.listing.segments[0].base_offset, |(offset, _)| *offset);
         if let Some((position, last_offset)) = entry {
-            scan.seek(position, found.base_offset);
-            // Only a batch that is whole, and the one the entry speaks of, proves the entry.
+            scan.seek(position, segment_file.base_offset);
+            // The index entry is trusted only if it points to a valid batch with the expected last offset.
             match scan.next().map_err(io(&path))? {
-                Step::Batch { header, .. } if header.last_offset() == last_offset => {
+                ScanItem::Batch { header, .. } if header.last_offset() == last_offset => {
                     first_offset = header.base_offset;
-                    walk.note(&header, replay_from, self.now_ms);
+                    walk.apply_batch(&header, replay_from, self.now_ms);
                 }
                 _ => return Ok(None),
             }
         }
-        scan.check_from(i64::MAX);
-        scan.ended_at(self.proven);
+        scan.set_verify_from(i64::MAX);
+        scan.set_previous_end(self.durable_offset);
         if replay_from < first_offset {
             return Ok(None);
         }
         loop {
             match scan.next().map_err(io(&path))? {
-                Step::Batch { header, .. } => walk.note(&header, replay_from, self.now_ms),
-                Step::Bad { .. } => return Ok(None),
-                Step::End => break,
+                ScanItem::Batch { header, .. } => walk.apply_batch(&header, replay_from, self.now_ms),
+                ScanItem::Invalid { .. } => return Ok(None),
+                ScanItem::End => break,
             }
         }
-        walk.end = scan.expected();
-        // Where all records were deleted the last epoch begins at the end.
-        let limit = walk.end + i64::from(self.known.log_start_offset == walk.end);
+        walk.end = scan.expected_offset();
+        // If all records were deleted, the last epoch legitimately starts at the log end offset.
+        let limit = walk.end + i64::from(self.checkpointed.log_start_offset == walk.end);
         let stale = walk.epochs.entries().last().is_some_and(|entry| entry.start_offset >= limit);
-        Ok((walk.end >= self.proven && !walk.conflict && !stale).then_some(walk))
+        Ok((walk.end >= self.durable_offset && !walk.epoch_conflict && !stale).then_some(walk))
     }
 
-    /// Position and last offset of the batch that the last entry of a segment's index file speaks of.
-    fn last_index_entry(&self, found: Found) -> Result<Option<(u64, i64)>, OpenError> {
-        let path = self.shared.dir.join(crate::names::offset_index(found.base_offset));
+    /// Returns the position and last offset from the final entry of a segment's `.index` file, or `None` if there is no
+    /// usable entry.
+    fn last_index_entry(&self, segment_file: SegmentFile) -> Result<Option<(u64, i64)>, OpenError> {
+        let path = self.shared.dir.join(crate::names::offset_index(segment_file.base_offset));
         let file = match self.disk().open(&path, OpenMode::Read) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -124,41 +129,47 @@ impl Recoverer<'_> {
         }
         let mut entry = [0; 8];
         read_exact_at(&*file, &mut entry, len - 8).map_err(OpenError::io(&path))?;
-        let (position, last_offset) = Indexes::last_of(found.base_offset, entry);
-        Ok((position < found.len).then_some((position, last_offset)))
+        let (position, last_offset) = Indexes::decode_entry(segment_file.base_offset, entry);
+        Ok((position < segment_file.len).then_some((position, last_offset)))
     }
 
-    /// Walks every segment that anything unknown depends on, checking what may be torn.
+    /// Scans every segment that may be torn or is needed to rebuild the producer state or leader epochs. Verifies the
+    /// CRCs of the batches that may be torn.
     fn walk_all(
         &mut self,
-        trusted: bool,
+        ranges_known: bool,
         snapshot: Option<&(i64, ProducerStates)>,
         epochs: Option<&EpochCache>,
     ) -> Result<Walk, OpenError> {
         let last = self.listing.segments.len() - 1;
         let from_snapshot = snapshot.map_or(0, |(offset, _)| self.listing.floor(*offset));
-        let (dirty, check_from) = match self.start {
-            _ if !trusted => (0, 0),
-            // A segment that ends there may have been closed since, and its last epochs not be written down.
-            Start::Unclean => (self.listing.floor(self.known.recovery_point - 1), self.known.recovery_point),
-            Start::Clean => (last, self.listing.segments[last].base_offset),
+        let (dirty, verify_from) = match self.last_shutdown {
+            _ if !ranges_known => (0, 0),
+            // A segment that ends exactly at the recovery point may have been rolled before its last leader epochs were
+            // checkpointed, so it is scanned too.
+            LastShutdown::Unclean => {
+                (self.listing.floor(self.checkpointed.recovery_point - 1), self.checkpointed.recovery_point)
+            }
+            LastShutdown::Clean => (last, self.listing.segments[last].base_offset),
         };
         let first = dirty.min(from_snapshot).min(if epochs.is_some() { last } else { 0 });
-        let mut walk = self.walk(first, check_from, snapshot, epochs.cloned().unwrap_or_default())?;
-        if walk.conflict {
-            walk = self.walk(0, check_from, snapshot, EpochCache::default())?;
+        let mut walk = self.walk(first, verify_from, snapshot, epochs.cloned().unwrap_or_default())?;
+        if walk.epoch_conflict {
+            walk = self.walk(0, verify_from, snapshot, EpochCache::default())?;
         }
-        // Those that began with records which are damaged or gone are in no batch. Without them nothing could come back that is of their time.
-        let holds = |range: &DamagedRange, offset| (range.from_offset..range.to_offset.min(walk.end)).contains(&offset);
-        for entry in epochs.iter().flat_map(|written_down| written_down.entries()) {
-            if self.damage.iter().chain(&walk.found).any(|range| holds(range, entry.start_offset)) {
+        // The scan cannot see epochs that start in a corrupt or missing range. They are copied from the checkpoint,
+        // because a repair accepts only batches whose epoch is known.
+        let contains =
+            |range: &CorruptRange, offset| (range.from_offset..range.to_offset.min(walk.end)).contains(&offset);
+        for entry in epochs.iter().flat_map(|checkpointed| checkpointed.entries()) {
+            if self.corrupt_ranges.iter().chain(&walk.corrupt_ranges).any(|range| contains(range, entry.start_offset)) {
                 walk.epochs.insert(*entry);
             }
         }
         Ok(walk)
     }
 
-    fn walk_state(&self, first: usize, snapshot: Option<&(i64, ProducerStates)>, epochs: EpochCache) -> Walk {
+    fn new_walk(&self, first: usize, snapshot: Option<&(i64, ProducerStates)>, epochs: EpochCache) -> Walk {
         let fresh = || ProducerStates::new(self.options.producer_id_expiration_ms);
         Walk {
             first,
@@ -167,37 +178,38 @@ impl Recoverer<'_> {
             epochs,
             end: self.listing.segments[first].base_offset,
             appendable: true,
-            found: Vec::new(),
+            corrupt_ranges: Vec::new(),
             torn: None,
             trimmed: Vec::new(),
-            conflict: false,
+            epoch_conflict: false,
         }
     }
 
     fn walk(
         &mut self,
         first: usize,
-        check_from: i64,
+        verify_from: i64,
         snapshot: Option<&(i64, ProducerStates)>,
         mut epochs: EpochCache,
     ) -> Result<Walk, OpenError> {
         epochs.truncate_end(self.listing.segments[first].base_offset);
-        let mut walk = self.walk_state(first, snapshot, epochs);
+        let mut walk = self.new_walk(first, snapshot, epochs);
         let replay_from = snapshot.map_or(0, |(offset, _)| *offset);
         let mut leader_epoch = -1;
         for at in first..self.listing.segments.len() {
-            let found = self.listing.segments[at];
+            let segment_file = self.listing.segments[at];
             let next_base = self.listing.segments.get(at + 1).map(|next| next.base_offset);
-            let (file, path) = self.open(found)?;
+            let (file, path) = self.open(segment_file)?;
             let upper = next_base.unwrap_or(i64::MAX);
-            let mut scan = Scan::new(file, found.len, found.base_offset, upper, check_from, &self.damage);
-            scan.follow_epoch(leader_epoch);
-            scan.follow_epoch_from(self.proven);
+            let mut scan =
+                Scan::new(file, segment_file.len, segment_file.base_offset, upper, verify_from, &self.corrupt_ranges);
+            scan.check_epochs(leader_epoch);
+            scan.check_epochs_from(self.durable_offset);
             if next_base.is_none() {
-                scan.ended_at(self.proven);
+                scan.set_previous_end(self.durable_offset);
             }
             self.walk_segment(at, next_base, &mut scan, replay_from, &mut walk).map_err(OpenError::io(&path))?;
-            self.report.scanned_bytes += found.len;
+            self.report.scanned_bytes += segment_file.len;
             leader_epoch = scan.leader_epoch();
             if walk.torn.is_some() {
                 break;
@@ -214,43 +226,44 @@ impl Recoverer<'_> {
         replay_from: i64,
         walk: &mut Walk,
     ) -> io::Result<()> {
-        let found = self.listing.segments[at];
-        let mut indexes = Indexes::new(found.base_offset);
+        let segment_file = self.listing.segments[at];
+        let mut indexes = Indexes::new(segment_file.base_offset);
         walk.appendable = true;
         loop {
             match scan.next()? {
-                Step::Batch { header, position, size } => {
+                ScanItem::Batch { header, position, size } => {
                     indexes.add(&header, position, size, self.options.index_interval_bytes);
-                    walk.note(&header, replay_from, self.now_ms);
+                    walk.apply_batch(&header, replay_from, self.now_ms);
                 }
-                // What a refused append left behind the last batch of a segment: no offset is missing.
-                Step::Bad { position, offset } if next_base.is_some_and(|next| offset >= next) => {
+                // A failed append left these bytes after the last batch of a closed segment. No offsets are missing.
+                ScanItem::Invalid { position, offset } if next_base.is_some_and(|next| offset >= next) => {
                     walk.trimmed.push((at, position));
                     self.finish_segment(at, next_base, offset, walk);
                     break;
                 }
-                Step::Bad { position, offset } if offset >= self.proven => {
-                    let followed = scan.resync()?.is_some();
-                    walk.torn = Some(Torn { segment: at, position, followed });
+                ScanItem::Invalid { position, offset } if offset >= self.durable_offset => {
+                    let has_valid_batches = scan.resync()?.is_some();
+                    walk.torn = Some(TornTail { segment: at, position, has_valid_batches });
                     walk.end = offset;
                     break;
                 }
-                Step::Bad { position, offset } => {
+                ScanItem::Invalid { position, offset } => {
                     let next = scan.resync()?;
-                    let (to_position, to_offset) = next.unwrap_or((found.len, next_base.unwrap_or(self.proven)));
-                    walk.found.push(DamagedRange {
-                        segment: found.base_offset,
+                    let (to_position, to_offset) =
+                        next.unwrap_or((segment_file.len, next_base.unwrap_or(self.durable_offset)));
+                    walk.corrupt_ranges.push(CorruptRange {
+                        segment: segment_file.base_offset,
                         from_position: position,
                         to_position,
                         from_offset: offset,
                         to_offset,
                     });
                     if next.is_none() {
-                        scan.seek(found.len, to_offset);
+                        scan.seek(segment_file.len, to_offset);
                     }
                 }
-                Step::End => {
-                    self.finish_segment(at, next_base, scan.expected(), walk);
+                ScanItem::End => {
+                    self.finish_segment(at, next_base, scan.expected_offset(), walk);
                     break;
                 }
             }
@@ -260,23 +273,30 @@ impl Recoverer<'_> {
         Ok(())
     }
 
-    /// What is damaged up to the end of a segment's file, or gone from there.
-    fn missing_at_end<'a>(&'a self, found: Found, walk: &'a Walk) -> impl Iterator<Item = &'a DamagedRange> {
-        let at_end = move |range: &&DamagedRange| range.segment == found.base_offset && range.to_position >= found.len;
-        self.damage.iter().chain(&walk.found).filter(at_end)
+    /// Returns the corrupt or missing ranges that extend to the end of a segment file.
+    fn ranges_at_end<'a>(
+        &'a self,
+        segment_file: SegmentFile,
+        walk: &'a Walk,
+    ) -> impl Iterator<Item = &'a CorruptRange> {
+        let at_end = move |range: &&CorruptRange| {
+            range.segment == segment_file.base_offset && range.to_position >= segment_file.len
+        };
+        self.corrupt_ranges.iter().chain(&walk.corrupt_ranges).filter(at_end)
     }
 
-    /// The end of a segment's file was reached, with `expected` as the next offset.
+    /// Updates `walk` at the end of a segment, where `expected` is the next offset, and detects a gap before the next
+    /// segment.
     fn finish_segment(&self, at: usize, next_base: Option<i64>, expected: i64, walk: &mut Walk) {
-        let found = self.listing.segments[at];
-        let lost = self.missing_at_end(found, walk).map(|range| range.to_offset).max();
+        let segment_file = self.listing.segments[at];
+        let lost = self.ranges_at_end(segment_file, walk).map(|range| range.to_offset).max();
         walk.end = lost.unwrap_or(expected).max(expected);
         walk.appendable = lost.is_none();
         let Some(next_base) = next_base else { return };
-        // Segments follow each other without a gap as far as they were written since the last sync; only compaction, or
-        // a start offset moved past the end, leaves one.
-        if walk.end < next_base && walk.end >= self.proven && next_base > self.known.log_start_offset {
-            walk.torn = Some(Torn { segment: at, position: found.len, followed: false });
+        // Above the durable offset, a gap between segments means that a crash lost records. Only compaction or
+        // advancing the log start offset creates a legitimate gap.
+        if walk.end < next_base && walk.end >= self.durable_offset && next_base > self.checkpointed.log_start_offset {
+            walk.torn = Some(TornTail { segment: at, position: segment_file.len, has_valid_batches: false });
         } else {
             walk.end = next_base;
         }
@@ -284,12 +304,12 @@ impl Recoverer<'_> {
 }
 
 impl Walk {
-    fn note(&mut self, header: &BatchHeader, replay_from: i64, now_ms: i64) {
+    fn apply_batch(&mut self, header: &BatchHeader, replay_from: i64, now_ms: i64) {
         if header.base_offset >= replay_from {
             self.producers.update(header, now_ms);
         }
         let epoch = header.partition_leader_epoch;
-        self.conflict |= epoch >= 0 && epoch < self.epochs.latest();
+        self.epoch_conflict |= epoch >= 0 && epoch < self.epochs.latest();
         self.epochs.assign(epoch, header.base_offset);
     }
 }

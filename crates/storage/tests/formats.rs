@@ -1,4 +1,4 @@
-//! Every file of ours and Kafka's, byte for byte.
+//! Byte-exact tests of the on-disk formats, both Kafka's and Chronik's own.
 
 mod common;
 
@@ -8,26 +8,32 @@ use std::path::{Path, PathBuf};
 use chronik_env::fs::{Disk, replace_file};
 use chronik_protocol::batch::Compression;
 use chronik_storage::checkpoint::{self, CheckpointError};
-use chronik_storage::{LogOptions, Start};
+use chronik_storage::{LastShutdown, LogOptions};
 use common::*;
 
-/// Bytes written in hexadecimal, spaces left out.
+/// Decodes a hexadecimal string, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
     digits
         .chunks(2)
-        .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).expect("ascii"), 16).expect("hex"))
+        .map(|pair| {
+            u8::from_str_radix(std::str::from_utf8(pair).expect("hex digits should be ASCII"), 16)
+                .expect("hex digits should be valid")
+        })
         .collect()
 }
 
-fn check(disk: &impl Disk, name: &str, expected: &[u8]) {
-    let found = chronik_env::fs::read_file(disk, &dir().join(name), 1 << 20).expect("readable").expect("there");
+fn assert_file(disk: &impl Disk, name: &str, expected: &[u8]) {
+    let found = chronik_env::fs::read_file(disk, &dir().join(name), 1 << 20)
+        .expect("read the file")
+        .expect("file should exist");
     let show = |bytes: &[u8]| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     assert_eq!(show(&found), show(expected), "{name}");
 }
 
-/// Batches of 69 bytes: header 61, one record of 8 (length, attributes, two deltas, null key, value of 1, no headers).
-fn small(offset: i64, timestamp: i64, epoch: i32) -> Vec<u8> {
+/// Builds a 69-byte batch: a 61-byte header and one 8-byte record (length, attributes, two deltas, null key, 1-byte
+/// value, no headers).
+fn small_batch(offset: i64, timestamp: i64, epoch: i32) -> Vec<u8> {
     let mut batch = batch(offset, Compression::None, &[timestamp], 1).to_vec();
     assert_eq!(batch.len(), 69);
     batch[12..16].copy_from_slice(&epoch.to_be_bytes());
@@ -35,22 +41,22 @@ fn small(offset: i64, timestamp: i64, epoch: i32) -> Vec<u8> {
 }
 
 #[test]
-fn the_files_of_a_partition() {
+fn partition_files_match_kafka_format() {
     let disk = disk();
     let options = LogOptions { segment_bytes: 69 * 5, index_interval_bytes: 100, ..options() };
-    let (mut log, _) = open(&disk, &options, proven(0), Start::Clean);
+    let (mut log, _) = open(&disk, &options, with_recovery_point(0), LastShutdown::Clean);
     let timestamps = [1000, 3000, 2000, 2500, 4000, 5000, 5000];
     let batches: Vec<_> =
-        timestamps.iter().enumerate().map(|(i, at)| small(i as i64, *at, 7 + (i as i32) / 4)).collect();
+        timestamps.iter().enumerate().map(|(i, at)| small_batch(i as i64, *at, 7 + (i as i32) / 4)).collect();
     batches.iter().for_each(|batch| append_bytes(&mut log, batch));
-    let marked = sequenced(7, 0x1234, 3, 5, 2);
-    let mut header = header_of(&marked);
+    let idempotent = idempotent_batch(7, 0x1234, 3, 5, 2);
+    let mut header = header_of(&idempotent);
     header.partition_leader_epoch = 8;
-    log.append(&header, &marked[61..], NOW).expect("appends");
-    // Nothing is written beside a short segment before the next one begins.
+    log.append(&header, &idempotent[61..], NOW).expect("append a batch");
+    // A small active segment gets no index files or snapshot until the next segment is rolled.
     log.set_options(LogOptions { segment_ms: 0, ..options });
-    append_bytes(&mut log, &small(9, NOW + 1, 8));
-    log.close().expect("closes");
+    append_bytes(&mut log, &small_batch(9, NOW + 1, 8));
+    log.close().expect("close the log");
 
     let mut all = names(&disk);
     all.sort();
@@ -69,36 +75,41 @@ fn the_files_of_a_partition() {
         "partition.metadata",
     ];
     assert_eq!(all, files);
-    check(&disk, "00000000000000000000.log", &batches[..5].concat());
-    check(&disk, "00000000000000000005.log", &[&batches[5..].concat(), &header.to_bytes()[..], &marked[61..]].concat());
-    // The first entry comes at the third batch: 138 bytes are more than 100. (offset 2, position 138), (offset 4,
-    // position 276).
-    check(&disk, "00000000000000000000.index", &hex("00000002 0000008a 00000004 00000114"));
-    // 3000 was the largest when the first entry was made, from offset 1; 4000 came with the second.
-    check(&disk, "00000000000000000000.timeindex", &hex("0000000000000bb8 00000001 0000000000000fa0 00000004"));
-    check(&disk, "00000000000000000005.index", &hex("00000003 0000008a"));
-    // The largest timestamp of the producer's batch: 1,700,000,000,000.
-    check(&disk, "00000000000000000005.timeindex", &hex("0000018bcfe56800 00000003"));
-    check(&disk, "leader-epoch-checkpoint", b"0\n2\n7 0\n8 4\n");
-    check(&disk, "partition.metadata", b"version: 0\ntopic_id: ESIzRFVmR4iZqrvM3e7_AA");
-    // Version 1, CRC, no entry.
-    check(&disk, "00000000000000000005.snapshot", &hex("0001 48674bc7 00000000"));
-    // Producer 0x1234, epoch 3, last sequence 6, last offset 8, delta 1, timestamp, no coordinator, no transaction.
+    assert_file(&disk, "00000000000000000000.log", &batches[..5].concat());
+    assert_file(
+        &disk,
+        "00000000000000000005.log",
+        &[&batches[5..].concat(), &header.to_bytes()[..], &idempotent[61..]].concat(),
+    );
+    // The first entry is for the third batch, because 138 bytes exceed the 100-byte interval. The entries are (offset
+    // 2, position 138) and (offset 4, position 276).
+    assert_file(&disk, "00000000000000000000.index", &hex("00000002 0000008a 00000004 00000114"));
+    // The maximum timestamp is 3000 (offset 1) at the first entry and 4000 (offset 4) at the second.
+    assert_file(&disk, "00000000000000000000.timeindex", &hex("0000000000000bb8 00000001 0000000000000fa0 00000004"));
+    assert_file(&disk, "00000000000000000005.index", &hex("00000003 0000008a"));
+    // The timestamp is that of the idempotent batch, 1,700,000,000,000.
+    assert_file(&disk, "00000000000000000005.timeindex", &hex("0000018bcfe56800 00000003"));
+    assert_file(&disk, "leader-epoch-checkpoint", b"0\n2\n7 0\n8 4\n");
+    assert_file(&disk, "partition.metadata", b"version: 0\ntopic_id: ESIzRFVmR4iZqrvM3e7_AA");
+    // The snapshot contains version 1, a CRC and no entries.
+    assert_file(&disk, "00000000000000000005.snapshot", &hex("0001 48674bc7 00000000"));
+    // The entry has producer ID 0x1234, epoch 3, last sequence 6, last offset 8, offset delta 1, the timestamp, no
+    // coordinator epoch and no open transaction.
     let entry = "0000000000001234 0003 00000006 0000000000000008 00000001 0000018bcfe56800 ffffffff ffffffffffffffff";
     let entries = hex(&format!("00000001 {entry}"));
     let snapshot = [&hex("0001")[..], &crc32c::crc32c(&entries).to_be_bytes(), &entries].concat();
-    check(&disk, "00000000000000000009.snapshot", &snapshot);
+    assert_file(&disk, "00000000000000000009.snapshot", &snapshot);
 }
 
 #[test]
-fn our_own_files() {
+fn chronik_specific_file_formats_are_stable() {
     let disk = disk();
     let mut log = open_clean(&disk);
-    (0..3).for_each(|i| append_bytes(&mut log, &small(i, 1000 * i, 0)));
+    (0..3).for_each(|i| append_bytes(&mut log, &small_batch(i, 1000 * i, 0)));
     log.set_options(LogOptions { segment_ms: 0, ..options() });
-    append_bytes(&mut log, &small(3, 3000, 0));
-    log.close().expect("closes");
-    // Segment 0: 207 bytes of log; no offset entry; one time entry (2000, offset 2).
+    append_bytes(&mut log, &small_batch(3, 3000, 0));
+    log.close().expect("close the log");
+    // Segment 0 has 207 bytes, no offset index entries, and one time index entry (timestamp 2000, offset 2).
     let times = hex("00000000000007d0 00000002");
     let entries = [
         &hex("00000001 0000000000000000 00000000000000cf 00000000 00000000 0000000c")[..],
@@ -106,30 +117,37 @@ fn our_own_files() {
         &hex("00000000000007d0 0000000000000002"),
     ]
     .concat();
-    check(&disk, "index-summaries", &[&hex("0001")[..], &crc32c::crc32c(&entries).to_be_bytes(), &entries].concat());
+    assert_file(
+        &disk,
+        "index-summaries",
+        &[&hex("0001")[..], &crc32c::crc32c(&entries).to_be_bytes(), &entries].concat(),
+    );
 
-    disk.damage(&dir().join("00000000000000000000.log"), |bytes| bytes[69 + 65] ^= 1).expect("there");
-    open(&disk, &options(), proven(0), Start::Unclean);
+    disk.corrupt(&dir().join("00000000000000000000.log"), |bytes| bytes[69 + 65] ^= 1).expect("modify the file");
+    open(&disk, &options(), with_recovery_point(0), LastShutdown::Unclean);
     let entries = hex("00000001 0000000000000000 0000000000000045 000000000000008a 0000000000000001 0000000000000002");
     let crc = crc32c::crc32c_append(crc32c::crc32c(&[0, 1]), &entries);
-    check(&disk, "damaged-ranges", &[&hex("0001")[..], &crc.to_be_bytes(), &entries].concat());
+    assert_file(&disk, "damaged-ranges", &[&hex("0001")[..], &crc.to_be_bytes(), &entries].concat());
 }
 
 #[test]
-fn offset_checkpoints() {
+fn offset_checkpoint_round_trips() {
     let disk = disk();
     let path = PathBuf::from("/data").join(checkpoint::RECOVERY_POINT);
-    assert_eq!(checkpoint::read_offsets(&disk, &path).expect("none is empty"), BTreeMap::new());
+    assert_eq!(
+        checkpoint::read_offsets(&disk, &path).expect("a missing checkpoint should read as empty"),
+        BTreeMap::new()
+    );
     let offsets =
         BTreeMap::from([(("a.b".to_owned(), 10), 7), (("a.b".to_owned(), 2), i64::MAX), (("z".to_owned(), 0), 0)]);
-    checkpoint::write_offsets(&disk, &path, &offsets).expect("writes");
-    let text = chronik_env::fs::read_file(&disk, &path, 1000).expect("readable").expect("there");
+    checkpoint::write_offsets(&disk, &path, &offsets).expect("write the checkpoint");
+    let text = chronik_env::fs::read_file(&disk, &path, 1000).expect("read the file").expect("file should exist");
     assert_eq!(String::from_utf8_lossy(&text), "0\n3\na.b 2 9223372036854775807\na.b 10 7\nz 0 0\n");
-    assert_eq!(checkpoint::read_offsets(&disk, &path).expect("reads"), offsets);
+    assert_eq!(checkpoint::read_offsets(&disk, &path).expect("read the checkpoint"), offsets);
 }
 
 #[test]
-fn a_checkpoint_that_makes_no_sense_names_its_line() {
+fn malformed_checkpoint_error_reports_line() {
     let cases = [
         ("", 1),
         ("x\n0\n", 1),
@@ -156,7 +174,7 @@ fn a_checkpoint_that_makes_no_sense_names_its_line() {
     let path = Path::new("/data/checkpoint");
     for (text, expected) in cases {
         let disk = disk();
-        replace_file(&disk, path, text.as_bytes()).expect("writes");
+        replace_file(&disk, path, text.as_bytes()).expect("write the file");
         match checkpoint::read_offsets(&disk, path) {
             Err(CheckpointError::Malformed { file, line }) => {
                 assert_eq!((file.as_path(), line), (path, expected), "{text:?}")
@@ -165,6 +183,6 @@ fn a_checkpoint_that_makes_no_sense_names_its_line() {
         }
     }
     let disk = disk();
-    replace_file(&disk, path, b"1\n0\n").expect("writes");
+    replace_file(&disk, path, b"1\n0\n").expect("write the file");
     assert!(matches!(checkpoint::read_offsets(&disk, path), Err(CheckpointError::UnknownVersion { version: 1, .. })));
 }

@@ -1,6 +1,7 @@
-//! Reading by offset and by time gives what a plain walk over all records gives: on random logs, while they grow, after
-//! a clean and an unclean restart, after truncation and DeleteRecords, with index files damaged, and with nearly no
-//! memory for indexes and open files.
+//! Tests that offset and timestamp lookups match a linear scan of all records.
+//!
+//! The random logs cover appends, clean and unclean restarts, truncation, `DeleteRecords`, corrupt index files, and
+//! very small limits on index memory and open files.
 
 mod common;
 
@@ -12,33 +13,35 @@ use chronik_env::sim_disk::SimDisk;
 use chronik_protocol::batch::Compression;
 use chronik_protocol::compression::Limits;
 use chronik_protocol::records::iterate;
-use chronik_storage::{Files, Log, LogOptions, LogReader, ReadError, Start, TimestampedOffset};
+use chronik_storage::{FileCache, LastShutdown, Log, LogOptions, LogReader, ReadError, TimestampedOffset};
 use common::*;
 
 const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// Every record of every batch, in order.
-struct Plain {
+/// A reference model that lists every batch and every record's (offset, timestamp) in order.
+struct Model {
     batches: Vec<Bytes>,
     records: Vec<(i64, i64)>,
 }
 
-impl Plain {
-    fn of(batches: &[Bytes]) -> Plain {
+impl Model {
+    fn from_batches(batches: &[Bytes]) -> Model {
         let mut records = Vec::new();
         for batch in batches {
-            let all = iterate(&header_of(batch), &batch.slice(61..), Limits::NONE).expect("sound");
-            records.extend(all.map(|record| record.expect("sound")).map(|record| (record.offset, record.timestamp)));
+            let all = iterate(&header_of(batch), &batch.slice(61..), Limits::NONE).expect("decode the records");
+            records.extend(
+                all.map(|record| record.expect("decode a record")).map(|record| (record.offset, record.timestamp)),
+            );
         }
-        Plain { batches: batches.to_vec(), records }
+        Model { batches: batches.to_vec(), records }
     }
 
-    fn first_since(&self, timestamp: i64, start: i64, before: i64) -> Option<(i64, i64)> {
+    fn first_at_or_after(&self, timestamp: i64, start: i64, before: i64) -> Option<(i64, i64)> {
         self.records.iter().find(|(offset, at)| *at >= timestamp && *offset >= start && *offset < before).copied()
     }
 
-    fn largest(&self, start: i64, before: i64) -> Option<(i64, i64)> {
+    fn max_timestamp(&self, start: i64, before: i64) -> Option<(i64, i64)> {
         let inside = self.records.iter().filter(|(offset, at)| *offset >= start && *offset < before && *at >= 0);
         inside.fold(None, |best: Option<(i64, i64)>, record| match best {
             Some(best) if best.1 >= record.1 => Some(best),
@@ -47,164 +50,182 @@ impl Plain {
     }
 }
 
-fn random_batch(dice: &mut Dice, base: i64) -> Bytes {
-    let codec = CODECS[dice.below(5) as usize];
-    let spread = [1, 3, 1000][dice.below(3) as usize];
-    let drift = base * [0, 1, 7][dice.below(3) as usize];
-    let timestamps: Vec<i64> = (0..1 + dice.below(5))
-        .map(|_| if dice.below(20) == 0 { -1 } else { 1_000_000 + drift + dice.below(spread) as i64 })
+fn random_batch(rng: &mut Rng, base: i64) -> Bytes {
+    let codec = CODECS[rng.below(5) as usize];
+    let spread = [1, 3, 1000][rng.below(3) as usize];
+    let drift = base * [0, 1, 7][rng.below(3) as usize];
+    let timestamps: Vec<i64> = (0..1 + rng.below(5))
+        .map(|_| if rng.below(20) == 0 { -1 } else { 1_000_000 + drift + rng.below(spread) as i64 })
         .collect();
-    let value_len = dice.below(250) as usize;
-    if dice.below(6) == 0 {
+    let value_len = rng.below(250) as usize;
+    if rng.below(6) == 0 {
         let builder =
             chronik_protocol::builder::BatchBuilder::new().base_offset(base).leader_epoch(0).compression(codec, None);
         let mut builder = builder.log_append_time(1_000_000 + drift);
         timestamps.iter().for_each(|timestamp| builder.push(*timestamp, None, Some(&vec![b'v'; value_len]), &[]));
-        return builder.build().expect("small");
+        return builder.build().expect("build the batch");
     }
     batch(base, codec, &timestamps, value_len)
 }
 
-fn check(log: &Log, plain: &Plain, dice: &mut Dice) {
+fn check(log: &Log, model: &Model, rng: &mut Rng) {
     let reader = log.reader();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     for _ in 0..30 {
-        let boundary = plain.batches[dice.below(plain.batches.len() as u64) as usize].clone();
-        let before = if dice.below(2) == 0 { end } else { header_of(&boundary).base_offset };
-        check_times(&reader, plain, start, before, dice);
-        check_read(&reader, plain, start, before, end, dice);
+        let boundary = model.batches[rng.below(model.batches.len() as u64) as usize].clone();
+        let before = if rng.below(2) == 0 { end } else { header_of(&boundary).base_offset };
+        check_times(&reader, model, start, before, rng);
+        check_read(&reader, model, start, before, end, rng);
     }
     assert!(matches!(reader.read(end + 1, 100, true, end + 1), Err(ReadError::OutOfRange { .. })));
     assert!(matches!(reader.read(start - 1, 100, true, end), Err(ReadError::OutOfRange { .. })));
-    assert!(reader.read(end, 100, true, end).expect("the end is in range").is_empty());
+    assert!(reader.read(end, 100, true, end).expect("the log end offset should be readable").is_empty());
 }
 
-fn check_times(reader: &LogReader, plain: &Plain, start: i64, before: i64, dice: &mut Dice) {
+fn check_times(reader: &LogReader, model: &Model, start: i64, before: i64, rng: &mut Rng) {
     let pair = |found: Option<TimestampedOffset>| found.map(|found| (found.offset, found.timestamp));
-    let some = plain.records[dice.below(plain.records.len() as u64) as usize].1;
-    for timestamp in [some - 1, some, some + 1, 0, i64::MAX] {
-        let found = reader.offset_for_timestamp(timestamp, before).expect("looks up");
-        assert_eq!(pair(found), plain.first_since(timestamp, start, before), "since {timestamp} below {before}");
+    let sampled = model.records[rng.below(model.records.len() as u64) as usize].1;
+    for timestamp in [sampled - 1, sampled, sampled + 1, 0, i64::MAX] {
+        let found = reader.offset_for_timestamp(timestamp, before).expect("look up the timestamp");
+        assert_eq!(
+            pair(found),
+            model.first_at_or_after(timestamp, start, before),
+            "lookup of timestamp {timestamp} below offset {before}"
+        );
     }
     assert_eq!(
-        pair(reader.max_timestamp(before).expect("looks up")),
-        plain.largest(start, before),
-        "largest below {before}"
+        pair(reader.max_timestamp(before).expect("look up the maximum timestamp")),
+        model.max_timestamp(start, before),
+        "maximum timestamp below offset {before}"
     );
 }
 
-fn check_read(reader: &LogReader, plain: &Plain, start: i64, before: i64, end: i64, dice: &mut Dice) {
-    let from = start + dice.below((end - start) as u64 + 1) as i64;
-    let max_bytes = [0, 1, 61, 200, 1000, 5000, 100_000][dice.below(7) as usize];
-    let at_least_one = dice.below(2) == 0;
-    let read = split(&reader.read(from, max_bytes, at_least_one, before).expect("reads"));
-    let first = plain.batches.iter().position(|batch| header_of(batch).last_offset() >= from);
-    let wanted: Vec<_> = plain.batches[first.unwrap_or(plain.batches.len())..]
+fn check_read(reader: &LogReader, model: &Model, start: i64, before: i64, end: i64, rng: &mut Rng) {
+    let from = start + rng.below((end - start) as u64 + 1) as i64;
+    let max_bytes = [0, 1, 61, 200, 1000, 5000, 100_000][rng.below(7) as usize];
+    let at_least_one = rng.below(2) == 0;
+    let read = split(&reader.read(from, max_bytes, at_least_one, before).expect("read from the log"));
+    let first = model.batches.iter().position(|batch| header_of(batch).last_offset() >= from);
+    let expected: Vec<_> = model.batches[first.unwrap_or(model.batches.len())..]
         .iter()
         .take_while(|batch| header_of(batch).base_offset < before && from < before)
         .collect();
-    assert!(read.iter().zip(&wanted).all(|(read, wanted)| read == &wanted[..]), "from {from} below {before}");
-    assert!(read.len() <= wanted.len());
+    assert!(
+        read.iter().zip(&expected).all(|(read, expected)| read == &expected[..]),
+        "read from offset {from} below offset {before}"
+    );
+    assert!(read.len() <= expected.len());
     let bytes: usize = read.iter().map(Vec::len).sum();
-    assert!(bytes <= max_bytes || (at_least_one && read.len() == 1), "{bytes} bytes of at most {max_bytes}");
-    if let Some(first) = wanted.first() {
-        assert_eq!(read.is_empty(), !at_least_one && first.len() > max_bytes, "from {from}, at most {max_bytes}");
+    assert!(bytes <= max_bytes || (at_least_one && read.len() == 1), "read {bytes} bytes with a limit of {max_bytes}");
+    if let Some(first) = expected.first() {
+        assert_eq!(
+            read.is_empty(),
+            !at_least_one && first.len() > max_bytes,
+            "read from offset {from} with a limit of {max_bytes} bytes"
+        );
     }
 }
 
-fn random_options(dice: &mut Dice) -> LogOptions {
+fn random_options(rng: &mut Rng) -> LogOptions {
     LogOptions {
-        segment_bytes: [1500, 4000, 20_000][dice.below(3) as usize],
-        index_interval_bytes: [0, 100, 700][dice.below(3) as usize],
+        segment_bytes: [1500, 4000, 20_000][rng.below(3) as usize],
+        index_interval_bytes: [0, 100, 700][rng.below(3) as usize],
         ..options()
     }
 }
 
-fn reopen(disk: &SimDisk, options: &LogOptions, start: Start, recovery_point: i64, dice: &mut Dice) -> Log {
-    // Sometimes with memory for one file and for one small index only.
-    let (open_files, index_bytes) = if dice.below(2) == 0 { (1, 100) } else { (100, 1 << 20) };
-    let files = Files::with_limits(Arc::new(disk.clone()), BlockPool::default(), open_files, index_bytes);
+fn reopen(
+    disk: &SimDisk,
+    options: &LogOptions,
+    last_shutdown: LastShutdown,
+    recovery_point: i64,
+    rng: &mut Rng,
+) -> Log {
+    // Half of the runs allow only one open file and one small index in memory.
+    let (open_files, index_bytes) = if rng.below(2) == 0 { (1, 100) } else { (100, 1 << 20) };
+    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), open_files, index_bytes);
     let (log, recovery) =
-        Log::open_in(&files, dir(), TOPIC_ID, options.clone(), proven(recovery_point), start, NOW).expect("opens");
-    assert_eq!((recovery.damaged.len(), recovery.truncated_at), (0, None));
+        Log::open_in(&files, dir(), TOPIC_ID, options.clone(), with_recovery_point(recovery_point), last_shutdown, NOW)
+            .expect("open the log");
+    assert_eq!((recovery.corrupt_ranges.len(), recovery.truncated_at), (0, None));
     log
 }
 
-/// Flips a byte of an index file, cuts it short, or removes it.
-fn damage_indexes(disk: &SimDisk, dice: &mut Dice) {
+/// Corrupts every index file by flipping a bit, truncating it, appending bytes or emptying it.
+fn corrupt_indexes(disk: &SimDisk, rng: &mut Rng) {
     for name in names(disk).iter().filter(|name| name.ends_with("index") || name.ends_with("index-summaries")) {
         let path = dir().join(name);
-        let random = dice.next();
-        let damage = |bytes: &mut Vec<u8>| match (random % 4, bytes.len()) {
+        let random = rng.next();
+        let corrupt = |bytes: &mut Vec<u8>| match (random % 4, bytes.len()) {
             (_, 0) => bytes.extend_from_slice(&random.to_be_bytes()),
             (0, len) => bytes[(random / 4 % len as u64) as usize] ^= 1 << (random >> 60 & 7),
             (1, len) => bytes.truncate((random / 4 % len as u64) as usize),
             (2, _) => bytes.extend_from_slice(&[0; 8]),
             _ => bytes.clear(),
         };
-        disk.damage(&path, damage).expect("there");
+        disk.corrupt(&path, corrupt).expect("modify the file");
     }
 }
 
-fn grow(log: &mut Log, batches: &mut Vec<Bytes>, count: u64, dice: &mut Dice) {
+fn append_random(log: &mut Log, batches: &mut Vec<Bytes>, count: u64, rng: &mut Rng) {
     for _ in 0..count {
-        let batch = random_batch(dice, log.log_end_offset());
+        let batch = random_batch(rng, log.log_end_offset());
         append_bytes(log, &batch);
         batches.push(batch);
     }
 }
 
 #[test]
-fn lookups_agree_with_a_linear_scan() {
+fn lookups_match_linear_scan() {
     for seed in 0..60 {
-        let mut dice = Dice::new(seed);
+        let mut rng = Rng::new(seed);
         let disk = disk();
-        let options = random_options(&mut dice);
-        let mut log = reopen(&disk, &options, Start::Clean, 0, &mut dice);
+        let options = random_options(&mut rng);
+        let mut log = reopen(&disk, &options, LastShutdown::Clean, 0, &mut rng);
         let mut batches = Vec::new();
         for _ in 0..8 {
-            let count = 1 + dice.below(25);
-            grow(&mut log, &mut batches, count, &mut dice);
-            check(&log, &Plain::of(&batches), &mut dice);
-            match dice.below(5) {
+            let count = 1 + rng.below(25);
+            append_random(&mut log, &mut batches, count, &mut rng);
+            check(&log, &Model::from_batches(&batches), &mut rng);
+            match rng.below(5) {
                 0 => {
-                    log.close().expect("closes");
-                    if dice.below(2) == 0 {
-                        damage_indexes(&disk, &mut dice);
+                    log.close().expect("close the log");
+                    if rng.below(2) == 0 {
+                        corrupt_indexes(&disk, &mut rng);
                     }
-                    log = reopen(&disk, &options, Start::Clean, log.log_end_offset(), &mut dice);
+                    log = reopen(&disk, &options, LastShutdown::Clean, log.log_end_offset(), &mut rng);
                 }
                 1 => {
                     sync(&mut log);
-                    if dice.below(2) == 0 {
-                        damage_indexes(&disk, &mut dice);
+                    if rng.below(2) == 0 {
+                        corrupt_indexes(&disk, &mut rng);
                     }
-                    let recovery_point = dice.below(log.log_end_offset() as u64 + 1) as i64;
+                    let recovery_point = rng.below(log.log_end_offset() as u64 + 1) as i64;
                     let start = log.log_start_offset();
-                    log = reopen(&disk, &options, Start::Unclean, recovery_point, &mut dice);
+                    log = reopen(&disk, &options, LastShutdown::Unclean, recovery_point, &mut rng);
                     log.advance_log_start(start);
                 }
                 2 => {
-                    let offset = dice.below(log.log_end_offset() as u64 + 1) as i64;
+                    let offset = rng.below(log.log_end_offset() as u64 + 1) as i64;
                     if offset >= log.log_start_offset() {
-                        log.truncate_to(offset).expect("truncates");
+                        log.truncate_to(offset).expect("truncate the log");
                         batches.retain(|batch| header_of(batch).last_offset() < offset);
                         let end = batches.last().map_or(0, |batch| header_of(batch).next_offset());
                         assert_eq!(log.log_end_offset(), end);
                     }
                     log.advance_log_start(log.log_start_offset().min(log.log_end_offset()));
                     if batches.is_empty() {
-                        grow(&mut log, &mut batches, 1, &mut dice);
+                        append_random(&mut log, &mut batches, 1, &mut rng);
                     }
                 }
                 3 => {
                     let span = log.log_end_offset() - log.log_start_offset();
-                    log.advance_log_start(log.log_start_offset() + dice.below(span as u64 / 4 + 1) as i64);
+                    log.advance_log_start(log.log_start_offset() + rng.below(span as u64 / 4 + 1) as i64);
                 }
                 _ => sync(&mut log),
             }
             if log.log_start_offset() < log.log_end_offset() {
-                check(&log, &Plain::of(&batches), &mut dice);
+                check(&log, &Model::from_batches(&batches), &mut rng);
             }
         }
     }

@@ -1,7 +1,7 @@
-//! Whatever the files hold, opening, reading, appending and closing neither panic nor hang, and memory stays in
-//! proportion: each file of a log is mutated, thousands of times, and the log opened and used.
+//! Mutation test that randomly corrupts a log's files, then opens and uses the log. No operation may panic, hang or
+//! allocate a buffer larger than the files.
 //!
-//! `CHRONIK_MUTATIONS` sets how many.
+//! `CHRONIK_MUTATIONS` sets the number of iterations.
 
 mod common;
 
@@ -12,17 +12,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_env::block::BlockPool;
 use chronik_env::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
-use chronik_storage::{Checkpointed, Files, Log, LogOptions, OpenError, Start, checkpoint};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown, Log, LogOptions, OpenError, checkpoint};
 use common::*;
 
-/// A disk that notes the largest buffer it was asked to fill, in bytes: what a file says of itself must not size one.
-struct Watched(SimDisk, Arc<AtomicUsize>);
+/// A disk that records the size of the largest read buffer in bytes, to detect allocations based on corrupt length
+/// fields.
+struct WatchedDisk(SimDisk, Arc<AtomicUsize>);
 
 struct WatchedFile(Arc<dyn File>, Arc<AtomicUsize>);
 
-impl Disk for Watched {
+impl Disk for WatchedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         Ok(Arc::new(WatchedFile(self.0.open(path, mode)?, self.1.clone())))
     }
@@ -62,8 +63,8 @@ impl Disk for Watched {
 }
 
 impl File for WatchedFile {
-    fn has_name(&self) -> io::Result<bool> {
-        self.0.has_name()
+    fn is_linked(&self) -> io::Result<bool> {
+        self.0.is_linked()
     }
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.1.fetch_max(buf.len(), Ordering::Relaxed);
@@ -83,87 +84,87 @@ impl File for WatchedFile {
     }
 }
 
-fn target() -> usize {
+fn iterations() -> usize {
     let default = if cfg!(debug_assertions) { 1_500 } else { 20_000 };
-    std::env::var("CHRONIK_MUTATIONS").map_or(default, |text| text.parse().expect("CHRONIK_MUTATIONS is a number"))
+    std::env::var("CHRONIK_MUTATIONS").map_or(default, |text| text.parse().expect("CHRONIK_MUTATIONS must be a number"))
 }
 
-/// A log with every kind of file: three segments and more, producers, epochs, damage.
+/// Builds a log that has every kind of file: several segments, producer snapshots, leader epochs and a corrupt range.
 fn original() -> SimDisk {
     let disk = disk();
     let mut log = open_clean(&disk);
     for i in 0..40 {
         let base = log.log_end_offset();
         let batch = match i % 3 {
-            0 => sequenced(base, 1 + i % 4, (i / 20) as i16, (i % 20) as i32, 2),
+            0 => idempotent_batch(base, 1 + i % 4, (i / 20) as i16, (i % 20) as i32, 2),
             1 => batch(base, Compression::Zstd, &[NOW + i, NOW - i], 300),
             _ => batch(base, Compression::None, &[NOW + i], 200),
         };
         let mut header = header_of(&batch);
         header.partition_leader_epoch = (i / 15) as i32;
-        log.append(&header, &batch[61..], NOW).expect("appends");
+        log.append(&header, &batch[61..], NOW).expect("append a batch");
     }
-    log.close().expect("closes");
+    log.close().expect("close the log");
     let end = log.log_end_offset();
-    disk.damage(&dir().join("00000000000000000000.log"), |bytes| bytes[1500] ^= 1).expect("there");
-    let (mut log, recovery) = open(&disk, &options(), proven(1), Start::Unclean);
-    assert_eq!((recovery.damaged.len(), log.log_end_offset()), (1, end));
-    log.close().expect("closes");
+    disk.corrupt(&dir().join("00000000000000000000.log"), |bytes| bytes[1500] ^= 1).expect("modify the file");
+    let (mut log, recovery) = open(&disk, &options(), with_recovery_point(1), LastShutdown::Unclean);
+    assert_eq!((recovery.corrupt_ranges.len(), log.log_end_offset()), (1, end));
+    log.close().expect("close the log");
     disk
 }
 
-/// Told when the test fails.
-struct Seed(u64);
+/// A guard that prints the seed if the test panics.
+struct SeedGuard(u64);
 
-impl Drop for Seed {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("with seed {}", self.0);
+            eprintln!("failed with seed {}", self.0);
         }
     }
 }
 
-fn mutate(bytes: &mut Vec<u8>, dice: &mut Dice) {
-    let at = dice.below(bytes.len() as u64 + 1) as usize;
+fn mutate(bytes: &mut Vec<u8>, rng: &mut Rng) {
+    let at = rng.below(bytes.len() as u64 + 1) as usize;
     let inside = at.min(bytes.len().max(1) - 1);
-    match dice.below(9) {
-        _ if bytes.is_empty() => bytes.extend((0..dice.below(40)).map(|_| dice.next() as u8)),
-        0 | 1 => bytes[inside] ^= 1 << dice.below(8),
-        2 => bytes[inside] = dice.next() as u8,
+    match rng.below(9) {
+        _ if bytes.is_empty() => bytes.extend((0..rng.below(40)).map(|_| rng.next() as u8)),
+        0 | 1 => bytes[inside] ^= 1 << rng.below(8),
+        2 => bytes[inside] = rng.next() as u8,
         3 => bytes.truncate(at),
-        4 => drop(bytes.drain(at..(at + dice.below(100) as usize).min(bytes.len()))),
-        5 => drop(bytes.splice(at..at, (0..dice.below(100)).map(|_| 0).collect::<Vec<_>>())),
+        4 => drop(bytes.drain(at..(at + rng.below(100) as usize).min(bytes.len()))),
+        5 => drop(bytes.splice(at..at, (0..rng.below(100)).map(|_| 0).collect::<Vec<_>>())),
         6 => {
-            // A number of 4 or 8 bytes becomes a border case.
+            // A 4-byte or 8-byte field is overwritten with a boundary value.
             let number =
-                [0, -1, i64::MAX, i64::MIN, 1 << 31, (1 << 31) - 1, i64::from(u32::MAX)][dice.below(7) as usize];
-            let width = if dice.below(2) == 0 { 4 } else { 8 };
+                [0, -1, i64::MAX, i64::MIN, 1 << 31, (1 << 31) - 1, i64::from(u32::MAX)][rng.below(7) as usize];
+            let width = if rng.below(2) == 0 { 4 } else { 8 };
             let number = &number.to_be_bytes()[8 - width..];
             bytes.iter_mut().skip(at).zip(number).for_each(|(byte, new)| *byte = *new);
         }
         7 => {
-            let copy = bytes[at..(at + dice.below(500) as usize).min(bytes.len())].to_vec();
-            let to = dice.below(bytes.len() as u64 + 1) as usize;
+            let copy = bytes[at..(at + rng.below(500) as usize).min(bytes.len())].to_vec();
+            let to = rng.below(bytes.len() as u64 + 1) as usize;
             drop(bytes.splice(to..to, copy));
         }
-        _ => bytes.iter_mut().skip(at).take(dice.below(300) as usize).for_each(|byte| *byte = 0),
+        _ => bytes.iter_mut().skip(at).take(rng.below(300) as usize).for_each(|byte| *byte = 0),
     }
 }
 
-/// Uses a log in all ways that read what the files hold.
-fn exercise(log: &mut Log, dice: &mut Dice) {
+/// Calls every log operation that depends on the contents of its files.
+fn exercise(log: &mut Log, rng: &mut Rng) {
     let reader = log.reader();
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
     assert!(start <= end, "{start} <= {end}");
     let mut next = start;
-    // Damaged offsets may be very many: pass over a range at once.
+    // A corrupt range may span a very large number of offsets, so each range is skipped in one step.
     for _ in 0..300 {
         match reader.read(next, 700, true, end) {
             Ok(read) if read.is_empty() => break,
-            Ok(read) => next = header_of(split(&read).last().expect("whole batches")).next_offset(),
+            Ok(read) => next = header_of(split(&read).last().expect("read should return a batch")).next_offset(),
             Err(_) => {
-                let damage = log.damaged_ranges();
-                let past = damage.iter().filter(|range| range.from_offset <= next).map(|range| range.to_offset).max();
+                let ranges = log.corrupt_ranges();
+                let past = ranges.iter().filter(|range| range.from_offset <= next).map(|range| range.to_offset).max();
                 next = past.filter(|past| *past > next).unwrap_or(next + 1);
             }
         }
@@ -173,10 +174,10 @@ fn exercise(log: &mut Log, dice: &mut Dice) {
     }
     _ = reader.max_timestamp(end);
     _ = log.end_offset_for_epoch(1);
-    _ = log.producers().check(&header_of(&sequenced(end, 1, 1, 5, 1)), NOW);
+    _ = log.producers().check(&header_of(&idempotent_batch(end, 1, 1, 5, 1)), NOW);
     log.assign_epoch(1000);
     append_some(log, 3, 50);
-    match dice.below(4) {
+    match rng.below(4) {
         0 => drop(log.apply_retention(NOW + 1, end)),
         1 => drop(log.truncate_to(start + (end - start) / 2)),
         2 => log.advance_log_start(start + (end - start) / 2),
@@ -186,86 +187,89 @@ fn exercise(log: &mut Log, dice: &mut Dice) {
         append_some(log, 3, 50);
         sync(log);
         let (from, end) = (log.log_end_offset() - 3, log.log_end_offset());
-        assert_eq!(read_range(log, from, end).len(), 3, "what is appended is read back");
-        log.close().expect("closes");
+        assert_eq!(read_range(log, from, end).len(), 3, "appended batches should be readable");
+        log.close().expect("close the log");
     }
 }
 
 fn open_watched(
     disk: &SimDisk,
     options: &LogOptions,
-    known: Checkpointed,
-    start: Start,
+    checkpointed: CheckpointedOffsets,
+    last_shutdown: LastShutdown,
 ) -> (Result<Log, OpenError>, usize) {
     let largest = Arc::new(AtomicUsize::new(0));
-    let files = Files::new(Arc::new(Watched(disk.clone(), largest.clone())), BlockPool::default());
-    let opened = Log::open_in(&files, dir(), TOPIC_ID, options.clone(), known, start, NOW);
+    let files = FileCache::new(Arc::new(WatchedDisk(disk.clone(), largest.clone())), BlockPool::default());
+    let opened = Log::open_in(&files, dir(), TOPIC_ID, options.clone(), checkpointed, last_shutdown, NOW);
     (opened.map(|(log, _)| log), largest.load(Ordering::Relaxed))
 }
 
-/// No file of the original is larger, in bytes.
-const LARGEST_ORIGINAL: usize = 4000;
+/// The maximum size of any unmutated file, in bytes.
+const MAX_ORIGINAL_FILE_BYTES: usize = 4000;
 
 #[test]
-fn no_file_can_harm() {
+fn mutated_log_files_are_handled_safely() {
     let original = original();
     let names = names(&original);
-    for wanted in ["log", "index", "timeindex", "snapshot", "checkpoint", "metadata", "ranges", "summaries"] {
-        assert!(names.iter().any(|name| name.ends_with(wanted)), "{wanted}: {names:?}");
+    for suffix in ["log", "index", "timeindex", "snapshot", "checkpoint", "metadata", "ranges", "summaries"] {
+        assert!(names.iter().any(|name| name.ends_with(suffix)), "{suffix}: {names:?}");
     }
-    let (mut opened, mut refused) = (0, 0);
-    for seed in 0..target() as u64 {
-        let _seed = Seed(seed);
-        let mut dice = Dice::new(seed);
-        let disk = original.image(Cut::Everything, seed);
+    let (mut opened, mut rejected) = (0, 0);
+    for seed in 0..iterations() as u64 {
+        let _seed = SeedGuard(seed);
+        let mut rng = Rng::new(seed);
+        let disk = original.image(CrashMode::KeepAll, seed);
         let mut largest_file = 0;
-        for _ in 0..1 + dice.below(3) {
-            let name = &names[dice.below(names.len() as u64) as usize];
-            disk.damage(&dir().join(name), |bytes| {
-                mutate(bytes, &mut dice);
+        for _ in 0..1 + rng.below(3) {
+            let name = &names[rng.below(names.len() as u64) as usize];
+            disk.corrupt(&dir().join(name), |bytes| {
+                mutate(bytes, &mut rng);
                 largest_file = largest_file.max(bytes.len());
             })
-            .expect("there");
+            .expect("modify the file");
         }
-        let start = if dice.below(2) == 0 { Start::Clean } else { Start::Unclean };
-        let recovery_point = [0, 5, 40, 66, 100, i64::MAX, -1][dice.below(7) as usize];
-        let known =
-            Checkpointed { log_start_offset: [0, 0, 0, 10, 66, i64::MAX, -5][dice.below(7) as usize], recovery_point };
-        let (result, largest_read) = open_watched(&disk, &options(), known, start);
+        let last_shutdown = if rng.below(2) == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
+        let recovery_point = [0, 5, 40, 66, 100, i64::MAX, -1][rng.below(7) as usize];
+        let checkpointed = CheckpointedOffsets {
+            log_start_offset: [0, 0, 0, 10, 66, i64::MAX, -5][rng.below(7) as usize],
+            recovery_point,
+        };
+        let (result, largest_read) = open_watched(&disk, &options(), checkpointed, last_shutdown);
         match result {
             Ok(mut log) => {
                 assert!(
-                    largest_read <= largest_file.max(LARGEST_ORIGINAL),
-                    "seed {seed}: {largest_read} bytes at once"
+                    largest_read <= largest_file.max(MAX_ORIGINAL_FILE_BYTES),
+                    "seed {seed}: oversized read of {largest_read} bytes"
                 );
                 let end = log.log_end_offset();
-                exercise(&mut log, &mut dice);
+                exercise(&mut log, &mut rng);
                 let failed = log.is_failed();
                 drop(log);
-                let again =
-                    try_open(&disk, &options(), known, Start::Unclean).unwrap_or_else(|e| panic!("seed {seed}: {e}")).0;
-                assert!(failed || again.log_end_offset() >= end.min(again.log_start_offset()), "seed {seed}");
+                let reopened = try_open(&disk, &options(), checkpointed, LastShutdown::Unclean)
+                    .unwrap_or_else(|e| panic!("seed {seed}: {e}"))
+                    .0;
+                assert!(failed || reopened.log_end_offset() >= end.min(reopened.log_start_offset()), "seed {seed}");
                 opened += 1;
             }
             Err(error) => {
-                assert!(error.to_string().contains("/data/events-0"), "an error names its file: {error}");
-                refused += 1;
+                assert!(error.to_string().contains("/data/events-0"), "error should include the file path: {error}");
+                rejected += 1;
             }
         }
     }
-    assert!(opened > refused && refused > 0, "{opened} opened, {refused} refused");
+    assert!(opened > rejected && rejected > 0, "{opened} logs opened, {rejected} rejected");
 }
 
 #[test]
-fn no_checkpoint_can_harm() {
+fn mutated_checkpoint_is_handled_safely() {
     let path = PathBuf::from("/data").join(checkpoint::RECOVERY_POINT);
     let offsets = (0..20).map(|i| ((format!("topic-{}", i % 7), i), i64::from(i) * 1000)).collect();
-    for seed in 0..target() as u64 {
-        let mut dice = Dice::new(seed);
+    for seed in 0..iterations() as u64 {
+        let mut rng = Rng::new(seed);
         let disk = disk();
-        checkpoint::write_offsets(&disk, &path, &offsets).expect("writes");
-        assert_eq!(checkpoint::read_offsets(&disk, &path).expect("reads"), offsets);
-        disk.damage(&path, |bytes| mutate(bytes, &mut dice)).expect("there");
+        checkpoint::write_offsets(&disk, &path, &offsets).expect("write the checkpoint");
+        assert_eq!(checkpoint::read_offsets(&disk, &path).expect("read the checkpoint"), offsets);
+        disk.corrupt(&path, |bytes| mutate(bytes, &mut rng)).expect("modify the file");
         if let Err(error) = checkpoint::read_offsets(&disk, &path) {
             assert!(error.to_string().contains(checkpoint::RECOVERY_POINT), "{error}");
         }

@@ -1,19 +1,20 @@
-//! The rules of replication over real logs: leaders die and others take over, and what was committed stays the same
-//! everywhere, byte for byte.
+//! Tests the replication state machines against real logs. Across leader failures, committed records must stay
+//! identical on all replicas.
 //!
-//! `HISTORIES` sets how many histories are run; a failure names the seed to run alone with `SEED`.
+//! `HISTORIES` sets the number of runs. A failure prints its seed; set `SEED` to rerun only that seed.
 
 mod common;
 
 use std::collections::BTreeMap;
 
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::error::ErrorCode;
 use chronik_replication::{
-    Acks, Answer, Assignment, EpochEnd, Fetch, Fetched, Follower, Leader, LeaderOffsets, LogState, Registration, Step,
+    Acks, Assignment, EpochEnd, FetchReply, Follower, FollowerAction, Leader, LeaderOffsets, LogState, Registration,
+    ReplicaFetch, ReplicaFetchResult,
 };
-use chronik_storage::{Checkpointed, Log, LogOptions, Start};
+use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions};
 use common::*;
 
 const REPLICAS: [i32; 3] = [0, 1, 2];
@@ -21,8 +22,8 @@ const STEPS: usize = 250;
 const MAX_LAG_MS: i64 = 500;
 
 enum Role {
-    Leading(Leader),
-    Following(Follower),
+    Leader(Leader),
+    Follower(Follower),
 }
 
 struct Broker {
@@ -31,16 +32,16 @@ struct Broker {
     role: Role,
     epoch: i64,
     high_watermark: i64,
-    /// From the checkpoints of its data directory.
-    known: Checkpointed,
-    kept_high_watermark: i64,
+    /// The offsets in the data directory's checkpoint files.
+    checkpointed: CheckpointedOffsets,
+    checkpointed_high_watermark: i64,
 }
 
 impl Broker {
-    fn open(disk: &SimDisk, known: Checkpointed) -> Log {
+    fn open(disk: &SimDisk, checkpointed: CheckpointedOffsets) -> Log {
         let options = LogOptions { segment_bytes: 900, ..options() };
-        let (log, recovery) = open(disk, &options, known, Start::Unclean);
-        assert_eq!(recovery.damaged, [], "a crash damages nothing");
+        let (log, recovery) = open(disk, &options, checkpointed, LastShutdown::Unclean);
+        assert_eq!(recovery.corrupt_ranges, [], "a crash should not be reported as corruption");
         log
     }
 
@@ -48,37 +49,39 @@ impl Broker {
         state(&self.log)
     }
 
-    fn publish(&mut self) {
+    fn update_high_watermark(&mut self) {
         self.high_watermark = match &self.role {
-            Role::Leading(leader) => leader.high_watermark(),
-            Role::Following(follower) => follower.high_watermark(),
+            Role::Leader(leader) => leader.high_watermark(),
+            Role::Follower(follower) => follower.high_watermark(),
         };
     }
 
     fn sync(&mut self) {
         sync(&mut self.log);
-        if let Role::Leading(leader) = &mut self.role {
-            leader.held(self.log.synced_offset());
+        if let Role::Leader(leader) = &mut self.role {
+            leader.on_flush(self.log.synced_offset());
         }
-        self.publish();
+        self.update_high_watermark();
     }
 
-    /// No checkpoint is above an offset where the log is about to end.
+    /// Lowers the checkpointed offsets to at most `end`, before a truncation or reset.
     fn lower_checkpoints(&mut self, end: i64) {
-        let Checkpointed { log_start_offset, recovery_point } = self.known;
-        self.known =
-            Checkpointed { log_start_offset: log_start_offset.min(end), recovery_point: recovery_point.min(end) };
+        let CheckpointedOffsets { log_start_offset, recovery_point } = self.checkpointed;
+        self.checkpointed = CheckpointedOffsets {
+            log_start_offset: log_start_offset.min(end),
+            recovery_point: recovery_point.min(end),
+        };
     }
 
-    fn start_anew(&mut self, at: i64) {
+    fn reset(&mut self, at: i64) {
         self.lower_checkpoints(at);
-        self.log.truncate_fully_and_start_at(at, NOW).expect("begins anew");
+        self.log.truncate_fully_and_start_at(at, NOW).expect("reset the log");
     }
 
     fn advance_log_start(&mut self, to: i64) {
         self.log.advance_log_start(to);
-        self.known.log_start_offset = self.log.log_start_offset();
-        self.log.apply_retention(NOW, self.high_watermark).expect("removes");
+        self.checkpointed.log_start_offset = self.log.log_start_offset();
+        self.log.apply_retention(NOW, self.high_watermark).expect("apply retention");
     }
 }
 
@@ -86,7 +89,7 @@ fn state(log: &Log) -> LogState {
     LogState {
         start: log.log_start_offset(),
         end: log.log_end_offset(),
-        held: log.synced_offset(),
+        flushed: log.synced_offset(),
         last_epoch: log.latest_epoch(),
     }
 }
@@ -96,37 +99,37 @@ fn epoch_end(log: &Log, epoch: i32) -> EpochEnd {
     EpochEnd { epoch, end_offset }
 }
 
-/// How often a follower cut its log, began it anew, and began it within a batch.
+/// The number of follower truncations, resets, and resets to the base offset of a fetched batch.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts([u64; 3]);
 
 struct Cluster {
-    dice: Dice,
+    rng: Rng,
     now_ms: i64,
     brokers: Vec<Broker>,
     leader: usize,
     leader_epoch: i32,
     partition_epoch: i32,
     isr: Vec<i32>,
-    /// All that was ever below a high watermark, by base offset.
+    /// Every batch that has been below a high watermark, keyed by base offset.
     committed: BTreeMap<i64, Vec<u8>>,
-    /// How far leaders have deleted records.
-    deleted: i64,
+    /// The highest log start offset that any leader has set with `DeleteRecords`.
+    deleted_to: i64,
     counts: Counts,
 }
 
 impl Cluster {
-    /// Broker 0 leads, and has a log that was compacted; the others are empty.
+    /// Creates a cluster in which broker 0 is the leader and has a compacted log. The other replicas are empty.
     fn new(seed: u64) -> Cluster {
         let brokers = REPLICAS.map(|_| {
             let disk = disk();
-            let known = Checkpointed::default();
-            let log = Broker::open(&disk, known);
-            let role = Role::Following(Follower::new(0, &state(&log), 0));
-            Broker { disk, log, role, epoch: 0, high_watermark: 0, known, kept_high_watermark: 0 }
+            let checkpointed = CheckpointedOffsets::default();
+            let log = Broker::open(&disk, checkpointed);
+            let role = Role::Follower(Follower::new(0, &state(&log), 0));
+            Broker { disk, log, role, epoch: 0, high_watermark: 0, checkpointed, checkpointed_high_watermark: 0 }
         });
         let mut cluster = Cluster {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             now_ms: 0,
             brokers: brokers.into(),
             leader: 0,
@@ -134,12 +137,12 @@ impl Cluster {
             partition_epoch: 0,
             isr: vec![0],
             committed: BTreeMap::new(),
-            deleted: 0,
+            deleted_to: 0,
             counts: Counts::default(),
         };
         for offset in [2, 3, 9, 10, 30] {
             let first = batch(offset, Compression::None, &[NOW], 50);
-            cluster.brokers[0].log.append_as_follower(&first, NOW).expect("appends");
+            cluster.brokers[0].log.append_as_follower(&first, NOW).expect("append as follower");
         }
         cluster.brokers[0].sync();
         cluster.elect(0);
@@ -147,17 +150,17 @@ impl Cluster {
     }
 
     fn step(&mut self) {
-        self.now_ms += self.dice.below(20) as i64;
-        let id = self.dice.below(3) as usize;
-        match self.dice.below(40) {
+        self.now_ms += self.rng.below(20) as i64;
+        let id = self.rng.below(3) as usize;
+        match self.rng.below(40) {
             0..10 => self.produce(),
             10..18 => self.brokers[id].sync(),
             18..33 => self.fetch(id),
             33..36 => self.alter_isr(),
-            36 => self.brokers[id].kept_high_watermark = self.brokers[id].high_watermark,
-            37 => self.brokers[id].known.recovery_point = self.brokers[id].log.synced_offset(),
+            36 => self.brokers[id].checkpointed_high_watermark = self.brokers[id].high_watermark,
+            37 => self.brokers[id].checkpointed.recovery_point = self.brokers[id].log.synced_offset(),
             38 => self.crash(id),
-            39 if self.dice.below(2) == 0 => self.delete_records(),
+            39 if self.rng.below(2) == 0 => self.delete_records(),
             _ if self.isr.contains(&(id as i32)) => self.elect(id),
             _ => {}
         }
@@ -165,93 +168,100 @@ impl Cluster {
     }
 
     fn produce(&mut self) {
-        let len = self.dice.below(60) as usize;
+        let len = self.rng.below(60) as usize;
         let broker = &mut self.brokers[self.leader];
-        let Role::Leading(leader) = &mut broker.role else { panic!("the leader leads") };
+        let Role::Leader(leader) = &mut broker.role else { panic!("the elected broker should have the leader role") };
         if leader.check_in_sync(Acks::All).is_ok() {
             let mut batch = batch(broker.log.log_end_offset(), Compression::None, &[self.now_ms, NOW], len).to_vec();
             batch[12..16].copy_from_slice(&self.leader_epoch.to_be_bytes());
             append_bytes(&mut broker.log, &batch);
-            leader.appended(broker.log.log_end_offset());
+            leader.on_append(broker.log.log_end_offset());
         }
     }
 
     fn delete_records(&mut self) {
         let leader = &mut self.brokers[self.leader];
         let (start, end) = (leader.log.log_start_offset(), leader.high_watermark);
-        leader.advance_log_start(start + self.dice.below((end - start) as u64 + 1) as i64);
-        self.deleted = self.deleted.max(leader.log.log_start_offset());
+        leader.advance_log_start(start + self.rng.below((end - start) as u64 + 1) as i64);
+        self.deleted_to = self.deleted_to.max(leader.log.log_start_offset());
     }
 
     fn fetch(&mut self, id: usize) {
         let follower = &self.brokers[id];
-        let Role::Following(rules) = &follower.role else { return };
-        let Some(position) = rules.next_fetch(&follower.state()) else { return };
-        let fetch = Fetch { replica: id as i32, broker_epoch: follower.epoch, position };
+        let Role::Follower(follower_state) = &follower.role else { return };
+        let Some(position) = follower_state.next_fetch(&follower.state()) else { return };
+        let fetch = ReplicaFetch { replica: id as i32, broker_epoch: follower.epoch, position };
         let registered = Registration { broker_epoch: follower.epoch, is_active: true };
         let source = &mut self.brokers[self.leader];
-        let Role::Leading(leader) = &mut source.role else { panic!("the leader leads") };
+        let Role::Leader(leader) = &mut source.role else { panic!("the elected broker should have the leader role") };
         let (log, end) = (&source.log, source.log.log_end_offset());
-        let served = leader.fetched(&fetch, registered, log.log_start_offset(), |e| epoch_end(log, e), self.now_ms);
+        let served = leader.on_fetch(&fetch, registered, log.log_start_offset(), |e| epoch_end(log, e), self.now_ms);
         let mut records = Vec::new();
-        let answer = match served {
-            Ok(Fetched::Follows { .. }) => {
-                records = log.reader().read(position.offset, 400, true, end).expect("reads").to_vec();
-                Answer::Records { first: (!records.is_empty()).then(|| header_of(&records).base_offset) }
+        let response = match served {
+            Ok(ReplicaFetchResult::Accepted { .. }) => {
+                records = log.reader().read(position.offset, 400, true, end).expect("read from the log").to_vec();
+                FetchReply::Records { first: (!records.is_empty()).then(|| header_of(&records).base_offset) }
             }
-            Ok(Fetched::Diverges(end)) => Answer::Diverges(end),
-            Err(refused) => Answer::Failed(refused.code()),
+            Ok(ReplicaFetchResult::Diverges(end)) => FetchReply::Diverges(end),
+            Err(error) => FetchReply::Failed(error.code()),
         };
         let offsets = LeaderOffsets { log_start: log.log_start_offset(), high_watermark: leader.high_watermark() };
-        source.publish();
+        source.update_high_watermark();
 
         let broker = &mut self.brokers[id];
-        let (before, Role::Following(rules)) = (broker.state(), &mut broker.role) else { panic!("it follows") };
-        let mut step = rules.answered(&position, answer, &before, |epoch| epoch_end(&broker.log, epoch));
-        if step == Step::AskForOffsets {
-            step = rules.out_of_range(&position, offsets.log_start, end, &before);
+        let (before, Role::Follower(follower_state)) = (broker.state(), &mut broker.role) else {
+            panic!("the fetching broker should have the follower role")
+        };
+        let mut step =
+            follower_state.on_fetch_reply(&position, response, &before, |epoch| epoch_end(&broker.log, epoch));
+        if step == FollowerAction::ListOffsets {
+            step = follower_state.on_out_of_range(&position, offsets.log_start, end, &before);
         }
-        let Counts([cut, anew, within]) = &mut self.counts;
+        let Counts([truncations, resets, mid_batch_resets]) = &mut self.counts;
         match step {
-            Step::Append { begin_at } => {
+            FollowerAction::Append { start_at: begin_at } => {
                 if let Some(at) = begin_at {
-                    *within += 1;
-                    broker.start_anew(at);
+                    *mid_batch_resets += 1;
+                    broker.reset(at);
                 }
-                broker.log.append_as_follower(&records, NOW).expect("follows");
-                let Role::Following(rules) = &mut broker.role else { panic!("it follows") };
-                let moved = rules.appended(offsets, &state(&broker.log));
-                broker.publish();
+                broker.log.append_as_follower(&records, NOW).expect("append as follower");
+                let Role::Follower(follower_state) = &mut broker.role else {
+                    panic!("the fetching broker should have the follower role")
+                };
+                let moved = follower_state.on_append(offsets, &state(&broker.log));
+                broker.update_high_watermark();
                 if let Some(start) = moved.log_start {
                     broker.advance_log_start(start);
                 }
             }
-            Step::Truncate { to, lost: None } => {
-                *cut += 1;
-                broker.lower_checkpoints(broker.log.end_before(to).expect("looks"));
-                broker.log.truncate_to(to).expect("cuts");
+            FollowerAction::Truncate { to, lost: None } => {
+                *truncations += 1;
+                broker.lower_checkpoints(broker.log.end_after_truncation(to).expect("find the truncation point"));
+                broker.log.truncate_to(to).expect("truncate the log");
             }
-            Step::StartAnew { at, lost: None } => {
-                *anew += 1;
-                broker.start_anew(at);
+            FollowerAction::Reset { at, lost: None } => {
+                *resets += 1;
+                broker.reset(at);
             }
-            Step::BackOff => {}
+            FollowerAction::BackOff => {}
             other => panic!("broker {id}: {other:?}"),
         }
         let log = broker.state();
-        if let Role::Following(rules) = &mut broker.role {
-            rules.truncated(&log);
+        if let Role::Follower(follower_state) = &mut broker.role {
+            follower_state.on_truncate(&log);
         }
-        broker.publish();
+        broker.update_high_watermark();
     }
 
-    /// The controller agrees at once.
+    /// Applies the leader's proposed ISR change, as if the controller accepted it immediately.
     fn alter_isr(&mut self) {
-        let Role::Leading(leader) = &mut self.brokers[self.leader].role else { panic!("the leader leads") };
-        leader.stop_waiting(self.now_ms, MAX_LAG_MS);
-        if let Some(asked) = leader.alter_isr(self.now_ms, MAX_LAG_MS) {
-            leader.altered(&asked, ErrorCode::None);
-            self.isr = asked.isr.iter().map(|member| member.broker).collect();
+        let Role::Leader(leader) = &mut self.brokers[self.leader].role else {
+            panic!("the elected broker should have the leader role")
+        };
+        leader.expire_idle_followers(self.now_ms, MAX_LAG_MS);
+        if let Some(proposal) = leader.maybe_alter_isr(self.now_ms, MAX_LAG_MS) {
+            leader.on_alter_isr_response(&proposal, ErrorCode::None);
+            self.isr = proposal.isr.iter().map(|member| member.broker).collect();
             self.publish_isr();
         }
     }
@@ -265,13 +275,13 @@ impl Cluster {
             replication_factor: REPLICAS.len(),
             isr: &self.isr,
         };
-        if let Role::Leading(leader) = &mut self.brokers[self.leader].role {
+        if let Role::Leader(leader) = &mut self.brokers[self.leader].role {
             leader.apply(&assignment, self.now_ms);
         }
-        self.brokers[self.leader].publish();
+        self.brokers[self.leader].update_high_watermark();
     }
 
-    /// A member of the ISR leads from now on.
+    /// Elects broker `id`, which must be in the ISR, as the leader.
     fn elect(&mut self, id: usize) {
         self.leader = id;
         self.leader_epoch += 1;
@@ -287,59 +297,67 @@ impl Cluster {
                     replication_factor: REPLICAS.len(),
                     isr: &self.isr,
                 };
-                Role::Leading(Leader::new(id as i32, &assignment, &log, high_watermark, 2, self.now_ms))
+                Role::Leader(Leader::new(id as i32, &assignment, &log, high_watermark, 2, self.now_ms))
             } else {
-                Role::Following(Follower::new(self.leader_epoch, &log, high_watermark))
+                Role::Follower(Follower::new(self.leader_epoch, &log, high_watermark))
             };
-            broker.publish();
+            broker.update_high_watermark();
         }
     }
 
-    /// The power goes and comes back. The broker leaves the ISR, unless nobody else is known to have everything.
+    /// Simulates a power loss and restart. The broker leaves the ISR unless it is the last member.
     fn crash(&mut self, id: usize) {
-        let cut = Cut::POWER[self.dice.below(Cut::POWER.len() as u64) as usize];
+        let cut = CrashMode::POWER_LOSS[self.rng.below(CrashMode::POWER_LOSS.len() as u64) as usize];
         let broker = &mut self.brokers[id];
         broker.disk.crash(cut);
-        broker.log = Broker::open(&broker.disk, broker.known);
+        broker.log = Broker::open(&broker.disk, broker.checkpointed);
         broker.epoch += 1;
         let log = broker.state();
-        broker.role = Role::Following(Follower::new(self.leader_epoch, &log, broker.kept_high_watermark));
-        broker.publish();
+        broker.role = Role::Follower(Follower::new(self.leader_epoch, &log, broker.checkpointed_high_watermark));
+        broker.update_high_watermark();
         if self.isr.len() > 1 {
             self.isr.retain(|&member| member != id as i32);
         }
-        let next = self.isr[self.dice.below(self.isr.len() as u64) as usize];
+        let next = self.isr[self.rng.below(self.isr.len() as u64) as usize];
         match self.leader == id {
             true => self.elect(next as usize),
             false => self.publish_isr(),
         }
     }
 
-    /// What is below any high watermark is the same in all logs, and every in-sync replica holds all of it durably.
+    /// Asserts that committed records are identical on all replicas, and that every ISR member has flushed all of them.
     fn check(&mut self) {
         for (id, broker) in self.brokers.iter().enumerate() {
             for batch in read_range(&broker.log, broker.log.log_start_offset(), broker.high_watermark) {
-                let known = self.committed.entry(header_of(&batch).base_offset).or_insert_with(|| batch.clone());
-                assert!(*known == batch, "broker {id} has another batch at {}", header_of(&batch).base_offset);
+                let committed_batch =
+                    self.committed.entry(header_of(&batch).base_offset).or_insert_with(|| batch.clone());
+                assert!(
+                    *committed_batch == batch,
+                    "broker {id} has a different committed batch at offset {}",
+                    header_of(&batch).base_offset
+                );
             }
         }
         let end = self.committed.last_key_value().map_or(0, |(_, batch)| header_of(batch).next_offset());
         for &member in &self.isr {
             let log = &self.brokers[member as usize].log;
-            assert!(log.synced_offset() >= end, "in-sync broker {member} lacks what is committed");
+            assert!(log.synced_offset() >= end, "in-sync broker {member} has not flushed all committed records");
             let start = log.log_start_offset();
             assert!(
-                start <= self.deleted,
-                "in-sync broker {member} begins at {start}, and {} is deleted",
-                self.deleted
+                start <= self.deleted_to,
+                "in-sync broker {member} starts at offset {start}, but records were deleted only up to {}",
+                self.deleted_to
             );
             let committed = self.committed.values().filter(|batch| header_of(batch).last_offset() >= start);
-            assert!(read_range(log, start, end).iter().eq(committed), "in-sync broker {member} lacks a batch");
+            assert!(
+                read_range(log, start, end).iter().eq(committed),
+                "in-sync broker {member} is missing a committed batch"
+            );
         }
     }
 
-    /// Nothing fails any more: all logs become the same.
-    fn settle(&mut self) {
+    /// Runs without faults until all replicas are in sync, then asserts that their logs are identical.
+    fn converge(&mut self) {
         for _ in 0..200 {
             self.now_ms += 10;
             for id in 0..self.brokers.len() {
@@ -354,45 +372,50 @@ impl Cluster {
             }
         }
         assert_eq!(self.isr, REPLICAS);
-        let start = self.brokers.iter().map(|broker| broker.log.log_start_offset()).max().expect("three");
-        let shown = |Broker { log, high_watermark, .. }: &Broker| {
-            assert_eq!(*high_watermark, log.log_end_offset(), "all of it is committed");
+        let start = self
+            .brokers
+            .iter()
+            .map(|broker| broker.log.log_start_offset())
+            .max()
+            .expect("collection should not be empty");
+        let contents_of = |Broker { log, high_watermark, .. }: &Broker| {
+            assert_eq!(*high_watermark, log.log_end_offset(), "all records should be committed");
             let batches = read_range(log, start, *high_watermark);
-            // Where the epoch of the first batch began depends on what was before it.
+            // The first epoch is excluded, because its start offset depends on which earlier records the replica had.
             let first = batches.first().map_or(start, |batch| header_of(batch).base_offset.max(start));
             let later = log.epochs().entries().iter().filter(|entry| entry.start_offset > first).copied();
             (batches, later.collect::<Vec<_>>())
         };
-        let first = shown(&self.brokers[0]);
-        assert!(self.brokers.iter().all(|broker| shown(broker) == first), "the logs differ");
+        let first = contents_of(&self.brokers[0]);
+        assert!(self.brokers.iter().all(|broker| contents_of(broker) == first), "replica logs differ");
     }
 }
 
-fn live(seed: u64) -> Counts {
+fn run_seed(seed: u64) -> Counts {
     let mut cluster = Cluster::new(seed);
     for _ in 0..STEPS {
         cluster.step();
     }
-    cluster.settle();
+    cluster.converge();
     cluster.counts
 }
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 #[test]
-fn replicas_agree_whoever_leads() {
-    if let Some(seed) = number("SEED") {
-        live(seed);
+fn replicas_converge_across_leader_changes() {
+    if let Some(seed) = env_number("SEED") {
+        run_seed(seed);
         return;
     }
     let mut all = [0; 3];
-    for seed in 0..number("HISTORIES").unwrap_or(500) {
-        let lived = std::panic::catch_unwind(|| live(seed));
-        let Counts(counts) = lived.unwrap_or_else(|_| panic!("SEED={seed}"));
+    for seed in 0..env_number("HISTORIES").unwrap_or(500) {
+        let result = std::panic::catch_unwind(|| run_seed(seed));
+        let Counts(counts) = result.unwrap_or_else(|_| panic!("SEED={seed}"));
         all.iter_mut().zip(counts).for_each(|(all, count)| *all += count);
     }
     println!("{all:?}");
-    assert!(all.iter().all(|count| *count > 10), "hardly ever: {all:?}");
+    assert!(all.iter().all(|count| *count > 10), "too few truncations or resets were exercised: {all:?}");
 }

@@ -1,4 +1,4 @@
-//! A client that speaks TLS.
+//! The client side of TLS connections to brokers and identity providers.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -14,108 +14,131 @@ use tokio_rustls::TlsConnector;
 
 use crate::server::next_expiry_s;
 use crate::store::{self, TlsError};
-use crate::stream::Secured;
+use crate::stream::SecureStream;
 use crate::subject::subject;
-use crate::trust::{Servers, Trusted};
+use crate::trust::{ServerVerifier, TrustedCertificates};
 
-/// What a client is told about TLS.
+/// The TLS settings of a client.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
-    /// The certificates that brokers' have to be from; `None`: those that the system trusts.
+    /// The certificates used to verify servers, or `None` to use the system's trusted roots.
     pub truststore: Option<Store>,
-    /// What the client shows where it is asked who it is.
+    /// The key and certificate for mutual TLS, or `None` to present no client certificate.
     pub keystore: Option<Store>,
-    /// Whether a broker's certificate has to name the host that was dialed.
-    pub checks_name: bool,
+    /// Whether the server's certificate must match the host name (`ssl.endpoint.identification.algorithm`).
+    pub verify_hostname: bool,
+    /// The enabled TLS protocol versions.
     pub versions: TlsVersions,
 }
 
-/// Shakes hands with brokers.
+/// A TLS client configuration that performs handshakes on outgoing connections.
 #[derive(Clone, Debug)]
 pub struct Connector {
     config: Arc<ClientConfig>,
-    servers: Arc<Servers>,
+    server_verifier: Arc<ServerVerifier>,
     subject: String,
 }
 
 impl Connector {
+    /// Loads the truststore and keystore that `client` specifies.
+    ///
     /// # Errors
-    /// A file is missing, is not what it should be, or its password is wrong.
+    ///
+    /// Returns [`TlsError`] if a store is missing or malformed, its password is wrong, or the key or TLS versions are
+    /// unusable.
     pub fn load(client: &ClientTls, disk: &dyn Disk) -> Result<Self, TlsError> {
         let trusted = match &client.truststore {
-            Some(store) => store::trusted(store, &store::bytes_of(store, disk)?)?,
-            None => Trusted::of_system(),
+            Some(store) => store::trusted(store, &store::read_bytes(store, disk)?)?,
+            None => TrustedCertificates::from_system(),
         };
         let provider = crate::provider(&[]);
         let algorithms = provider.signature_verification_algorithms;
-        let servers = Arc::new(Servers { trusted, checks_name: client.checks_name, algorithms });
+        let server_verifier = Arc::new(ServerVerifier { trusted, verify_hostname: client.verify_hostname, algorithms });
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(&crate::versions(client.versions))?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(servers.clone());
+        let builder = builder.dangerous().with_custom_certificate_verifier(server_verifier.clone());
         let (config, subject) = match &client.keystore {
             Some(store) => {
-                let identity = store::identity(store, &store::bytes_of(store, disk)?)?;
-                let subject = identity.chain.first().and_then(|own| subject(own)).unwrap_or_default();
-                (builder.with_client_cert_resolver(identity.shown(&provider)?), subject)
+                let identity = store::identity(store, &store::read_bytes(store, disk)?)?;
+                let subject = identity.chain.first().and_then(|leaf| subject(leaf)).unwrap_or_default();
+                (builder.with_client_cert_resolver(identity.into_cert_resolver(&provider)?), subject)
             }
             None => (builder.with_no_client_auth(), String::new()),
         };
-        Ok(Connector { config: Arc::new(config), servers, subject })
+        Ok(Connector { config: Arc::new(config), server_verifier, subject })
     }
 
-    /// Of the certificate that is shown, as brokers read it: `CN=alice,O=y`. Empty where there is none.
+    /// Returns the subject of the client certificate as a broker sees it, such as `CN=alice,O=y`. It is empty if there
+    /// is no client certificate.
     pub fn subject(&self) -> &str {
         &self.subject
     }
 
-    /// As a node of a cluster whose listener is set so speaks to the others.
+    /// Creates the connector for inter-node connections, which reuses the keystore and truststore of the inter-node
+    /// `listener`.
     ///
     /// # Errors
-    /// As [`Connector::load`].
+    ///
+    /// See [`Connector::load`].
     pub fn for_nodes(listener: &TlsConfig, disk: &dyn Disk) -> Result<Self, TlsError> {
         let client = ClientTls {
             truststore: listener.truststore.clone(),
             keystore: Some(listener.keystore.clone()),
-            checks_name: listener.checks_name,
+            verify_hostname: listener.verify_hostname,
             versions: listener.versions,
         };
         Connector::load(&client, disk)
     }
 
-    /// Shakes hands with the broker that was dialed by the name of `host`.
+    /// Performs the TLS handshake on `stream`. `host` is the name that the server's certificate is verified against.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `host` is not a valid DNS name or IP address, the server's certificate is rejected, or the handshake
+    /// fails.
     pub async fn connect(&self, stream: Box<dyn Stream>, host: &str) -> io::Result<Box<dyn Stream>> {
-        let stream = TlsConnector::from(self.config.clone()).connect(name_of(host)?, stream).await?;
-        Ok(Box::new(Secured(stream.into(), None)))
+        let stream = TlsConnector::from(self.config.clone()).connect(server_name(host)?, stream).await?;
+        Ok(Box::new(SecureStream(stream.into(), None)))
     }
 
-    /// As [`Connector::connect`], for as long as the broker's certificate is good: nothing is written once it has expired, or is revoked by what
-    /// is `current`. That gives the newest connector, and the milliseconds since the Unix epoch.
+    /// Performs the TLS handshake and returns a stream whose writes fail once the server's certificate expires or is no
+    /// longer trusted.
+    ///
+    /// `current` is called before each write. It must return the latest connector and the time in milliseconds since
+    /// the Unix epoch.
+    ///
+    /// # Errors
+    ///
+    /// See [`Connector::connect`].
     pub async fn connect_while_trusted(
         stream: Box<dyn Stream>,
         host: &str,
         current: impl Fn() -> (Arc<Connector>, i64) + Send + 'static,
     ) -> io::Result<Box<dyn Stream>> {
-        let name = name_of(host)?;
+        let name = server_name(host)?;
         let config = current().0.config.clone();
         let stream = TlsConnector::from(config).connect(name.clone(), stream).await?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let (mut verifier, mut good_until_s) = (Weak::new(), 0);
+        let (mut verifier, mut valid_until_s) = (Weak::new(), 0);
         let recheck = move || {
             let (connector, now_ms) = current();
-            let (newest, now_s) = (Arc::downgrade(&connector.servers), now_ms / 1_000);
-            if let Some((own, others)) =
-                chain.split_first().filter(|_| !verifier.ptr_eq(&newest) || now_s > good_until_s)
+            let (newest, now_s) = (Arc::downgrade(&connector.server_verifier), now_ms / 1_000);
+            if let Some((leaf, intermediates)) =
+                chain.split_first().filter(|_| !verifier.ptr_eq(&newest) || now_s > valid_until_s)
             {
                 let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s.unsigned_abs()));
-                connector.servers.verify_server_cert(own, others, &name, &[], now).map_err(io::Error::other)?;
-                (verifier, good_until_s) = (newest, next_expiry_s(&chain, now_s));
+                connector
+                    .server_verifier
+                    .verify_server_cert(leaf, intermediates, &name, &[], now)
+                    .map_err(io::Error::other)?;
+                (verifier, valid_until_s) = (newest, next_expiry_s(&chain, now_s));
             }
             Ok(())
         };
-        Ok(Box::new(Secured(stream.into(), Some(Box::new(recheck)))))
+        Ok(Box::new(SecureStream(stream.into(), Some(Box::new(recheck)))))
     }
 }
 
-fn name_of(host: &str) -> io::Result<ServerName<'static>> {
+fn server_name(host: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.to_owned()).map_err(io::Error::other)
 }

@@ -1,19 +1,20 @@
-//! Keys of elliptic curves. Java writes them without the point that is public, and `ring` wants to be told it.
+//! Adds the public point to PKCS#8 elliptic curve private keys. Java omits the point, and `ring` requires it.
 
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::asn1_rs::{Any, Class, FromDer as _, Sequence};
 use x509_parser::certificate::X509Certificate;
 
-/// `id-ecPublicKey`
-const ELLIPTIC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
+/// The DER-encoded object identifier `id-ecPublicKey` (1.2.840.10045.2.1).
+const EC_PUBLIC_KEY_OID: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
 const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 const SEQUENCE: u8 = 0x30;
-/// Where a key has its public point (RFC 5915).
-const POINT: u8 = 0xa1;
+/// The tag of the `publicKey` field in an `ECPrivateKey` (RFC 5915).
+const PUBLIC_KEY_TAG: u8 = 0xa1;
 
-/// The key with the point that its certificate names. Any other stays as it is.
-pub(crate) fn completed(key: PrivateKeyDer<'static>, certificate: &[u8]) -> PrivateKeyDer<'static> {
+/// Adds the public point from `certificate` to an elliptic curve key that lacks it. Any other key is returned
+/// unchanged.
+pub(crate) fn add_public_point(key: PrivateKeyDer<'static>, certificate: &[u8]) -> PrivateKeyDer<'static> {
     match &key {
         PrivateKeyDer::Pkcs8(bytes) => match with_point(bytes.secret_pkcs8_der(), certificate) {
             Some(completed) => PrivatePkcs8KeyDer::from(completed).into(),
@@ -23,19 +24,20 @@ pub(crate) fn completed(key: PrivateKeyDer<'static>, certificate: &[u8]) -> Priv
     }
 }
 
-/// `None` where it is no such key, or lacks nothing.
+/// Re-encodes a PKCS#8 key with the certificate's public point. Returns `None` if it is not an elliptic curve key,
+/// already has the point, or cannot be parsed.
 fn with_point(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     let info = Sequence::from_der(key).ok()?.1.content;
     let (rest, _version) = Any::from_der(&info).ok()?;
     let (rest, algorithm) = Any::from_der(rest).ok()?;
     let head = &info[..info.len() - rest.len()];
     let (_, kind) = Any::from_der(algorithm.data).ok()?;
-    let (_, own) = Any::from_der(rest).ok()?;
-    if kind.data != ELLIPTIC {
+    let (_, private_key) = Any::from_der(rest).ok()?;
+    if kind.data != EC_PUBLIC_KEY_OID {
         return None;
     }
-    let own = Sequence::from_der(own.data).ok()?.1.content;
-    let mut parts = &own[..];
+    let private_key = Sequence::from_der(private_key.data).ok()?.1.content;
+    let mut parts = &private_key[..];
     while !parts.is_empty() {
         let (rest, part) = Any::from_der(parts).ok()?;
         if part.class() == Class::ContextSpecific && part.tag().0 == 1 {
@@ -45,8 +47,8 @@ fn with_point(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     }
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let point = &certificate.public_key().subject_public_key.data;
-    let point = der(POINT, &[&der(BIT_STRING, &[&[0], point])]);
-    Some(der(SEQUENCE, &[head, &der(OCTET_STRING, &[&der(SEQUENCE, &[&own, &point])])]))
+    let point = der(PUBLIC_KEY_TAG, &[&der(BIT_STRING, &[&[0], point])]);
+    Some(der(SEQUENCE, &[head, &der(OCTET_STRING, &[&der(SEQUENCE, &[&private_key, &point])])]))
 }
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {

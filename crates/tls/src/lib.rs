@@ -1,6 +1,28 @@
-//! TLS over any [`chronik_env::net::Stream`], on the side of the broker and on that of clients.
+//! TLS for brokers and clients over any [`chronik_env::net::Stream`].
 //!
-//! Keys and certificates come from what Java's tools make, or from PEM. Whom to trust is decided as Kafka does it.
+//! Keys and certificates are read from JKS, PKCS12 or PEM stores, and certificates are trusted by the same rules as in
+//! Kafka's Java implementation. This crate never opens sockets and does not parse the Kafka protocol.
+//!
+//! - [`TlsServer`] accepts TLS connections for one listener.
+//! - [`Connector`] starts TLS on outgoing connections, as configured by [`ClientTls`].
+//! - [`CertificateAuthority`] creates a private certificate authority (CA) and issues certificates from it.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::SystemTime;
+//!
+//! use chronik_tls::{CertificateAuthority, certificate_hosts};
+//!
+//! let now = SystemTime::now();
+//! let root = CertificateAuthority::create("Example CA", now)?;
+//! let ca = CertificateAuthority::load(&root)?;
+//!
+//! let hosts = vec!["broker1.example.com".to_owned(), "10.0.0.1".to_owned()];
+//! let issued = ca.issue("broker1", &hosts, now)?;
+//! assert_eq!(certificate_hosts(&issued.certificate), Some(hosts));
+//! # Ok::<(), chronik_tls::AuthorityError>(())
+//! ```
 
 mod authority;
 mod client;
@@ -16,9 +38,9 @@ mod tests;
 mod trust;
 mod version_1;
 
-pub use authority::{Authority, AuthorityError, Issued, names, valid_since};
+pub use authority::{AuthorityError, CertificateAuthority, IssuedCertificate, certificate_hosts, valid_since};
 pub use client::{ClientTls, Connector};
-pub use server::{Accepted, ClientChain, HandshakeError, Server, linger};
+pub use server::{AcceptedClient, ClientChain, HandshakeError, TlsServer, linger};
 pub use store::TlsError;
 
 use std::sync::Arc;
@@ -28,10 +50,11 @@ use rustls::crypto::{CryptoProvider, ring};
 
 use chronik_config::TlsVersions;
 
-/// With these cipher suites, or all where none is named.
+/// Returns the `ring` crypto provider, restricted to `cipher_suites` (Java names) unless the list is empty.
 ///
-/// Clients of Kafka's know nothing yet of what this provider lacks, and another takes minutes to build.
-#[expect(deprecated, reason = "it has no key exchange that is meant to outlast quantum computers")]
+/// `ring` has no post-quantum key exchange, but Kafka clients do not use one yet and the alternative provider takes
+/// minutes to build.
+#[expect(deprecated, reason = "the ring provider has no post-quantum key exchange")]
 fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     if !cipher_suites.is_empty() {

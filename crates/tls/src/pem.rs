@@ -1,9 +1,10 @@
-//! Keys and certificates as text. It may be on one line, as a properties file has it whose lines continue.
+//! A PEM parser that does not require line breaks, because continuation lines in a properties file join PEM text into
+//! one line.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// One part, by what it says that it is.
+/// One PEM block, with its label (such as `CERTIFICATE`) and its decoded contents.
 pub(crate) struct Section<'a> {
     pub(crate) label: &'a str,
     pub(crate) der: Vec<u8>,
@@ -16,7 +17,7 @@ pub(crate) fn is_pem(bytes: &[u8]) -> bool {
     bytes.windows(BEGIN.len()).any(|part| part == BEGIN.as_bytes())
 }
 
-/// All parts. `None` where one is malformed.
+/// Returns all PEM blocks in `text`, or `None` if any block is malformed.
 pub(crate) fn sections(mut text: &str) -> Option<Vec<Section<'_>>> {
     let mut sections = Vec::new();
     while let Some((_, rest)) = text.split_once(BEGIN) {

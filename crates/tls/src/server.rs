@@ -1,4 +1,4 @@
-//! A listener that speaks TLS.
+//! The server side of TLS: handshakes, client certificate verification and reloading of the stores.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -14,109 +14,129 @@ use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsAcceptor;
 
 use crate::store::{self, TlsError};
-use crate::stream::Secured;
+use crate::stream::SecureStream;
 use crate::subject::subject;
-use crate::trust::Clients;
+use crate::trust::ClientVerifier;
 
-/// What the handshakes of one listener need. Made of settings and files, and good as long as they stay the same.
-pub struct Server {
+/// The TLS state of one listener, built from its settings and store contents. Use [`TlsServer::reload_if_changed`] to
+/// pick up changes to either.
+pub struct TlsServer {
     config: TlsConfig,
-    files: Files,
+    files: StoreBytes,
     acceptor: TlsAcceptor,
-    /// There where clients are asked for certificates.
-    clients: Option<Arc<Clients>>,
+    /// The client certificate verifier, or `None` if the listener does not request client certificates.
+    client_verifier: Option<Arc<ClientVerifier>>,
 }
 
 #[derive(PartialEq, Eq)]
-struct Files {
+struct StoreBytes {
     keystore: Vec<u8>,
     truststore: Option<Vec<u8>>,
 }
 
-/// A client that speaks TLS.
-pub struct Accepted {
+/// A client connection that has completed the TLS handshake.
+pub struct AcceptedClient {
+    /// The encrypted stream.
     pub stream: Box<dyn Stream>,
-    /// Of its certificate, if it showed one: `CN=alice,O=y`.
+    /// The subject of the client's certificate, such as `CN=alice,O=y`, or `None` if the client presented none.
     pub subject: Option<String>,
+    /// The client's certificate chain, for later expiry and revocation checks.
     pub chain: ClientChain,
 }
 
-/// The certificates that a client has shown, if any, to be looked at again while its connection lasts: [`Server::recheck`].
+/// The certificate chain that a client presented, which may be empty. It is kept so that [`TlsServer::recheck`] can
+/// verify it again while the connection is open.
 #[derive(Default)]
 pub struct ClientChain {
     certificates: Vec<CertificateDer<'static>>,
-    /// Who found them good.
-    verifier: Weak<Clients>,
-    /// When the next of them expires, in seconds since the Unix epoch.
-    good_until_s: i64,
+    /// The verifier that last accepted the chain.
+    verifier: Weak<ClientVerifier>,
+    /// The earliest expiry time in the chain, in seconds since the Unix epoch.
+    valid_until_s: i64,
 }
 
-/// Why a client is not served.
+/// The reason that a TLS client was not accepted, or is no longer trusted.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    #[error("its client does not speak TLS, which this listener does")]
+    /// The client sent data that is not TLS.
+    #[error("the client sent plaintext to a TLS listener; check the client's security.protocol")]
     Plaintext,
-    #[error("its client left")]
-    Ended,
-    #[error("the TLS handshake failed: {0}")]
+    /// The client disconnected before the handshake completed.
+    #[error("the client closed the connection during the TLS handshake")]
+    Disconnected,
+    /// The handshake failed for another reason, such as an untrusted certificate.
+    #[error("TLS handshake failed: {0}")]
     Failed(io::Error),
-    #[error("the subject of its client's certificate cannot be read")]
-    Subject,
-    #[error("its client's certificate is good no longer: {0}")]
+    /// The subject of the client's certificate could not be parsed.
+    #[error("cannot parse the subject of the client certificate")]
+    InvalidSubject,
+    /// A previously accepted certificate has expired, was revoked, or is no longer trusted.
+    #[error("the client certificate is no longer valid: {0}")]
     Revoked(rustls::Error),
 }
 
-impl Files {
+impl StoreBytes {
     fn read(config: &TlsConfig, disk: &dyn Disk) -> Result<Self, TlsError> {
         let truststore = config.truststore.as_ref();
-        Ok(Files {
-            keystore: store::bytes_of(&config.keystore, disk)?,
-            truststore: truststore.map(|store| store::bytes_of(store, disk)).transpose()?,
+        Ok(StoreBytes {
+            keystore: store::read_bytes(&config.keystore, disk)?,
+            truststore: truststore.map(|store| store::read_bytes(store, disk)).transpose()?,
         })
     }
 }
 
-impl Server {
-    /// # Errors
-    /// A file is missing, is not what it should be, or its password is wrong.
-    pub fn load(config: &TlsConfig, disk: &dyn Disk) -> Result<Self, TlsError> {
-        Server::of(config, Files::read(config, disk)?)
-    }
-
-    /// Another one, if the settings or what is in the files are no longer those that this one was made of.
+impl TlsServer {
+    /// Loads the keystore and truststore that `config` specifies.
     ///
     /// # Errors
-    /// As [`Server::load`]. This one is as good as before.
-    pub fn renewed(&self, config: &TlsConfig, disk: &dyn Disk) -> Result<Option<Self>, TlsError> {
-        let files = Files::read(config, disk)?;
+    ///
+    /// Returns [`TlsError`] if a store is missing or malformed, its password is wrong, or the key, TLS versions or
+    /// cipher suites are unusable.
+    pub fn load(config: &TlsConfig, disk: &dyn Disk) -> Result<Self, TlsError> {
+        TlsServer::build(config, StoreBytes::read(config, disk)?)
+    }
+
+    /// Rereads the stores and returns a new server if their contents or the settings have changed. Returns `None` if
+    /// nothing has changed.
+    ///
+    /// # Errors
+    ///
+    /// See [`TlsServer::load`]. The current server remains usable.
+    pub fn reload_if_changed(&self, config: &TlsConfig, disk: &dyn Disk) -> Result<Option<Self>, TlsError> {
+        let files = StoreBytes::read(config, disk)?;
         if self.files == files && self.config == *config {
             return Ok(None);
         }
-        Server::of(config, files).map(Some)
+        TlsServer::build(config, files).map(Some)
     }
 
-    fn of(config: &TlsConfig, files: Files) -> Result<Self, TlsError> {
+    fn build(config: &TlsConfig, files: StoreBytes) -> Result<Self, TlsError> {
         let identity = store::identity(&config.keystore, &files.keystore)?;
         let provider = crate::provider(&config.cipher_suites);
-        let shown = identity.shown(&provider)?;
+        let cert_resolver = identity.into_cert_resolver(&provider)?;
         let builder = ServerConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(&crate::versions(config.versions))?;
-        let clients = match config.truststore.as_ref().zip(files.truststore.as_deref()) {
+        let client_verifier = match config.truststore.as_ref().zip(files.truststore.as_deref()) {
             Some((store, bytes)) if config.client_auth != ClientAuth::None => {
-                Some(Arc::new(Clients::new(store::trusted(store, bytes)?, config.client_auth, provider)?))
+                Some(Arc::new(ClientVerifier::new(store::trusted(store, bytes)?, config.client_auth, provider)?))
             }
             _ => None,
         };
-        let builder = match &clients {
-            Some(clients) => builder.with_client_cert_verifier(clients.clone()),
+        let builder = match &client_verifier {
+            Some(client_verifier) => builder.with_client_cert_verifier(client_verifier.clone()),
             None => builder.with_no_client_auth(),
         };
-        let server = builder.with_cert_resolver(shown);
-        Ok(Server { config: config.clone(), files, acceptor: TlsAcceptor::from(Arc::new(server)), clients })
+        let server = builder.with_cert_resolver(cert_resolver);
+        Ok(TlsServer { config: config.clone(), files, acceptor: TlsAcceptor::from(Arc::new(server)), client_verifier })
     }
 
-    /// Shakes hands with a client. It may take as long as it likes: the caller has the patience.
-    pub async fn accept(&self, stream: Box<dyn Stream>) -> Result<Accepted, HandshakeError> {
+    /// Performs the TLS handshake with a client. There is no timeout, so the caller must apply one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`HandshakeError`] if the client disconnects, does not use TLS, fails the handshake, or presents a
+    /// certificate with an unreadable subject.
+    pub async fn accept(&self, stream: Box<dyn Stream>) -> Result<AcceptedClient, HandshakeError> {
         let stream = match self.acceptor.accept(stream).into_fallible().await {
             Ok(stream) => stream,
             Err((error, mut stream)) => {
@@ -128,48 +148,55 @@ impl Server {
             }
         };
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let subject = certificates.first().map(|own| subject(own).ok_or(HandshakeError::Subject)).transpose()?;
-        let verifier = self.clients.as_ref().map(Arc::downgrade).unwrap_or_default();
-        let chain = ClientChain { good_until_s: next_expiry_s(&certificates, i64::MIN), certificates, verifier };
-        Ok(Accepted { stream: Box::new(Secured(stream.into(), None)), subject, chain })
+        let subject =
+            certificates.first().map(|leaf| subject(leaf).ok_or(HandshakeError::InvalidSubject)).transpose()?;
+        let verifier = self.client_verifier.as_ref().map(Arc::downgrade).unwrap_or_default();
+        let chain = ClientChain { valid_until_s: next_expiry_s(&certificates, i64::MIN), certificates, verifier };
+        Ok(AcceptedClient { stream: Box::new(SecureStream(stream.into(), None)), subject, chain })
     }
 
-    /// Whether a client would still be let in at `now_ms` since the Unix epoch. Costs next to nothing, unless this is a newer server than at
-    /// the last time, or a certificate has expired since.
+    /// Checks that a client's certificate is still trusted at `now_ms`, in milliseconds since the Unix epoch. The chain
+    /// is verified again only if the server was reloaded or a certificate has expired since the last check.
     ///
     /// # Errors
-    /// It would not: its certificate has expired, is revoked, or nobody vouches for it any more.
+    ///
+    /// Returns [`HandshakeError::Revoked`] if the certificate has expired, was revoked, or is no longer trusted.
     pub fn recheck(&self, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
-        let (Some(clients), Some((own, intermediates))) = (&self.clients, chain.certificates.split_first()) else {
+        let (Some(client_verifier), Some((leaf, intermediates))) =
+            (&self.client_verifier, chain.certificates.split_first())
+        else {
             return Ok(());
         };
-        let (verifier, now_s) = (Arc::downgrade(clients), now_ms / 1_000);
-        if !chain.verifier.ptr_eq(&verifier) || now_s > chain.good_until_s {
+        let (verifier, now_s) = (Arc::downgrade(client_verifier), now_ms / 1_000);
+        if !chain.verifier.ptr_eq(&verifier) || now_s > chain.valid_until_s {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s.unsigned_abs()));
-            clients.verify_client_cert(own, intermediates, now).map_err(HandshakeError::Revoked)?;
-            (chain.verifier, chain.good_until_s) = (verifier, next_expiry_s(&chain.certificates, now_s));
+            client_verifier.verify_client_cert(leaf, intermediates, now).map_err(HandshakeError::Revoked)?;
+            (chain.verifier, chain.valid_until_s) = (verifier, next_expiry_s(&chain.certificates, now_s));
         }
         Ok(())
     }
 }
 
-/// Gives a client a moment to read why it is refused, and to leave. An end that comes with the reason hides it from some.
+/// Discards the client's input until it disconnects, for at most one second or 64 KiB. This gives the client time to
+/// read a final error, which some clients miss if the connection closes immediately.
 pub async fn linger(stream: &mut dyn Stream) {
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
     const MAX_BYTES: u64 = 64 * 1024;
-    // The connection ends whatever comes of it.
-    let _ = tokio::time::timeout(PATIENCE, tokio::io::copy(&mut stream.take(MAX_BYTES), &mut tokio::io::sink())).await;
+    // The result is ignored because the connection is closed either way.
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, tokio::io::copy(&mut stream.take(MAX_BYTES), &mut tokio::io::sink()))
+        .await;
 }
 
 impl ClientChain {
+    /// Returns whether the client presented no certificate.
     pub fn is_empty(&self) -> bool {
         self.certificates.is_empty()
     }
 }
 
 pub(crate) fn next_expiry_s(certificates: &[CertificateDer<'_>], now_s: i64) -> i64 {
-    let read = certificates.iter().filter_map(|certificate| x509_parser::parse_x509_certificate(certificate).ok());
-    let ends = read.map(|(_, certificate)| certificate.validity().not_after.timestamp());
+    let parsed = certificates.iter().filter_map(|certificate| x509_parser::parse_x509_certificate(certificate).ok());
+    let ends = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp());
     ends.filter(|end_s| *end_s >= now_s).min().unwrap_or(i64::MAX)
 }
 
@@ -179,7 +206,7 @@ impl From<io::Error> for HandshakeError {
         match source {
             Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => HandshakeError::Plaintext,
             None if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
-                HandshakeError::Ended
+                HandshakeError::Disconnected
             }
             _ => HandshakeError::Failed(error),
         }

@@ -1,4 +1,5 @@
-//! What keystores and truststores hold. The format is told by the content, whatever the settings call it.
+//! Loads keystores and truststores. The format (JKS, PKCS12 or PEM) is detected from the contents, regardless of the
+//! configured store type.
 
 use std::io;
 use std::sync::Arc;
@@ -15,138 +16,151 @@ use rustls::pki_types::{
 };
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::trust::Trusted;
-use crate::version_1::Version1;
+use crate::trust::TrustedCertificates;
+use crate::version_1::V1Certificate;
 use crate::{ec, jks, pem};
 
-/// The largest file taken.
+/// The maximum size of a keystore or truststore file.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
-/// A sequence, as which PKCS12 begins.
-const DER: u8 = 0x30;
+/// The DER `SEQUENCE` tag, which is the first byte of a PKCS12 file.
+const DER_SEQUENCE: u8 = 0x30;
 
-/// Why there is no TLS with these settings. One line for the operator.
+/// An error in the TLS configuration. Its message is one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
+    /// A keystore or truststore could not be loaded.
     #[error("{store}: {reason}")]
-    Store { store: String, reason: Reason },
-    #[error("TLS: {0}")]
+    Store {
+        /// The path of the store, or a description if it is inline PEM text.
+        store: String,
+        /// The cause of the failure.
+        reason: StoreError,
+    },
+    /// `rustls` rejected the key, protocol versions or cipher suites.
+    #[error("invalid TLS configuration: {0}")]
     Settings(#[from] rustls::Error),
 }
 
-/// What is wrong with a store.
+/// The reason that a keystore or truststore could not be loaded.
 #[derive(Debug, thiserror::Error)]
-pub enum Reason {
-    #[error("there is no such file")]
+pub enum StoreError {
+    #[error("file not found")]
     Missing,
-    #[error("cannot be read: {0}")]
+    #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
-    #[error("is neither JKS nor PKCS12 nor PEM")]
-    Unknown,
-    #[error("is damaged, or has something in it that is not known here")]
+    #[error("unrecognized store format; expected JKS, PKCS12 or PEM")]
+    UnknownFormat,
+    #[error("the store is corrupt or contains an unsupported entry")]
     Malformed,
-    #[error("the password does not open it")]
+    #[error("incorrect store password")]
     Password,
-    #[error("ssl.key.password does not open the key in it")]
+    #[error("cannot decrypt the private key; check ssl.key.password")]
     KeyPassword,
-    #[error("has no private key that could be opened")]
+    #[error("the keystore contains no private key, or no password was given to decrypt it")]
     NoKey,
-    #[error("has no certificate for its key")]
+    #[error("the keystore contains no certificate for its private key")]
     NoChain,
-    #[error("has no certificate to trust")]
-    NobodyTrusted,
+    #[error("the truststore contains no certificates")]
+    NoTrustedCertificates,
 }
 
 #[derive(Default)]
-pub(crate) struct Contents {
+pub(crate) struct StoreEntries {
     pub(crate) identity: Option<Identity>,
     pub(crate) trusted: Vec<CertificateDer<'static>>,
     pub(crate) revocation_lists: Vec<CertificateRevocationListDer<'static>>,
 }
 
-/// A key and what proves whose it is, its own certificate first.
+/// A private key and its certificate chain, leaf certificate first.
 pub(crate) struct Identity {
     pub(crate) key: PrivateKeyDer<'static>,
     pub(crate) chain: Vec<CertificateDer<'static>>,
 }
 
-/// The bytes of a store, wherever they are.
-pub(crate) fn bytes_of(store: &Store, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {
+/// Returns the raw bytes of a store, from its file or from inline PEM text.
+pub(crate) fn read_bytes(store: &Store, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {
     let bytes = match &store.content {
         StoreContent::Pem(text) => Ok(text.reveal().as_bytes().to_vec()),
         StoreContent::File(path) => match read_file(disk, path, MAX_BYTES) {
-            Ok(found) => found.ok_or(Reason::Missing),
-            Err(e) => Err(Reason::Io(e)),
+            Ok(contents) => contents.ok_or(StoreError::Missing),
+            Err(e) => Err(StoreError::Io(e)),
         },
     };
-    bytes.map_err(|reason| wrong(store, reason))
+    bytes.map_err(|reason| store_error(store, reason))
 }
 
+/// Extracts the private key and certificate chain from a keystore.
+///
 /// # Errors
-/// No key can be had from it, or it comes without certificates.
+///
+/// Fails if the store cannot be parsed or decrypted, or lacks a key or its certificate.
 pub(crate) fn identity(store: &Store, bytes: &[u8]) -> Result<Identity, TlsError> {
-    let identity = read(store, bytes).and_then(|contents| contents.identity.ok_or(Reason::NoKey));
+    let identity = read(store, bytes).and_then(|contents| contents.identity.ok_or(StoreError::NoKey));
     let complete = |Identity { key, chain }| match chain.first() {
-        Some(own) => Ok(Identity { key: ec::completed(key, own), chain }),
-        None => Err(Reason::NoChain),
+        Some(leaf) => Ok(Identity { key: ec::add_public_point(key, leaf), chain }),
+        None => Err(StoreError::NoChain),
     };
-    identity.and_then(complete).map_err(|reason| wrong(store, reason))
+    identity.and_then(complete).map_err(|reason| store_error(store, reason))
 }
 
 impl Identity {
-    /// What is shown in every handshake.
+    /// Converts this identity into the certificate resolver that `rustls` uses in handshakes.
     ///
     /// # Errors
-    /// The key is of no known kind, or not that of the certificate.
-    pub(crate) fn shown(self, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
-        let Some(old) = self.chain.first().and_then(Version1::read) else {
+    ///
+    /// Fails if the key type is not supported or the key does not match the certificate.
+    pub(crate) fn into_cert_resolver(self, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, rustls::Error> {
+        let Some(v1_certificate) = self.chain.first().and_then(V1Certificate::parse) else {
             return Ok(Arc::new(CertifiedKey::from_der(self.chain, self.key, provider)?.into()));
         };
         let key = provider.key_provider.load_private_key(self.key)?;
-        if key.public_key().is_some_and(|own| own != old.public_key()) {
+        if key.public_key().is_some_and(|public_key| public_key != v1_certificate.public_key()) {
             return Err(InconsistentKeys::KeyMismatch.into());
         }
         Ok(Arc::new(CertifiedKey::new(self.chain.clone(), key).into()))
     }
 }
 
+/// Extracts the trusted certificates and revocation lists from a truststore.
+///
 /// # Errors
-/// Nobody is trusted.
-pub(crate) fn trusted(store: &Store, bytes: &[u8]) -> Result<Trusted, TlsError> {
+///
+/// Fails if the store cannot be parsed or decrypted, or contains no certificates.
+pub(crate) fn trusted(store: &Store, bytes: &[u8]) -> Result<TrustedCertificates, TlsError> {
     match read(store, bytes) {
-        Ok(contents) if contents.trusted.is_empty() => Err(wrong(store, Reason::NobodyTrusted)),
-        Ok(contents) => {
-            Trusted::new(contents.trusted, &contents.revocation_lists).ok_or_else(|| wrong(store, Reason::Malformed))
-        }
-        Err(reason) => Err(wrong(store, reason)),
+        Ok(contents) if contents.trusted.is_empty() => Err(store_error(store, StoreError::NoTrustedCertificates)),
+        Ok(contents) => TrustedCertificates::new(contents.trusted, &contents.revocation_lists)
+            .ok_or_else(|| store_error(store, StoreError::Malformed)),
+        Err(reason) => Err(store_error(store, reason)),
     }
 }
 
-pub(crate) fn wrong(store: &Store, reason: Reason) -> TlsError {
+pub(crate) fn store_error(store: &Store, reason: StoreError) -> TlsError {
     let store = match &store.content {
         StoreContent::File(path) => path.display().to_string(),
-        StoreContent::Pem(_) => "the PEM text in the settings".to_owned(),
+        StoreContent::Pem(_) => "inline PEM setting".to_owned(),
     };
     TlsError::Store { store, reason }
 }
 
-fn read(store: &Store, bytes: &[u8]) -> Result<Contents, Reason> {
+fn read(store: &Store, bytes: &[u8]) -> Result<StoreEntries, StoreError> {
     let password = store.password.as_ref().map(Password::reveal);
     let key_password = store.key_password.as_ref().map(Password::reveal);
     if jks::is_jks(bytes) {
         jks::read(bytes, password, key_password)
     } else if pem::is_pem(bytes) {
-        read_pem(std::str::from_utf8(bytes).map_err(|_| Reason::Malformed)?, key_password)
-    } else if bytes.first() == Some(&DER) {
+        read_pem(std::str::from_utf8(bytes).map_err(|_| StoreError::Malformed)?, key_password)
+    } else if bytes.first() == Some(&DER_SEQUENCE) {
         read_pkcs12(bytes, password.unwrap_or_default())
     } else {
-        Err(Reason::Unknown)
+        Err(StoreError::UnknownFormat)
     }
 }
 
-fn read_pem(text: &str, key_password: Option<&str>) -> Result<Contents, Reason> {
+fn read_pem(text: &str, key_password: Option<&str>) -> Result<StoreEntries, StoreError> {
     let mut key = None;
     let (mut certificates, mut revocation_lists) = (Vec::new(), Vec::new());
-    for pem::Section { label, der } in pem::sections(text).ok_or(Reason::Malformed)? {
+    for pem::Section { label, der } in pem::sections(text).ok_or(StoreError::Malformed)? {
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" => certificates.push(CertificateDer::from(der)),
             "X509 CRL" => revocation_lists.push(der.into()),
@@ -154,34 +168,35 @@ fn read_pem(text: &str, key_password: Option<&str>) -> Result<Contents, Reason> 
             "RSA PRIVATE KEY" => key = Some(PrivatePkcs1KeyDer::from(der).into()),
             "EC PRIVATE KEY" => key = Some(PrivateSec1KeyDer::from(der).into()),
             "ENCRYPTED PRIVATE KEY" => {
-                let encrypted = EncryptedPrivateKeyInfoRef::try_from(&der[..]).map_err(|_| Reason::Malformed)?;
-                let opened = encrypted.decrypt(key_password.unwrap_or_default()).map_err(|_| Reason::KeyPassword)?;
-                key = Some(PrivatePkcs8KeyDer::from(opened.as_bytes().to_vec()).into());
+                let encrypted = EncryptedPrivateKeyInfoRef::try_from(&der[..]).map_err(|_| StoreError::Malformed)?;
+                let decrypted =
+                    encrypted.decrypt(key_password.unwrap_or_default()).map_err(|_| StoreError::KeyPassword)?;
+                key = Some(PrivatePkcs8KeyDer::from(decrypted.as_bytes().to_vec()).into());
             }
-            // Parameters of curves and the like, which nobody needs.
+            // Other blocks, such as `EC PARAMETERS`, are not needed.
             _ => {}
         }
     }
     let identity = key.map(|key| Identity { key, chain: certificates.clone() });
-    Ok(Contents { identity, trusted: certificates, revocation_lists })
+    Ok(StoreEntries { identity, trusted: certificates, revocation_lists })
 }
 
-fn read_pkcs12(bytes: &[u8], password: &str) -> Result<Contents, Reason> {
+fn read_pkcs12(bytes: &[u8], password: &str) -> Result<StoreEntries, StoreError> {
     use p12_keystore::error::Error;
     let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict).map_err(|e| match e {
-        Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => Reason::Password,
-        _ => Reason::Malformed,
+        Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => StoreError::Password,
+        _ => StoreError::Malformed,
     })?;
     let der = |certificate: &p12_keystore::Certificate| CertificateDer::from(certificate.as_der().to_vec());
-    let mut contents = Contents::default();
+    let mut contents = StoreEntries::default();
     for (_, entry) in store.entries() {
         match entry {
             KeyStoreEntry::Certificate(certificate) => contents.trusted.push(der(certificate)),
-            KeyStoreEntry::PrivateKeyChain(found) => {
-                let chain: Vec<_> = found.certs().iter().map(der).collect();
-                // As in Java, the certificate is trusted and not those who issued it.
+            KeyStoreEntry::PrivateKeyChain(key_chain) => {
+                let chain: Vec<_> = key_chain.certs().iter().map(der).collect();
+                // As in Java, only the leaf certificate of a key entry is trusted, not its issuers.
                 contents.trusted.extend(chain.first().cloned());
-                let key = PrivatePkcs8KeyDer::from(found.key().as_der().to_vec()).into();
+                let key = PrivatePkcs8KeyDer::from(key_chain.key().as_der().to_vec()).into();
                 contents.identity.get_or_insert(Identity { key, chain });
             }
             KeyStoreEntry::Secret(_) => {}

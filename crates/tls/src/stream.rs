@@ -1,4 +1,4 @@
-//! A connection that speaks TLS. What is in files goes through it in copies: the kernel has no key to send them with.
+//! A [`Stream`] that is encrypted with TLS. It does not support `sendfile`, because encryption happens in user space.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -8,34 +8,34 @@ use chronik_env::net::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-/// Whether the peer may still be spoken to.
+/// A check that runs before each write and fails if the peer's certificate is no longer trusted.
 type Recheck = Box<dyn FnMut() -> io::Result<()> + Send>;
 
-pub(crate) struct Secured(pub(crate) TlsStream<Box<dyn Stream>>, pub(crate) Option<Recheck>);
+pub(crate) struct SecureStream(pub(crate) TlsStream<Box<dyn Stream>>, pub(crate) Option<Recheck>);
 
-impl Secured {
+impl SecureStream {
     fn recheck(&mut self) -> io::Result<()> {
         self.1.as_mut().map_or(Ok(()), |recheck| recheck())
     }
 }
 
-impl Stream for Secured {
-    fn adopt(&mut self) -> io::Result<()> {
-        self.0.get_mut().0.adopt()
+impl Stream for SecureStream {
+    fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        self.0.get_mut().0.move_to_current_runtime()
     }
 
-    fn forget_unsent_at_end(&self) -> io::Result<()> {
-        self.0.get_ref().0.forget_unsent_at_end()
+    fn discard_unsent_on_close(&self) -> io::Result<()> {
+        self.0.get_ref().0.discard_unsent_on_close()
     }
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for SecureStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Secured {
+impl AsyncWrite for SecureStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.recheck()?;
         Pin::new(&mut self.0).poll_write(cx, buf)
@@ -63,8 +63,9 @@ impl AsyncWrite for Secured {
     }
 }
 
-impl Drop for Secured {
-    /// Tells the peer that this is the end and nobody cut it off, if it can be told at once.
+impl Drop for SecureStream {
+    /// Sends a TLS `close_notify` alert if that is possible without blocking, so that the peer can distinguish a clean
+    /// close from truncation.
     fn drop(&mut self) {
         let _ = Pin::new(&mut self.0).poll_shutdown(&mut Context::from_waker(Waker::noop()));
     }

@@ -1,4 +1,5 @@
-//! The subject of a certificate as Java writes it, by which ACLs name its owner: `CN=alice,OU=x,O=y` (RFC 2253).
+//! Formats a certificate's subject as Java does (RFC 2253), for example `CN=alice,OU=x,O=y`. The result must match
+//! exactly, because ACLs use it as the principal name.
 
 use std::fmt::Write as _;
 
@@ -7,8 +8,8 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
-/// The only types that have a name there.
-const NAMES: [(&str, &str); 9] = [
+/// The attribute types that have a keyword in RFC 2253. All other types are written as dotted OIDs.
+const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
     ("2.5.4.7", "L"),
@@ -20,7 +21,7 @@ const NAMES: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// `None` where the certificate is malformed.
+/// Returns the subject of a DER certificate, or `None` if the certificate is malformed.
 pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let parts = certificate.subject().iter().map(|part| {
@@ -28,7 +29,7 @@ pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
         Some(attributes?.join("+"))
     });
     let mut parts = parts.collect::<Option<Vec<String>>>()?;
-    // What says most comes first.
+    // RFC 2253 lists the name components in reverse order, most specific first.
     parts.reverse();
     Some(parts.join(","))
 }
@@ -36,7 +37,7 @@ pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let id = attribute.attr_type().to_id_string();
     let value = attribute.attr_value();
-    let name = NAMES.iter().find(|(known, _)| *known == id).map(|(_, name)| *name);
+    let name = KEYWORDS.iter().find(|(oid, _)| *oid == id).map(|(_, name)| *name);
     Some(match name.zip(text(value)) {
         Some((name, text)) => format!("{name}={}", escaped(&text)),
         None => {
@@ -66,14 +67,14 @@ fn text(value: &Any<'_>) -> Option<String> {
 
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
-    let blanks = text.len() - text.trim_start_matches(' ').len();
+    let leading_spaces = text.len() - text.trim_start_matches(' ').len();
     let end = text.trim_end_matches(' ').len();
-    for (index, sign) in text.char_indices() {
-        match sign {
+    for (index, ch) in text.char_indices() {
+        match ch {
             '\0' => escaped.push_str("\\00"),
-            ' ' if index < blanks || index >= end => escaped.push_str("\\ "),
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', sign]),
-            sign => escaped.push(sign),
+            ' ' if index < leading_spaces || index >= end => escaped.push_str("\\ "),
+            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', ch]),
+            ch => escaped.push(ch),
         }
     }
     escaped

@@ -1,4 +1,5 @@
-//! Whose certificates are taken, as Java decides it: those that somebody trusted has issued, and those that are trusted themselves.
+//! Certificate verification that follows Java's rules: a certificate is accepted if a trusted CA issued it or if the
+//! certificate itself is in the truststore.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,123 +20,143 @@ use x509_parser::x509::X509Version;
 
 use chronik_config::ClientAuth;
 
-use crate::version_1::Version1;
+use crate::version_1::V1Certificate;
 
-/// Who issues certificates that are taken, and certificates that are taken whoever issued them.
+/// The trusted CAs, directly trusted certificates and revocations from a truststore.
 #[derive(Debug)]
-pub(crate) struct Trusted {
-    /// Only authorities: whoever has a certificate that is trusted must not issue others.
+pub(crate) struct TrustedCertificates {
+    /// The trust anchors. Only CA certificates are included, so that the owner of a trusted leaf certificate cannot
+    /// issue certificates.
     roots: Arc<RootCertStore>,
-    /// The same, where a truststore has them.
+    /// The CA certificates of `roots` in DER form. It is empty if the system's roots are used.
     authorities: Vec<CertificateDer<'static>>,
-    themselves: Vec<CertificateDer<'static>>,
-    /// Of all of them.
+    directly_trusted: Vec<CertificateDer<'static>>,
+    /// The subjects of all trusted certificates, which are sent to clients as acceptable issuers.
     subjects: Vec<DistinguishedName>,
-    /// Issuers and serial numbers. A list is believed as all else in the truststore, whoever signed it and however old it is.
+    /// The revoked certificates, as (issuer, serial number). A CRL in the truststore is trusted without checking its
+    /// signature or age.
     revoked: BTreeSet<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Trusted {
-    /// `None` where one of them cannot be read.
+impl TrustedCertificates {
+    /// Indexes the contents of a truststore. Returns `None` if a certificate or CRL cannot be parsed.
     pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
         revocation_lists: &[CertificateRevocationListDer<'_>],
     ) -> Option<Self> {
-        let mut trusted = Trusted::of_roots(RootCertStore::empty());
+        let mut trusted = TrustedCertificates::from_roots(RootCertStore::empty());
         for list in revocation_lists {
             let (_, list) = CertificateRevocationList::from_der(list).ok()?;
-            let serials = list.iter_revoked_certificates().map(|one| one.serial().to_bytes_be());
+            let serials = list.iter_revoked_certificates().map(|entry| entry.serial().to_bytes_be());
             trusted.revoked.extend(serials.map(|serial| (list.issuer().as_raw().to_vec(), serial)));
         }
         let [mut roots, mut all] = [RootCertStore::empty(), RootCertStore::empty()];
         for certificate in &certificates {
             all.add(certificate.clone()).ok()?;
-            if is_authority(certificate) && !trusted.is_revoked(certificate) {
+            if is_ca(certificate) && !trusted.is_revoked(certificate) {
                 roots.add(certificate.clone()).ok()?;
                 trusted.authorities.push(certificate.clone());
             }
         }
-        Some(Trusted { roots: Arc::new(roots), themselves: certificates, subjects: all.subjects(), ..trusted })
+        Some(TrustedCertificates {
+            roots: Arc::new(roots),
+            directly_trusted: certificates,
+            subjects: all.subjects(),
+            ..trusted
+        })
     }
 
-    /// Those that the system trusts.
-    pub(crate) fn of_system() -> Self {
+    /// Loads the operating system's trusted root certificates.
+    pub(crate) fn from_system() -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        Trusted::of_roots(roots)
+        TrustedCertificates::from_roots(roots)
     }
 
-    fn of_roots(roots: RootCertStore) -> Self {
+    fn from_roots(roots: RootCertStore) -> Self {
         let (subjects, revoked) = (roots.subjects(), BTreeSet::new());
-        Trusted { roots: Arc::new(roots), authorities: Vec::new(), themselves: Vec::new(), subjects, revoked }
+        TrustedCertificates {
+            roots: Arc::new(roots),
+            authorities: Vec::new(),
+            directly_trusted: Vec::new(),
+            subjects,
+            revoked,
+        }
     }
 
-    /// One that cannot be read may be.
+    /// Returns whether a CRL lists the certificate. If there are any revocations, a certificate that cannot be parsed
+    /// counts as revoked.
     fn is_revoked(&self, certificate: &CertificateDer<'_>) -> bool {
-        let is_listed = |(_, read): (_, X509Certificate<'_>)| {
-            self.revoked.contains(&(read.issuer().as_raw().to_vec(), read.serial.to_bytes_be()))
+        let is_listed = |(_, parsed): (_, X509Certificate<'_>)| {
+            self.revoked.contains(&(parsed.issuer().as_raw().to_vec(), parsed.serial.to_bytes_be()))
         };
         !self.revoked.is_empty() && X509Certificate::from_der(certificate).ok().is_none_or(is_listed)
     }
 
-    fn refuse_revoked(&self, own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
-        match self.is_revoked(own) || intermediates.iter().any(|certificate| self.is_revoked(certificate)) {
+    fn reject_revoked(&self, leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+        match self.is_revoked(leaf) || intermediates.iter().any(|certificate| self.is_revoked(certificate)) {
             true => Err(CertificateError::Revoked.into()),
             false => Ok(()),
         }
     }
 
-    /// Whether this very certificate is trusted, and valid now.
-    fn has(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
+    /// Returns whether this exact certificate is in the truststore and is valid at `now`.
+    fn is_directly_trusted(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let is_valid = || {
             let now = ASN1Time::from_timestamp(i64::try_from(now.as_secs()).ok()?).ok()?;
             Some(X509Certificate::from_der(certificate).ok()?.1.validity().is_valid_at(now))
         };
-        self.themselves.contains(certificate) && is_valid().unwrap_or(false)
+        self.directly_trusted.contains(certificate) && is_valid().unwrap_or(false)
     }
 
-    /// Whether a certificate that lists no names of hosts has this one as its common name, which Java takes. Not from the system's authorities,
-    /// which do not issue such, nor where any has constraints on names: those are not held against it.
-    fn takes_common_name(
+    /// Returns whether the certificate has no DNS subject alternative names and its common name equals `host`, which
+    /// Java accepts as a host name match.
+    ///
+    /// This fallback is disabled for the system's roots, which do not issue such certificates. It is also disabled if
+    /// any trusted or intermediate certificate has name constraints, because the common name is not checked against
+    /// them.
+    fn matches_common_name(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
     ) -> bool {
-        let (ServerName::DnsName(host), Ok((_, own))) = (host, X509Certificate::from_der(own)) else { return false };
+        let (ServerName::DnsName(host), Ok((_, leaf))) = (host, X509Certificate::from_der(leaf)) else { return false };
         let is_host = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_));
-        let lists_none = own
+        let has_no_dns_names = leaf
             .subject_alternative_name()
             .is_ok_and(|all| !all.is_some_and(|all| all.value.general_names.iter().any(is_host)));
-        let is_free = |one: &CertificateDer<'_>| {
-            X509Certificate::from_der(one).is_ok_and(|(_, one)| matches!(one.name_constraints(), Ok(None)))
+        let is_unconstrained = |certificate: &CertificateDer<'_>| {
+            X509Certificate::from_der(certificate)
+                .is_ok_and(|(_, certificate)| matches!(certificate.name_constraints(), Ok(None)))
         };
-        let name = own.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
-        lists_none
+        let name = leaf.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
+        has_no_dns_names
             && name.is_some_and(|name| name.eq_ignore_ascii_case(host.as_ref()))
-            && !self.themselves.is_empty()
-            && self.themselves.iter().all(is_free)
-            && others.iter().all(is_free)
+            && !self.directly_trusted.is_empty()
+            && self.directly_trusted.iter().all(is_unconstrained)
+            && intermediates.iter().all(is_unconstrained)
     }
 }
 
-/// Whether a certificate may issue others. Those of version 1 cannot say it: one that somebody else has issued is taken for none.
-fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+/// Returns whether a certificate may issue other certificates. An X.509 v1 certificate has no CA flag, so it counts as
+/// a CA only if it is self-issued.
+fn is_ca(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
-    let is_its_own = certificate.subject().as_raw() == certificate.issuer().as_raw();
-    certificate.version() == X509Version::V1 && is_its_own || certificate.is_ca()
+    let is_self_issued = certificate.subject().as_raw() == certificate.issuer().as_raw();
+    certificate.version() == X509Version::V1 && is_self_issued || certificate.is_ca()
 }
 
-/// Checks brokers.
+/// The verifier that a client applies to server certificates.
 #[derive(Debug)]
-pub(crate) struct Servers {
-    pub(crate) trusted: Trusted,
-    /// `ssl.endpoint.identification.algorithm`: whether a certificate has to name the host.
-    pub(crate) checks_name: bool,
+pub(crate) struct ServerVerifier {
+    pub(crate) trusted: TrustedCertificates,
+    /// Whether the certificate must match the host name (`ssl.endpoint.identification.algorithm`).
+    pub(crate) verify_hostname: bool,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -144,18 +165,18 @@ impl ServerCertVerifier for Servers {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trusted.refuse_revoked(end_entity, intermediates)?;
+        self.trusted.reject_revoked(end_entity, intermediates)?;
         let parsed = ParsedCertificate::try_from(end_entity);
-        let Trusted { roots, authorities, .. } = &self.trusted;
-        match (Version1::read(end_entity), &parsed) {
+        let TrustedCertificates { roots, authorities, .. } = &self.trusted;
+        match (V1Certificate::parse(end_entity), &parsed) {
             (None, Err(error)) => return Err(error.clone()),
-            _ if self.trusted.has(end_entity, now) => {}
-            (Some(old), _) => old.verify(authorities, now, &self.algorithms)?,
+            _ if self.trusted.is_directly_trusted(end_entity, now) => {}
+            (Some(v1), _) => v1.verify(authorities, now, &self.algorithms)?,
             (None, Ok(parsed)) => {
                 verify_server_cert_signed_by_trust_anchor(parsed, roots, intermediates, now, self.algorithms.all)?;
             }
         }
-        if self.checks_name && !self.trusted.takes_common_name(end_entity, intermediates, server_name) {
+        if self.verify_hostname && !self.trusted.matches_common_name(end_entity, intermediates, server_name) {
             verify_server_name(&parsed.or(Err(CertificateError::NotValidForName))?, server_name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -167,8 +188,8 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match Version1::read(certificate) {
-            Some(old) => old.verify_tls12_signature(message, signature, &self.algorithms),
+        match V1Certificate::parse(certificate) {
+            Some(v1) => v1.verify_tls12_signature(message, signature, &self.algorithms),
             None => verify_tls12_signature(message, certificate, signature, &self.algorithms),
         }
     }
@@ -179,8 +200,8 @@ impl ServerCertVerifier for Servers {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match Version1::read(certificate) {
-            Some(old) => old.verify_tls13_signature(message, signature, &self.algorithms),
+        match V1Certificate::parse(certificate) {
+            Some(v1) => v1.verify_tls13_signature(message, signature, &self.algorithms),
             None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
         }
     }
@@ -190,20 +211,24 @@ impl ServerCertVerifier for Servers {
     }
 }
 
-/// Checks clients.
+/// The verifier that a listener applies to client certificates.
 #[derive(Debug)]
-pub(crate) struct Clients {
-    trusted: Trusted,
+pub(crate) struct ClientVerifier {
+    trusted: TrustedCertificates,
     is_mandatory: bool,
     algorithms: WebPkiSupportedAlgorithms,
-    /// `None` where nobody issues certificates that are taken.
-    issued: Option<Arc<dyn ClientCertVerifier>>,
+    /// The verifier for CA-issued certificates, or `None` if the truststore contains no CA.
+    ca_verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
-impl Clients {
-    pub(crate) fn new(trusted: Trusted, auth: ClientAuth, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
+impl ClientVerifier {
+    pub(crate) fn new(
+        trusted: TrustedCertificates,
+        auth: ClientAuth,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<Self, Error> {
         let algorithms = provider.signature_verification_algorithms;
-        let issued = match trusted.roots.is_empty() {
+        let ca_verifier = match trusted.roots.is_empty() {
             true => None,
             false => {
                 let builder = WebPkiClientVerifier::builder_with_provider(trusted.roots.clone(), provider);
@@ -211,11 +236,11 @@ impl Clients {
                 Some(verifier as Arc<dyn ClientCertVerifier>)
             }
         };
-        Ok(Clients { trusted, is_mandatory: auth == ClientAuth::Required, algorithms, issued })
+        Ok(ClientVerifier { trusted, is_mandatory: auth == ClientAuth::Required, algorithms, ca_verifier })
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_mandatory
     }
@@ -230,17 +255,17 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trusted.refuse_revoked(end_entity, intermediates)?;
-        if self.trusted.has(end_entity, now) {
+        self.trusted.reject_revoked(end_entity, intermediates)?;
+        if self.trusted.is_directly_trusted(end_entity, now) {
             return Ok(ClientCertVerified::assertion());
         }
-        if let Some(old) = Version1::read(end_entity) {
-            return old
+        if let Some(v1) = V1Certificate::parse(end_entity) {
+            return v1
                 .verify(&self.trusted.authorities, now, &self.algorithms)
                 .map(|()| ClientCertVerified::assertion());
         }
-        match &self.issued {
-            Some(issued) => issued.verify_client_cert(end_entity, intermediates, now),
+        match &self.ca_verifier {
+            Some(ca_verifier) => ca_verifier.verify_client_cert(end_entity, intermediates, now),
             None => Err(CertificateError::UnknownIssuer.into()),
         }
     }
@@ -251,8 +276,8 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match Version1::read(certificate) {
-            Some(old) => old.verify_tls12_signature(message, signature, &self.algorithms),
+        match V1Certificate::parse(certificate) {
+            Some(v1) => v1.verify_tls12_signature(message, signature, &self.algorithms),
             None => verify_tls12_signature(message, certificate, signature, &self.algorithms),
         }
     }
@@ -263,8 +288,8 @@ impl ClientCertVerifier for Clients {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match Version1::read(certificate) {
-            Some(old) => old.verify_tls13_signature(message, signature, &self.algorithms),
+        match V1Certificate::parse(certificate) {
+            Some(v1) => v1.verify_tls13_signature(message, signature, &self.algorithms),
             None => verify_tls13_signature(message, certificate, signature, &self.algorithms),
         }
     }

@@ -1,5 +1,7 @@
-//! Certificates of X.509 version 1, which `webpki` does not read. `openssl x509 -req` makes them before OpenSSL 3.2, as Kafka's manual and most
-//! guides have it, and Java takes them. They have no extensions: there is nothing to check but their time and who has signed them.
+//! Verification of X.509 v1 certificates, which Java accepts but `webpki` cannot parse.
+//!
+//! Before OpenSSL 3.2, the `openssl x509 -req` command in Kafka's documentation and most guides produced such
+//! certificates. They have no extensions, so only the validity period and the signature are checked.
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -10,16 +12,18 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
-pub(crate) struct Version1<'a>(X509Certificate<'a>);
+pub(crate) struct V1Certificate<'a>(X509Certificate<'a>);
 
-impl<'a> Version1<'a> {
-    /// `None` of any other.
-    pub(crate) fn read(certificate: &'a CertificateDer<'_>) -> Option<Self> {
-        let (rest, read) = X509Certificate::from_der(certificate).ok()?;
-        (rest.is_empty() && read.version() == X509Version::V1 && read.extensions().is_empty()).then_some(Version1(read))
+impl<'a> V1Certificate<'a> {
+    /// Parses an X.509 v1 certificate. Returns `None` for any other version or for malformed input.
+    pub(crate) fn parse(certificate: &'a CertificateDer<'_>) -> Option<Self> {
+        let (rest, parsed) = X509Certificate::from_der(certificate).ok()?;
+        (rest.is_empty() && parsed.version() == X509Version::V1 && parsed.extensions().is_empty())
+            .then_some(V1Certificate(parsed))
     }
 
-    /// Whether it is valid now, and one of these has signed it itself. Not one that may vouch for some names only.
+    /// Verifies that the certificate is valid at `now` and was signed directly by one of `authorities`. CAs with name
+    /// constraints are not accepted as issuers.
     pub(crate) fn verify(
         &self,
         authorities: &[CertificateDer<'_>],
@@ -36,9 +40,14 @@ impl<'a> Version1<'a> {
         let has_signed = |(_, issuer): (_, X509Certificate<'_>)| {
             issuer.subject().as_raw() == self.0.issuer().as_raw()
                 && matches!(issuer.name_constraints(), Ok(None))
-                && is_signed(&issuer, algorithms.all, self.0.tbs_certificate.as_ref(), &self.0.signature_value.data)
+                && is_valid_signature(
+                    &issuer,
+                    algorithms.all,
+                    self.0.tbs_certificate.as_ref(),
+                    &self.0.signature_value.data,
+                )
         };
-        let is_issued = authorities.iter().filter_map(|one| X509Certificate::from_der(one).ok()).any(has_signed);
+        let is_issued = authorities.iter().filter_map(|ca| X509Certificate::from_der(ca).ok()).any(has_signed);
         if is_issued { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
     }
 
@@ -48,8 +57,10 @@ impl<'a> Version1<'a> {
         signed: &DigitallySignedStruct,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let of_scheme = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        match of_scheme.is_some_and(|(_, algorithms)| is_signed(&self.0, algorithms, message, signed.signature())) {
+        let scheme_algorithms = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        match scheme_algorithms
+            .is_some_and(|(_, algorithms)| is_valid_signature(&self.0, algorithms, message, signed.signature()))
+        {
             true => Ok(HandshakeSignatureValid::assertion()),
             false => Err(CertificateError::BadSignature.into()),
         }
@@ -69,14 +80,14 @@ impl<'a> Version1<'a> {
     }
 }
 
-/// Whether the key of a certificate has signed a message, in any of these ways.
-fn is_signed(
-    by: &X509Certificate<'_>,
+/// Returns whether `signature` is a valid signature of `message` by the key of `signer`, under any of `algorithms`.
+fn is_valid_signature(
+    signer: &X509Certificate<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
     message: &[u8],
     signature: &[u8],
 ) -> bool {
-    let key = SubjectPublicKeyInfoDer::from(by.public_key().raw);
+    let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
     RawPublicKeyEntity::try_from(&key).is_ok_and(|key| {
         algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
     })

@@ -1,21 +1,21 @@
-//! Apache Kafka's own applications while the nodes that they use are ended one after the other: runs `tests/apps/`.
+//! Runs `tests/apps/`, which tests Apache Kafka's own applications while the cluster's nodes are stopped one after
+//! another.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::kill::to_the_end;
+use crate::kill::run_with_timeout;
 use crate::run::{Failed, root};
 use crate::{clients, compat};
 
-/// How long all applications together may take; two free cores need a quarter of an hour.
-const LIMIT: Duration = Duration::from_secs(3 * 3600);
+/// Timeout for all application tests together. They take about 15 minutes on two idle cores.
+const APPS_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
-/// `args` are the program's own.
+/// Installs the applications and runs their tests. `args` are passed to the test script.
 ///
 /// # Errors
-/// When an application cannot be installed, a check fails, or the time limit is over. The program's output, which goes to ours, has the
-/// details.
+/// Fails if an application cannot be installed, a check fails, or the run times out. The script prints the details.
 pub fn run(broker: &Path, args: &[String]) -> Result<(), Failed> {
     let installed = clients::apps().map_err(|e| Failed(e.to_string()))?;
     compat::build_franz_go(&installed)?;
@@ -23,5 +23,5 @@ pub fn run(broker: &Path, args: &[String]) -> Result<(), Failed> {
     command.arg(root().join("tests").join("apps").join("main.py")).arg("--broker").arg(broker);
     command.arg("--installed").arg(&installed).arg("--work").arg(installed.join("work")).args(args);
     command.env("PYTHONDONTWRITEBYTECODE", "1").stdin(Stdio::null());
-    to_the_end(&mut command, "the tests with applications", LIMIT)
+    run_with_timeout(&mut command, "the application tests", APPS_TIMEOUT)
 }

@@ -1,76 +1,77 @@
-//! Three nodes under faults, while real clients change topics, settings and offsets: runs `tests/cluster/`.
+//! Runs `tests/cluster/`, which injects faults into a three-node cluster while real clients change topics, configs and
+//! offsets.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::clients;
-use crate::kill::to_the_end;
+use crate::kill::run_with_timeout;
 use crate::run::{Failed, root, target_dir};
 
-/// How long each fault once may take; it takes about a minute, and begins none after that.
-const SHORT_LIMIT: Duration = Duration::from_secs(300);
-/// What a longer run may take beyond the time asked for.
-const MORE: Duration = Duration::from_secs(300);
-/// How soon all nodes have to agree, in seconds, where the machine may do much else.
-const WITHIN: &str = "30";
-const MINUTES: u32 = 10;
+/// Timeout for the run that injects each fault once. The script stops starting new faults after about a minute.
+const EACH_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time by which a randomized run may exceed its requested duration.
+const GRACE_PERIOD: Duration = Duration::from_secs(300);
+/// Seconds within which all nodes must agree on the metadata. The value allows for a busy machine.
+const CONVERGENCE_TIMEOUT_SECS: &str = "30";
+const DEFAULT_MINUTES: u32 = 10;
 
-/// Makes each fault once.
+/// Injects each kind of fault once.
 ///
 /// # Errors
-/// When the clients cannot be installed, a check fails, or the time limit is over. The program's output, which goes to
-/// ours, has the details.
+/// Fails if the clients cannot be installed, a check fails, or the run times out. The script prints the details.
 pub fn each_fault(broker: &Path) -> Result<(), Failed> {
-    run(broker, &["--within", WITHIN], SHORT_LIMIT)
+    run(broker, &["--within", CONVERGENCE_TIMEOUT_SECS], EACH_FAULT_TIMEOUT)
 }
 
-/// Draws faults, while Java and franz-go produce as well: `[MINUTES] [SEED]`, and anything that the program takes.
+/// Injects random faults, with the Java and franz-go clients as additional producers. `args` are `[MINUTES] [SEED]`,
+/// followed by options for the test script.
 ///
 /// # Errors
-/// As [`each_fault`].
-pub fn drawn_faults(broker: &Path, args: &[String]) -> Result<(), Failed> {
-    let (minutes, args) = drawn(args)?;
+/// Returns the same errors as [`each_fault`], or an error if `MINUTES` is not a number.
+pub fn random_faults(broker: &Path, args: &[String]) -> Result<(), Failed> {
+    let (minutes, args) = parse_args(args)?;
     let mut args: Vec<_> = args.iter().map(String::as_str).collect();
-    // They do not log in.
-    let relays = if args.contains(&"--secure") {
+    // The Java and franz-go producers do not authenticate, so secured runs omit them.
+    let producers = if args.contains(&"--secure") {
         Ok(Vec::new())
     } else {
         clients::commands(|name| ["java", "franz-go"].contains(&name))
     };
-    let relays = relays.map_err(|e| Failed(e.to_string()))?;
-    args.extend(relays.iter().flat_map(|client| ["--client", client.as_str()]));
-    run(broker, &args, Duration::from_secs(60) * minutes + MORE)
+    let producers = producers.map_err(|e| Failed(e.to_string()))?;
+    args.extend(producers.iter().flat_map(|client| ["--client", client.as_str()]));
+    run(broker, &args, Duration::from_secs(60) * minutes + GRACE_PERIOD)
 }
 
-/// The minutes, and the program's own arguments.
-fn drawn(args: &[String]) -> Result<(u32, Vec<String>), Failed> {
-    let (mut minutes, mut rest, mut all) = (MINUTES, args, Vec::new());
+/// Parses `[MINUTES] [SEED] ...` into the duration in minutes and the arguments for the test script.
+fn parse_args(args: &[String]) -> Result<(u32, Vec<String>), Failed> {
+    let (mut minutes, mut rest, mut script_args) = (DEFAULT_MINUTES, args, Vec::new());
     for flag in ["--minutes", "--seed"] {
-        let Some((number, more)) = rest.split_first().filter(|(first, _)| !first.starts_with('-')) else { break };
+        let Some((number, remaining)) = rest.split_first().filter(|(first, _)| !first.starts_with('-')) else { break };
         if flag == "--minutes" {
-            minutes = number.parse().map_err(|_| Failed(format!("{number} is not a number of minutes")))?;
+            minutes = number.parse().map_err(|_| Failed(format!("invalid number of minutes: {number}")))?;
         }
-        all.extend([flag.to_owned(), number.clone()]);
-        rest = more;
+        script_args.extend([flag.to_owned(), number.clone()]);
+        rest = remaining;
     }
-    if all.is_empty() {
-        all.extend(["--minutes".to_owned(), minutes.to_string()]);
+    if script_args.is_empty() {
+        script_args.extend(["--minutes".to_owned(), minutes.to_string()]);
     }
-    all.extend_from_slice(rest);
-    Ok((minutes, all))
+    script_args.extend_from_slice(rest);
+    Ok((minutes, script_args))
 }
 
-fn run(broker: &Path, args: &[&str], limit: Duration) -> Result<(), Failed> {
+fn run(broker: &Path, args: &[&str], timeout: Duration) -> Result<(), Failed> {
     let python = clients::python().map_err(|e| Failed(e.to_string()))?;
     if let Err(error) = clients::iproute() {
-        println!("{error}: no links are cut");
+        println!("{error}; skipping the network partition faults");
     }
     let mut command = Command::new(&python);
     command.arg(root().join("tests").join("cluster").join("main.py")).arg("--broker").arg(broker);
     command.arg("--work").arg(target_dir().join("chaos")).args(args);
     command.env("PYTHONDONTWRITEBYTECODE", "1").stdin(Stdio::null());
-    to_the_end(&mut command, "the tests of faults on several nodes", limit)
+    run_with_timeout(&mut command, "the cluster fault injection tests", timeout)
 }
 
 #[cfg(test)]
@@ -78,8 +79,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minutes_and_seed_come_first_and_may_be_left_out() {
-        let read = |text: &str| drawn(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+    fn minutes_and_seed_are_optional_leading_arguments() {
+        let read = |text: &str| parse_args(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
         let all = |text: &str| read(text).map(|(minutes, all)| (minutes, all.join(" "))).unwrap();
         assert_eq!(all(""), (10, "--minutes 10".into()));
         assert_eq!(all("3 7 --previous old"), (3, "--minutes 3 --seed 7 --previous old".into()));

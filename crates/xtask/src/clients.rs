@@ -1,8 +1,8 @@
-//! Stock Kafka clients against one broker each: installs them, runs their programs in
-//! `tests/clients/`, and looks on the wire whether the codec that was asked for was stored.
+//! Runs the integration tests in `tests/clients/` with unmodified Kafka clients, starting a new broker for each client.
+//! Afterwards it fetches the raw batches to verify that they were stored with the requested compression codec.
 //!
-//! Everything is installed below the build directory, but for Debian's own packages. Nothing is
-//! read or written outside the two and the package clients' caches.
+//! Debian packages are installed system-wide and everything else under the build directory. The only other files that
+//! are touched are the package managers' caches.
 
 mod install;
 pub mod process;
@@ -14,36 +14,37 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::run::{root, target_dir};
-use install::{CLIENTS, Client, Install};
+use install::{CLIENTS, Client, Installer};
 use process::{Broker, run_logged};
 
-/// How long one client's program may take; on a busy 2-core machine the slowest needs a minute.
-const PROGRAM_LIMIT: Duration = Duration::from_secs(1200);
-/// Records that one batch of text must have at least: some 400 KB.
-const LARGE_BATCH: i32 = 2_000;
+/// Timeout for one client's test program. The slowest takes about a minute on a busy two-core machine.
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(1200);
+/// Minimum number of records in the large batch of text that each client must produce (about 400 KB).
+const LARGE_BATCH_RECORDS: i32 = 2_000;
 
-/// What to run.
+/// Options for `cargo xtask clients`.
 pub struct ClientsOptions {
-    /// The broker's binary.
+    /// Path to the broker binary.
     pub broker: PathBuf,
-    /// `HOST:PORT` of a running broker to use for all clients instead of starting `broker`.
+    /// `HOST:PORT` of a running broker. If set, all clients use it and no broker is started.
     pub bootstrap: Option<String>,
-    /// Has each client talk to so many brokers of one cluster.
+    /// Number of nodes in the cluster started for each client. `None` starts a standalone broker.
     pub nodes: Option<String>,
-    /// The one client to run; all when `None`.
+    /// The only client to test. `None` tests all clients.
     pub only: Option<String>,
-    /// Where the output of clients and brokers is kept.
+    /// Directory for client and broker logs.
     pub logs: PathBuf,
 }
 
 impl ClientsOptions {
-    /// All clients, each against a broker of its own that runs `broker`.
+    /// Returns options that test every client against its own instance of the `broker` binary.
     pub fn new(broker: impl Into<PathBuf>) -> Self {
         let logs = target_dir().join("clients").join("logs");
         Self { broker: broker.into(), bootstrap: None, nodes: None, only: None, logs }
     }
 
-    /// `[--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] [--logs DIR]`, and anything else is the broker's binary.
+    /// Parses `[BROKER] [--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] [--logs DIR]`. A positional argument
+    /// overrides `broker`.
     pub fn parse(broker: impl Into<PathBuf>, args: &[String]) -> Result<Self, ClientsError> {
         let mut options = Self::new(broker);
         let mut args = args.iter();
@@ -62,18 +63,18 @@ impl ClientsOptions {
     }
 }
 
-/// Why the client tests did not pass.
+/// The reason that the client tests did not pass.
 #[derive(Debug)]
 pub enum ClientsError {
-    /// An argument that is unknown or lacks its value.
+    /// An argument is unknown or has no value.
     Usage(String),
-    /// `only` names no client.
+    /// `--only` names an unknown client.
     Unknown(String),
-    /// A file or directory of the tests themselves.
+    /// The test harness could not access a file or directory.
     Io(PathBuf, io::Error),
-    /// This client could not be installed.
+    /// The named client could not be installed.
     Installation(&'static str, String),
-    /// This many checks failed; the table tells which.
+    /// The number of checks that failed. The printed summary lists them.
     Failed(u32),
 }
 
@@ -81,11 +82,15 @@ impl std::fmt::Display for ClientsError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Usage(arg) => {
-                write!(f, "{arg}: usage: [BROKER] [--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] [--logs DIR]")
+                write!(
+                    f,
+                    "invalid argument {arg}; usage: [BROKER] [--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] \
+                     [--logs DIR]"
+                )
             }
             Self::Unknown(name) => {
                 let names: Vec<_> = CLIENTS.iter().map(|client| client.name).collect();
-                write!(f, "no client {name}; there are {}", names.join(", "))
+                write!(f, "unknown client {name}: expected one of {}", names.join(", "))
             }
             Self::Io(path, error) => write!(f, "{}: {error}", path.display()),
             Self::Installation(name, reason) => write!(f, "{name} could not be installed: {reason}"),
@@ -96,139 +101,141 @@ impl std::fmt::Display for ClientsError {
 
 impl std::error::Error for ClientsError {}
 
-/// What one client's run came to.
+/// The check counts of one client's test run.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Tally {
+struct TestSummary {
     passed: u32,
     failed: u32,
-    /// One line for each failure.
+    /// One message per failed check.
     failures: Vec<String>,
 }
 
-impl Tally {
-    fn failure(&mut self, line: impl Into<String>) {
+impl TestSummary {
+    fn add_failure(&mut self, line: impl Into<String>) {
         self.failed += 1;
         self.failures.push(line.into());
     }
 }
 
-/// Installs and runs the clients, one after the other, and prints a table and a total line.
+/// Installs and tests the selected clients one at a time, and prints a summary table.
 ///
 /// # Errors
-/// When a check failed, or the options or directories are not usable. A client that cannot be
-/// installed or whose broker does not start is a failed check of that client.
+/// Fails if a check fails or if the options or directories are invalid. An installation failure or a broker that does
+/// not start counts as a failed check for that client.
 pub fn run(options: &ClientsOptions) -> Result<(), ClientsError> {
-    let is_chosen = |client: &&Client| match options.only.as_deref() {
+    let is_selected = |client: &&Client| match options.only.as_deref() {
         Some(name) => name == client.name,
-        // It looks at the metrics of one broker, of which a cluster has several.
-        None => options.nodes.is_none() || !client.scrapes,
+        // A client that scrapes metrics expects a single broker, so cluster runs skip it.
+        None => options.nodes.is_none() || !client.scrapes_metrics,
     };
-    let chosen: Vec<_> = CLIENTS.iter().filter(is_chosen).collect();
-    if chosen.is_empty() {
+    let selected: Vec<_> = CLIENTS.iter().filter(is_selected).collect();
+    if selected.is_empty() {
         return Err(ClientsError::Unknown(options.only.clone().unwrap_or_default()));
     }
-    let install = install_into(&options.logs)?;
+    let install = installer(&options.logs)?;
     let mut results = Vec::new();
-    for client in chosen {
+    for client in selected {
         println!("{}: installing", client.name);
-        let tally = match (client.install)(&install) {
+        let summary = match (client.install)(&install) {
             Ok(program) => {
                 println!("{}: running", client.name);
                 run_one(options, client, program)
             }
             Err(error) => {
-                let mut tally = Tally::default();
-                tally.failure(format!("not installed: {error}"));
-                tally
+                let mut summary = TestSummary::default();
+                summary.add_failure(format!("installation failed: {error}"));
+                summary
             }
         };
-        results.push((client.name, tally));
+        results.push((client.name, summary));
     }
     report(&results)
 }
 
-/// Each client that reads through groups and is `wanted` as `NAME=PROGRAM ARGUMENT...`, installed when it is not there.
+/// Installs the producer and consumer clients whose names pass `include`, and returns their commands as `NAME=PROGRAM
+/// ARGUMENT...`.
 ///
 /// # Errors
-/// One could not be installed.
-pub fn commands(wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, ClientsError> {
-    let install = install_into(&target_dir().join("clients").join("logs"))?;
-    let groups = CLIENTS.iter().filter(|client| client.writes_codecs && wanted(client.name));
+/// Fails if a client cannot be installed.
+pub fn commands(include: impl Fn(&str) -> bool) -> Result<Vec<String>, ClientsError> {
+    let install = installer(&target_dir().join("clients").join("logs"))?;
+    let selected = CLIENTS.iter().filter(|client| client.writes_codecs && include(client.name));
     let command = |client: &Client| match (client.install)(&install) {
-        Ok(program) => Ok(format!("{}={}", client.name, program.words())),
+        Ok(program) => Ok(format!("{}={}", client.name, program.command_line())),
         Err(e) => Err(ClientsError::Installation(client.name, e.to_string())),
     };
-    groups.map(command).collect()
+    selected.map(command).collect()
 }
 
-fn install_into(logs: &Path) -> Result<Install, ClientsError> {
+fn installer(logs: &Path) -> Result<Installer, ClientsError> {
     fs::create_dir_all(logs).map_err(|e| ClientsError::Io(logs.to_owned(), e))?;
-    Ok(Install::new(root().join("tests").join("clients"), target_dir().join("clients"), logs))
+    Ok(Installer::new(root().join("tests").join("clients"), target_dir().join("clients"), logs))
 }
 
-/// A Python with the pinned clients, installed when it is not there.
+/// Returns the path of a Python interpreter that has the pinned Kafka clients, installing them if necessary.
 ///
 /// # Errors
-/// It could not be installed.
+/// Fails if the installation fails.
 pub fn python() -> Result<PathBuf, ClientsError> {
-    let bin = install_into(&target_dir().join("clients").join("logs"))?
+    let bin = installer(&target_dir().join("clients").join("logs"))?
         .python()
         .map_err(|e| ClientsError::Installation("the Python clients", e.to_string()))?;
     Ok(bin.join("python"))
 }
 
-/// Java, and the jars that `tests/apps/pom.xml` names: they are in `libs` of the directory that is returned.
+/// Installs Java and the jars listed in `tests/apps/pom.xml`. Returns the directory whose `libs` subdirectory contains
+/// the jars.
 ///
 /// # Errors
-/// They could not be installed.
+/// Fails if the installation fails.
 pub fn apps() -> Result<PathBuf, ClientsError> {
     let target = target_dir().join("apps");
     let logs = target.join("logs");
     fs::create_dir_all(&logs).map_err(|e| ClientsError::Io(logs.clone(), e))?;
-    let install = Install::new(root().join("tests"), target_dir(), &logs);
+    let install = Installer::new(root().join("tests"), target_dir(), &logs);
     install::jars(&install, "apps").map_err(|e| ClientsError::Installation("the applications", e.to_string()))?;
     Ok(target)
 }
 
-/// Java, and the directory with the jars of Apache Kafka's command line tools.
+/// Installs Java and Apache Kafka's command-line tools. Returns the directory that contains their jars.
 ///
 /// # Errors
-/// They could not be installed.
+/// Fails if the installation fails.
 pub fn tools() -> Result<PathBuf, ClientsError> {
-    let install = install_into(&target_dir().join("clients").join("logs"))?;
+    let install = installer(&target_dir().join("clients").join("logs"))?;
     install::jars(&install, "kafka-tools").map_err(|e| ClientsError::Installation("kafka-tools", e.to_string()))
 }
 
-/// Brings `ip`, with which networks are made, where it is not there.
+/// Installs the `ip` command if it is missing. The fault tests need it to set up virtual networks.
 ///
 /// # Errors
-/// It could not be installed.
+/// Fails if the installation fails.
 pub fn iproute() -> Result<(), ClientsError> {
-    let install = install_into(&target_dir().join("clients").join("logs"))?;
+    let install = installer(&target_dir().join("clients").join("logs"))?;
     install.iproute().map_err(|e| ClientsError::Installation("iproute2", e.to_string()))
 }
 
-fn report(results: &[(&str, Tally)]) -> Result<(), ClientsError> {
+fn report(results: &[(&str, TestSummary)]) -> Result<(), ClientsError> {
     println!("\n{:<14} {:>6} {:>6}", "client", "passed", "failed");
-    for (name, tally) in results {
-        println!("{name:<14} {:>6} {:>6}", tally.passed, tally.failed);
-        for failure in &tally.failures {
+    for (name, summary) in results {
+        println!("{name:<14} {:>6} {:>6}", summary.passed, summary.failed);
+        for failure in &summary.failures {
             println!("    {failure}");
         }
     }
-    let passed: u32 = results.iter().map(|(_, tally)| tally.passed).sum();
-    let failed: u32 = results.iter().map(|(_, tally)| tally.failed).sum();
+    let passed: u32 = results.iter().map(|(_, summary)| summary.passed).sum();
+    let failed: u32 = results.iter().map(|(_, summary)| summary.failed).sum();
     println!("\n{passed} passed, {failed} failed");
     if failed == 0 { Ok(()) } else { Err(ClientsError::Failed(failed)) }
 }
 
-/// One client against the broker that is there, or one of its own.
-fn run_one(options: &ClientsOptions, client: &Client, program: process::Program) -> Tally {
+/// Tests one client against the `--bootstrap` broker or, by default, against a newly started broker.
+fn run_one(options: &ClientsOptions, client: &Client, program: process::Program) -> TestSummary {
     if let Some(bootstrap) = &options.bootstrap {
-        if client.scrapes {
-            let mut tally = Tally::default();
-            tally.failure("needs a broker of its own, whose HTTP address is known");
-            return tally;
+        if client.scrapes_metrics {
+            let mut summary = TestSummary::default();
+            summary.add_failure("this client cannot run with --bootstrap because it needs the broker's HTTP address");
+            return summary;
         }
         return run_against(options, client, program, bootstrap);
     }
@@ -240,67 +247,69 @@ fn run_one(options: &ClientsOptions, client: &Client, program: process::Program)
     let broker = match started {
         Ok(broker) => broker,
         Err(error) => {
-            let mut tally = Tally::default();
-            tally.failure(format!("broker: {error}"));
-            return tally;
+            let mut summary = TestSummary::default();
+            summary.add_failure(format!("broker: {error}"));
+            return summary;
         }
     };
-    let program = if client.scrapes { program.args(["--http", broker.http()]) } else { program };
-    let mut tally = run_against(options, client, program, broker.bootstrap());
+    let program = if client.scrapes_metrics { program.args(["--http", broker.http()]) } else { program };
+    let mut summary = run_against(options, client, program, broker.bootstrap());
     if let Err(error) = broker.stop() {
-        tally.failure(format!("broker: {error}"));
+        summary.add_failure(format!("broker: {error}"));
     }
-    tally
+    summary
 }
 
-/// `bootstrap` names all brokers.
-fn run_against(options: &ClientsOptions, client: &Client, program: process::Program, bootstrap: &str) -> Tally {
+/// Runs one client's test program and verifies the stored codecs. `bootstrap` is a comma-separated list of all brokers.
+fn run_against(options: &ClientsOptions, client: &Client, program: process::Program, bootstrap: &str) -> TestSummary {
     let name = client.name;
-    // Each client is told of one broker, the next client of the next one.
+    // Each client bootstraps from a single broker, chosen round-robin so that the clients cover all brokers.
     let position = CLIENTS.iter().take_while(|other| other.name != name).count();
     let first = bootstrap.split(',').cycle().nth(position).unwrap_or(bootstrap);
     let log = options.logs.join(format!("{name}.log"));
     let prefix = format!("{name}-{}", std::process::id());
     let program = program.args(["--bootstrap", first, "--prefix", prefix.as_str()]);
-    let ended = run_logged(&program, &log, PROGRAM_LIMIT);
-    let mut tally = tally_of(&log);
-    if let Err(error) = ended
-        && tally.failed == 0
+    let result = run_logged(&program, &log, PROGRAM_TIMEOUT);
+    let mut summary = read_summary(&log);
+    if let Err(error) = result
+        && summary.failed == 0
     {
-        tally.failure(format!("{error}; see {}", log.display()));
+        summary.add_failure(format!("{error}; see {}", log.display()));
     }
     for codec in wire::CODECS.into_iter().filter(|_| client.writes_codecs) {
-        for (topic, records) in [(codec.name.to_owned(), 1), (format!("text-{}", codec.name), LARGE_BATCH)] {
-            match wire::stored_codec(bootstrap, &format!("{prefix}-{topic}"), codec, records) {
-                Ok(()) => tally.passed += 1,
-                Err(error) => tally.failure(format!("{topic} stored as {}: {error}", codec.name)),
+        for (topic, records) in [(codec.name.to_owned(), 1), (format!("text-{}", codec.name), LARGE_BATCH_RECORDS)] {
+            match wire::verify_codec(bootstrap, &format!("{prefix}-{topic}"), codec, records) {
+                Ok(()) => summary.passed += 1,
+                Err(error) => {
+                    summary.add_failure(format!("topic {topic} was not stored with codec {}: {error}", codec.name))
+                }
             }
         }
     }
-    tally
+    summary
 }
 
-/// The counts of the last `N passed, N failed` line of a program's output, and its `FAIL` lines.
-fn tally_of(log: &Path) -> Tally {
+/// Parses a test program's log: the counts from its last `N passed, N failed` line, and its `FAIL` lines.
+fn read_summary(log: &Path) -> TestSummary {
     let text = fs::read(log).unwrap_or_default();
-    parse_tally(&String::from_utf8_lossy(&text))
+    parse_summary(&String::from_utf8_lossy(&text))
 }
 
-fn parse_tally(text: &str) -> Tally {
+fn parse_summary(text: &str) -> TestSummary {
     let failures: Vec<_> = text
         .lines()
         .filter_map(|line| line.strip_prefix("FAIL "))
         .map(|line| line.chars().take(200).collect())
         .collect();
-    let Some((passed, failed)) = text.lines().rev().find_map(counts) else {
-        let mut tally = Tally { failures, ..Tally::default() };
-        tally.failure("the program printed no result");
-        return tally;
+    let Some((passed, failed)) = text.lines().rev().find_map(parse_counts) else {
+        let mut summary = TestSummary { failures, ..TestSummary::default() };
+        summary.add_failure("the test program printed no summary line");
+        return summary;
     };
-    Tally { passed, failed, failures }
+    TestSummary { passed, failed, failures }
 }
 
-fn counts(line: &str) -> Option<(u32, u32)> {
+fn parse_counts(line: &str) -> Option<(u32, u32)> {
     let (passed, failed) = line.trim().split_once(" passed, ")?;
     Some((passed.parse().ok()?, failed.strip_suffix(" failed")?.parse().ok()?))
 }
@@ -310,19 +319,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_result_line_counts_and_failures_are_kept() {
-        let tally = parse_tally("ok   a\nFAIL b: no\n1 passed, 1 failed\nnoise\n");
-        assert_eq!(tally, Tally { passed: 1, failed: 1, failures: vec!["b: no".into()] });
+    fn summary_has_counts_and_failure_lines() {
+        let summary = parse_summary("ok   a\nFAIL b: no\n1 passed, 1 failed\nnoise\n");
+        assert_eq!(summary, TestSummary { passed: 1, failed: 1, failures: vec!["b: no".into()] });
     }
 
     #[test]
-    fn a_program_without_a_result_has_failed() {
-        assert_eq!(parse_tally("ok   a\n").failed, 1);
-        assert_eq!(parse_tally("x passed, 0 failed\n").failed, 1);
+    fn missing_summary_line_counts_as_failure() {
+        assert_eq!(parse_summary("ok   a\n").failed, 1);
+        assert_eq!(parse_summary("x passed, 0 failed\n").failed, 1);
     }
 
     #[test]
-    fn options_are_read_and_unknown_ones_refused() {
+    fn parses_options_and_rejects_invalid_ones() {
         let args = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let options = ClientsOptions::parse("x", &args("--only kcat bin/chronik")).unwrap();
         assert_eq!((options.only.as_deref(), options.broker), (Some("kcat"), PathBuf::from("bin/chronik")));
@@ -331,8 +340,8 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_client_is_named() {
-        let options = ClientsOptions { only: Some("nobody".into()), ..ClientsOptions::new("x") };
-        assert!(matches!(run(&options), Err(ClientsError::Unknown(name)) if name == "nobody"));
+    fn unknown_client_is_reported_by_name() {
+        let options = ClientsOptions { only: Some("unknown".into()), ..ClientsOptions::new("x") };
+        assert!(matches!(run(&options), Err(ClientsError::Unknown(name)) if name == "unknown"));
     }
 }

@@ -1,14 +1,15 @@
-//! A secured broker under floods, and what its security costs: runs `tests/floods/`.
+//! Runs `tests/floods/`, which floods a secured broker with connections and measures TLS overhead and authentication
+//! timing.
 
 use std::process::{Command, Stdio};
 
 use crate::run::{self, Failed, root, target_dir};
 use crate::{clients, compat};
 
-/// One of the program's commands, with anything that it takes. A broker is built unless `--broker` names one.
+/// Runs the test script's subcommand `name` with `args`. Builds a broker unless `args` contains `--broker`.
 ///
 /// # Errors
-/// When something cannot be built or installed, or a check fails. The program's output, which goes to ours, has the details.
+/// Fails if a build or installation fails, or if a check fails. The script prints the details.
 pub fn run(name: &str, args: &[String]) -> Result<(), Failed> {
     let (source, dir) = (root().join("tests").join("floods"), target_dir().join("floods"));
     let mut command = Command::new(clients::python().map_err(|e| Failed(e.to_string()))?);

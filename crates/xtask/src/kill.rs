@@ -1,5 +1,5 @@
-//! Mixed load, `kill -9`, power cuts and a full disk under real clients: runs `tests/kill/`, after
-//! its checker has proven that it finds what is planted.
+//! Runs `tests/kill/`, which subjects a broker to `kill -9`, power loss and a full disk under mixed load from real
+//! clients. A self-test first verifies that the checker detects injected faults.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 use crate::clients;
 use crate::run::{Failed, root, target_dir};
 
-/// How long all scenarios together may take; two shared cores need about eight minutes.
-const LIMIT: Duration = Duration::from_secs(1200);
-/// How long the program may take to end its broker and unmount its disks when it is told to end.
-const END_LIMIT: Duration = Duration::from_secs(90);
-const POLL: Duration = Duration::from_millis(50);
+/// Timeout for all scenarios together. They take about eight minutes on two shared cores.
+const KILL_TESTS_TIMEOUT: Duration = Duration::from_secs(1200);
+/// Time that a test script gets after SIGTERM to stop its broker and unmount its disks.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Kills `broker`'s process and cuts its power, again and again. What the machine does not allow
-/// is said and left out.
+/// Repeatedly kills the `broker` binary and simulates power loss. Scenarios that the machine does not support are
+/// reported and skipped.
 ///
 /// # Errors
-/// When the clients cannot be installed, the checker misses something planted, a check fails, or
-/// the time limit is over. The program's output, which goes to ours, has the details.
+/// Fails if the clients cannot be installed, the checker misses an injected fault, a check fails, or the run times out.
+/// The script prints the details.
 pub fn run(broker: &Path) -> Result<(), Failed> {
     let python = clients::python().map_err(|e| Failed(e.to_string()))?;
     let main = root().join("tests").join("kill").join("main.py");
@@ -31,48 +31,50 @@ pub fn run(broker: &Path) -> Result<(), Failed> {
         command.arg(&main).env("PYTHONDONTWRITEBYTECODE", "1").stdin(Stdio::null());
         command
     };
-    to_the_end(program().arg("--self-test"), "the checker's own test", LIMIT)?;
+    run_with_timeout(program().arg("--self-test"), "the checker self-test", KILL_TESTS_TIMEOUT)?;
     let args = [OsStr::new("--broker"), broker.as_os_str(), OsStr::new("--work"), work.as_os_str()];
-    to_the_end(program().args(args), "the kill tests", LIMIT)
+    run_with_timeout(program().args(args), "the kill tests", KILL_TESTS_TIMEOUT)
 }
 
-/// Runs a program that clears up when it is told to end, which it is after `limit`.
+/// Runs a test script to completion. After `timeout` the script receives SIGTERM so that it can clean up. `label` names
+/// the script in error messages.
 ///
 /// # Errors
-/// It cannot be run, takes longer, or ends with another status than 0.
-pub fn to_the_end(command: &mut Command, what: &str, limit: Duration) -> Result<(), Failed> {
-    let failed = |e: std::io::Error| Failed(format!("{what} could not be run: {e}"));
+/// Fails if the script cannot be started, times out, or exits with a non-zero status.
+pub fn run_with_timeout(command: &mut Command, label: &str, timeout: Duration) -> Result<(), Failed> {
+    let failed = |e: std::io::Error| Failed(format!("cannot run {label}: {e}"));
     let mut child = command.spawn().map_err(failed)?;
-    match wait(&mut child, limit).map_err(failed)? {
+    match wait(&mut child, timeout).map_err(failed)? {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(Failed(format!("{what} ended with {status}"))),
+        Some(status) => Err(Failed(format!("{label} failed with {status}"))),
         None => {
-            end(&mut child);
-            Err(Failed(format!("{what} were not done within {} s", limit.as_secs())))
+            terminate(&mut child);
+            Err(Failed(format!("{label} timed out after {} s", timeout.as_secs())))
         }
     }
 }
 
-/// Waits at most `limit`; `None` when the process still runs then.
-fn wait(child: &mut Child, limit: Duration) -> std::io::Result<Option<ExitStatus>> {
-    let end = Instant::now() + limit;
+/// Waits for the process to exit. Returns `None` if it is still running after `timeout`.
+fn wait(child: &mut Child, timeout: Duration) -> std::io::Result<Option<ExitStatus>> {
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
-        if Instant::now() > end {
+        if Instant::now() > deadline {
             return Ok(None);
         }
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Asks the program to end, so that it ends what it started and unmounts what it mounted.
-fn end(child: &mut Child) {
+/// Sends SIGTERM so that the script stops its child processes and unmounts its disks. Kills it if it does not exit in
+/// time.
+fn terminate(child: &mut Child) {
     let script = format!("kill -s TERM {}", child.id());
-    // A failure means that the process is gone, which is what is wanted.
+    // A failure means that the process has already exited, so it can be ignored.
     let _ = Command::new("sh").args(["-c", &script]).stderr(Stdio::null()).status();
-    if !matches!(wait(child, END_LIMIT), Ok(Some(_))) {
+    if !matches!(wait(child, CLEANUP_TIMEOUT), Ok(Some(_))) {
         let _ = child.kill();
         let _ = child.wait();
     }
@@ -89,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_status_is_a_failure_that_names_it() {
-        assert!(to_the_end(&mut shell("exit 0"), "it", LIMIT).is_ok());
-        let Failed(text) = to_the_end(&mut shell("exit 3"), "it", LIMIT).unwrap_err();
-        assert!(text.contains("it ended with") && text.contains('3'), "{text}");
+    fn nonzero_exit_status_is_reported() {
+        assert!(run_with_timeout(&mut shell("exit 0"), "script", KILL_TESTS_TIMEOUT).is_ok());
+        let Failed(text) = run_with_timeout(&mut shell("exit 3"), "script", KILL_TESTS_TIMEOUT).unwrap_err();
+        assert!(text.contains("script failed with") && text.contains('3'), "{text}");
     }
 
     #[test]
-    fn a_program_that_is_ended_may_clear_up() {
+    fn terminated_script_can_clean_up() {
         let file = std::env::temp_dir().join(format!("xtask-kill-{}", std::process::id()));
         let ready = file.with_extension("ready");
         let script = format!(
@@ -107,10 +109,10 @@ mod tests {
         let mut child = shell(&script).spawn().unwrap();
         let deadline = Instant::now() + Duration::from_secs(20);
         while !ready.exists() && Instant::now() < deadline {
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
-        assert!(wait(&mut child, Duration::ZERO).unwrap().is_none(), "it ended by itself");
-        end(&mut child);
+        assert!(wait(&mut child, Duration::ZERO).unwrap().is_none(), "the script exited before it was terminated");
+        terminate(&mut child);
         assert_eq!(std::fs::read_to_string(&file).unwrap().trim(), "cleared");
         for path in [file, ready] {
             std::fs::remove_file(path).unwrap();

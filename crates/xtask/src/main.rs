@@ -1,4 +1,4 @@
-//! Developer commands: `cargo xtask <command>`. Run without a command for the list.
+//! Developer tasks, run as `cargo xtask <command>`. Run it without a command to list them.
 
 mod apps;
 mod chaos;
@@ -16,25 +16,42 @@ mod tidy;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-cargo xtask <command>
+Usage: cargo xtask <command>
 
-  test [--only STEP]     install what the tests need and run them all; STEP is one of the steps it lists
-  clients [ARGS...]      run the client tests alone: [BROKER] [--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] [--logs DIR]
-  compat [ARGS...]       run clients' own tests, write docs/compatibility.md: [--only SUITE] [--test NAME,..]; more in the page
-  tidy                   check crate edges, banned calls, file sizes, generated pages
-  docs                   write the generated pages
-  fuzz [SECONDS] [TARGET...]  fuzz every target, or those named, for SECONDS each (60)
-  sim [SEEDS] [FIRST] [BROKERS]  simulate SEEDS (1000) histories from seed FIRST (0) on, of BROKERS (1) each
-  sim-quorum [SEEDS] [FIRST] [BROKERS]  the same of BROKERS (3) that share their metadata
-  chaos [MINUTES] [SEED] [--secure] [--previous BINARY]  faults drawn from SEED for MINUTES (10) on three nodes; first they are upgraded from BINARY
-  apps [BROKER] [--only APP] [--apache | --secure]  Apache Kafka's applications while three nodes are killed and stopped in turns
-  floods [MINUTES]       a secured broker under floods of connections for MINUTES (10): its memory, and a client's times
-  tls-cost               processor time and throughput of large produces and fetches, with TLS and without
-  refusals               the time to a refusal, for unknown users and for wrong passwords
-  security [BROKER] [--only PART]  real clients with each way to log in, on three secured nodes
-  planted [WORLDS]       plant known faults of consensus in so many worlds (2000), of replication in ten times as many, of brokers in a
-                         hundredth, and say in how many each is found
-  bench [ARGS...]        measure against peers; see `cargo xtask bench --help`
+Commands:
+  test [--only STEP]
+      Install the test dependencies and run all test steps, or only STEP.
+  clients [BROKER] [--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] [--logs DIR]
+      Run the integration tests with real Kafka clients. BROKER is the path of a Chronik binary.
+  compat [--only SUITE] [--test NAME,..]
+      Run the Kafka clients' own test suites and record the results. See docs/compatibility.md for more options.
+  tidy
+      Check crate dependencies, module layering, banned calls, file sizes and generated documentation.
+  docs
+      Regenerate the generated documentation pages.
+  fuzz [SECONDS] [TARGET...]
+      Fuzz the given targets (default: all) for SECONDS each (default: 60).
+  sim [SEEDS] [FIRST] [BROKERS]
+      Simulate BROKERS standalone brokers (default: 1) for SEEDS seeds (default: 1000) from seed FIRST (default: 0).
+  sim-quorum [SEEDS] [FIRST] [BROKERS]
+      Like sim, but simulate a cluster of BROKERS nodes (default: 3) that share a metadata quorum.
+  chaos [MINUTES] [SEED] [--secure] [--previous BINARY]
+      Inject random faults into a three-node cluster for MINUTES (default: 10). --previous first upgrades from BINARY.
+  apps [BROKER] [--only APP] [--apache | --secure]
+      Run Apache Kafka's applications against a three-node cluster while its nodes are killed and stopped in turn.
+  floods [MINUTES]
+      Flood a secured broker with connections for MINUTES (default: 10), and check its memory use and client latency.
+  tls-cost
+      Compare the CPU time and throughput of large produce and fetch requests with and without TLS.
+  auth-timing
+      Compare how long authentication takes to fail for an unknown user and for a wrong password.
+  security [BROKER] [--only PART]
+      Test real clients with each authentication mechanism against a secured three-node cluster.
+  injected-faults [SEEDS]
+      Inject known bugs into the simulations and report how many seeds detect each one. The consensus simulation
+      runs SEEDS seeds (default: 2000), the replication simulation SEEDS * 10, and the broker simulation SEEDS / 100.
+  bench [ARGS...]
+      Benchmark Chronik against other brokers. See `cargo xtask bench --help`.
 ";
 
 fn main() -> ExitCode {
@@ -51,9 +68,10 @@ fn main() -> ExitCode {
         Some("sim-quorum") => test::simulate_quorums(rest),
         Some("chaos") => test::chaos(rest),
         Some("apps") => test::apps(rest),
-        Some(name @ ("floods" | "tls-cost" | "refusals")) => floods::run(name, rest),
+        Some(name @ ("floods" | "tls-cost")) => floods::run(name, rest),
+        Some("auth-timing") => floods::run("refusals", rest),
         Some("security") => test::security(rest),
-        Some("planted") => test::planted(rest),
+        Some("injected-faults") => test::injected_faults(rest),
         Some("bench") => test::bench(rest),
         _ => {
             eprint!("{USAGE}");

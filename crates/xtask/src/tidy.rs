@@ -1,14 +1,15 @@
-//! The house rules that a machine can check.
+//! Checks the project's structural rules: crate dependencies, module layering, banned calls, file sizes, comment
+//! width, unused settings, generated documentation and Markdown links.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::docs;
-use crate::run::{Failed, root};
+use crate::run::{Failed, files_with_extension, read, root};
 
-/// What each crate may depend on: the arrows of ARCHITECTURE.md. Development crates are not drawn there.
-const EDGES: &[(&str, &[&str])] = &[
+/// The Chronik crates that each crate may depend on (see ARCHITECTURE.md). Development crates are exempt.
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("env", &[]),
     ("protocol", &[]),
     ("config", &["security"]),
@@ -39,12 +40,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage"]),
     ("chronik", &["broker", "cli", "config", "env", "tls"]),
 ];
-/// Crates that do not ship.
+/// Development crates, which are not part of the released binary.
 const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];
-/// Crates without I/O, clock, chance or tasks, and what they may therefore not depend on.
+/// Crates that must not use I/O, clocks, randomness or tasks. They may not depend on any crate in `IMPURE`.
 const PURE: &[&str] = &["protocol", "config", "consensus", "metadata", "coordinator", "replication", "security"];
 const IMPURE: &[&str] = &["tokio", "rand", "getrandom", "rustix", "socket2", "axum", "tracing-subscriber"];
-/// Calls that only `env` may make, in crates that ship.
+/// Calls that production code must make through the `env` crate, so that the simulator can replace them.
 const BANNED: &[&str] = &[
     "Instant::now",
     "SystemTime::now",
@@ -63,35 +64,34 @@ const BANNED: &[&str] = &[
     "RandomState::new",
     "std::env::var",
 ];
-/// The composition root reads files and the environment before there is an `env`.
+/// The binary crate. It may use banned calls because it reads files and environment variables before an `Env` exists.
 const COMPOSITION_ROOT: &str = "chronik";
 const MAX_LINES: usize = 800;
-/// Files of `config` whose public fields are settings, each there for whoever acts on it.
-const RESOLVED: &[&str] = &["broker_config.rs", "topic_config.rs", "groups_config.rs"];
+/// The `max_width` of `rustfmt.toml`, which rustfmt does not apply to comments.
+const MAX_COMMENT_WIDTH: usize = 120;
+/// Files in the `config` crate whose public fields are resolved settings. Production code must read each field.
+const RESOLVED_CONFIG_FILES: &[&str] = &["broker_config.rs", "topic_config.rs", "groups_config.rs"];
 
 pub fn run() -> Result<(), Failed> {
     let mut problems = Vec::new();
-    edges(&mut problems)?;
-    rooms(&mut problems)?;
-    let files = sources(&root().join("crates"))?;
+    check_dependencies(&mut problems)?;
+    check_module_layers(&mut problems)?;
+    let files = files_with_extension(&root().join("crates"), "rs")?;
     for file in &files {
         check_file(file, &mut problems)?;
     }
-    unread_settings(&files, &mut problems)?;
-    problems.extend(docs::stale().into_iter().map(|page| format!("{page} is stale: run `cargo xtask docs`")));
+    check_unused_settings(&files, &mut problems)?;
+    check_comment_width(&mut problems)?;
+    problems.extend(docs::problems()?);
     if problems.is_empty() {
-        println!("tidy");
+        println!("tidy: all checks passed");
         return Ok(());
     }
-    Err(Failed(format!("{} problems\n  {}", problems.len(), problems.join("\n  "))))
+    Err(Failed(format!("found {} problems:\n  {}", problems.len(), problems.join("\n  "))))
 }
 
-fn read(path: &Path) -> Result<String, Failed> {
-    fs::read_to_string(path).map_err(|e| Failed(format!("cannot read {}: {e}", path.display())))
-}
-
-fn edges(problems: &mut Vec<String>) -> Result<(), Failed> {
-    let allowed: BTreeMap<_, _> = EDGES.iter().copied().collect();
+fn check_dependencies(problems: &mut Vec<String>) -> Result<(), Failed> {
+    let allowed: BTreeMap<_, _> = ALLOWED_DEPENDENCIES.iter().copied().collect();
     let crates = fs::read_dir(root().join("crates")).map_err(|e| Failed(format!("cannot list the crates: {e}")))?;
     for entry in crates.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -99,14 +99,14 @@ fn edges(problems: &mut Vec<String>) -> Result<(), Failed> {
             continue;
         }
         let Some(allowed) = allowed.get(name.as_str()) else {
-            problems.push(format!("crate {name} is not drawn in the table of edges"));
+            problems.push(format!("crate {name} is missing from ALLOWED_DEPENDENCIES in crates/xtask/src/tidy.rs"));
             continue;
         };
         let manifest = read(&entry.path().join("Cargo.toml"))?;
         for dependency in dependencies(&manifest) {
             match dependency.strip_prefix("chronik-") {
-                Some(ours) if !allowed.contains(&ours) => {
-                    problems.push(format!("crate {name} must not depend on {ours}"))
+                Some(internal) if !allowed.contains(&internal) => {
+                    problems.push(format!("crate {name} must not depend on {internal}"))
                 }
                 None if PURE.contains(&name.as_str()) && IMPURE.contains(&dependency.as_str()) => {
                     problems.push(format!("pure crate {name} must not depend on {dependency}"));
@@ -118,31 +118,38 @@ fn edges(problems: &mut Vec<String>) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The rooms of the broker use only those that its `lib.rs` names after them.
-fn rooms(problems: &mut Vec<String>) -> Result<(), Failed> {
+/// Checks that each top-level broker module uses only the modules declared after it in `lib.rs`.
+fn check_module_layers(problems: &mut Vec<String>) -> Result<(), Failed> {
     let src = root().join("crates/broker/src");
     let lib = read(&src.join("lib.rs"))?;
     let order: Vec<&str> = lib.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')).collect();
-    for file in sources(&src)? {
-        let inside = file.strip_prefix(&src).unwrap_or(&file).with_extension("");
-        let room = inside.iter().next().unwrap_or_default().to_string_lossy().into_owned();
-        let above = order.iter().take_while(|other| **other != room);
+    for file in files_with_extension(&src, "rs")? {
+        let relative = file.strip_prefix(&src).unwrap_or(&file).with_extension("");
+        let module = relative.iter().next().unwrap_or_default().to_string_lossy().into_owned();
+        let above = order.iter().take_while(|other| **other != module);
         let text = read(&file)?;
-        let shipped = text.split("\n#[cfg(test)]").next().unwrap_or_default();
-        // The tests of a room may start a whole broker.
-        let is_test = inside.ends_with("tests");
-        for other in above.filter(|other| order.contains(&room.as_str()) && !is_test && uses(shipped, other)) {
-            problems.push(format!("broker/src/{}: {room} must not use {other}, which is above it", inside.display()));
+        let production_code = text.split("\n#[cfg(test)]").next().unwrap_or_default();
+        // A module's tests are exempt because they may start a complete broker.
+        let is_test = relative.ends_with("tests");
+        for other in above.filter(|other| order.contains(&module.as_str()) && !is_test && uses(production_code, other))
+        {
+            problems.push(format!(
+                "broker/src/{}: module {module} must not use {other}, which is a higher layer (declared earlier in \
+                 lib.rs)",
+                relative.display()
+            ));
         }
     }
     Ok(())
 }
 
 fn uses(text: &str, module: &str) -> bool {
-    text.split("crate::").skip(1).any(|path| path.strip_prefix(module).is_some_and(|rest| !rest.starts_with(in_name)))
+    text.split("crate::")
+        .skip(1)
+        .any(|path| path.strip_prefix(module).is_some_and(|rest| !rest.starts_with(is_identifier_char)))
 }
 
-/// Names in the `[dependencies]` table; development dependencies are free.
+/// Returns the names in a manifest's `[dependencies]` table. Development dependencies are unrestricted.
 fn dependencies(manifest: &str) -> Vec<String> {
     let section = manifest.split("\n[dependencies]\n").nth(1).unwrap_or_default();
     let lines = section.lines().take_while(|line| !line.starts_with('['));
@@ -153,30 +160,31 @@ fn dependencies(manifest: &str) -> Vec<String> {
         .collect()
 }
 
-/// A setting that nobody reads is said to be honoured, and is not.
-fn unread_settings(files: &[PathBuf], problems: &mut Vec<String>) -> Result<(), Failed> {
-    let shipped = |path: &&PathBuf| path.components().any(|part| part.as_os_str() == "src");
-    let texts = files.iter().filter(shipped).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
-    for file in RESOLVED {
+/// Checks that every resolved setting is read somewhere. An unread setting would be documented as supported but have no
+/// effect.
+fn check_unused_settings(files: &[PathBuf], problems: &mut Vec<String>) -> Result<(), Failed> {
+    let is_in_src = |path: &&PathBuf| path.components().any(|part| part.as_os_str() == "src");
+    let texts = files.iter().filter(is_in_src).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
+    for file in RESOLVED_CONFIG_FILES {
         let text = read(&root().join("crates/config/src").join(file))?;
-        for field in text.lines().filter_map(field) {
+        for field in text.lines().filter_map(public_field_name) {
             let access = format!(".{field}");
-            let is_read = |text: &String| text.split(&access).skip(1).any(|rest| !rest.starts_with(in_name));
+            let is_read = |text: &String| text.split(&access).skip(1).any(|rest| !rest.starts_with(is_identifier_char));
             if !texts.iter().any(is_read) {
-                problems.push(format!("nobody reads the setting {field} of config/src/{file}"));
+                problems.push(format!("setting {field} in config/src/{file} is never read"));
             }
         }
     }
     Ok(())
 }
 
-/// The name of the public field that a line declares.
-fn field(line: &str) -> Option<&str> {
+/// Returns the name of the public field that `line` declares, if any.
+fn public_field_name(line: &str) -> Option<&str> {
     let (name, _) = line.strip_prefix("    pub ")?.split_once(':')?;
-    name.chars().all(in_name).then_some(name)
+    name.chars().all(is_identifier_char).then_some(name)
 }
 
-fn in_name(c: char) -> bool {
+fn is_identifier_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
@@ -188,40 +196,42 @@ fn check_file(path: &Path, problems: &mut Vec<String>) -> Result<(), Failed> {
     if lines > MAX_LINES {
         problems.push(format!("{} has {lines} lines, more than {MAX_LINES}", relative.display()));
     }
-    let ships = !DEVELOPMENT.contains(&name.as_str()) && name != "env" && name != COMPOSITION_ROOT;
-    if !ships || !relative.components().any(|c| c.as_os_str() == "src") {
+    let is_checked = !DEVELOPMENT.contains(&name.as_str()) && name != "env" && name != COMPOSITION_ROOT;
+    if !is_checked || !relative.components().any(|c| c.as_os_str() == "src") {
         return Ok(());
     }
-    // Tests come last in a file.
-    let shipped = text.split("\n#[cfg(test)]").next().unwrap_or_default();
-    for (number, line) in shipped.lines().enumerate() {
+    // By convention, test modules are at the end of a file.
+    let production_code = text.split("\n#[cfg(test)]").next().unwrap_or_default();
+    for (number, line) in production_code.lines().enumerate() {
         let code = line.split("//").next().unwrap_or_default();
         for call in BANNED.iter().filter(|call| code.contains(**call) && !is_tokio_time(call, &text)) {
-            problems.push(format!("{}:{} uses {call}, which only crate env may", relative.display(), number + 1));
+            problems.push(format!(
+                "{}:{} uses {call}, which is allowed only in the env crate",
+                relative.display(),
+                number + 1
+            ));
         }
     }
     Ok(())
 }
 
-/// `Instant` is tokio's where the file says so: a simulator drives that one.
+fn check_comment_width(problems: &mut Vec<String>) -> Result<(), Failed> {
+    for path in files_with_extension(&root(), "rs")? {
+        for (number, _) in (1..).zip(read(&path)?.lines()).filter(|(_, line)| is_overlong_comment(line)) {
+            problems.push(format!("{}:{number}: wrap the comment at {MAX_COMMENT_WIDTH} columns", path.display()));
+        }
+    }
+    Ok(())
+}
+
+fn is_overlong_comment(line: &str) -> bool {
+    line.trim_start().starts_with("//") && line.chars().count() > MAX_COMMENT_WIDTH
+}
+
+/// Returns true if `call` is `Instant::now` and the file imports Tokio's `Instant`, which the simulator controls.
 fn is_tokio_time(call: &str, text: &str) -> bool {
     let imported = |line: &str| line.starts_with("use tokio::time::") && line.contains("Instant");
     call == "Instant::now" && text.lines().any(imported)
-}
-
-fn sources(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
-    let mut files = Vec::new();
-    let entries = fs::read_dir(dir).map_err(|e| Failed(format!("cannot list {}: {e}", dir.display())))?;
-    for entry in entries.flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            files.extend(sources(&path)?);
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            files.push(path);
-        }
-    }
-    files.sort();
-    Ok(files)
 }
 
 #[cfg(test)]
@@ -229,19 +239,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dependencies_are_read_from_their_table_only() {
+    fn dependencies_exclude_dev_dependencies() {
         let manifest = "[package]\nname = \"x\"\n\n[dependencies]\nbytes.workspace = true\nchronik-env = { path = \"..\" }\n\n[dev-dependencies]\nrand = \"1\"\n";
         assert_eq!(dependencies(manifest), ["bytes", "chronik-env"]);
     }
 
     #[test]
-    fn a_module_is_used_by_its_whole_name() {
+    fn module_use_matches_whole_name_only() {
         assert!(uses("use crate::api::Api;", "api") && uses("crate::api;", "api"));
         assert!(!uses("use crate::apis::Api; use other::api::Api;", "api"));
     }
 
     #[test]
-    fn only_tokios_instant_is_let_through() {
+    fn comment_width_is_counted_in_characters() {
+        let comment = |width: usize| format!("  // {}", "µ".repeat(width - 5));
+        assert!(!is_overlong_comment(&comment(MAX_COMMENT_WIDTH)));
+        assert!(is_overlong_comment(&comment(MAX_COMMENT_WIDTH + 1)));
+    }
+
+    #[test]
+    fn only_tokio_instant_is_allowed() {
         assert!(is_tokio_time("Instant::now", "use tokio::time::{Duration, Instant};\n"));
         assert!(!is_tokio_time("Instant::now", "use std::time::Instant;\n"));
         assert!(!is_tokio_time("SystemTime::now", "use tokio::time::Instant;\n"));

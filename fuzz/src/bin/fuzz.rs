@@ -1,6 +1,7 @@
-//! libFuzzer on one target. `cargo xtask fuzz` builds and runs it; the arguments are libFuzzer's.
+//! The libFuzzer entry point, which `cargo xtask fuzz` builds and runs. Command-line arguments go to libFuzzer.
 //!
-//! `CHRONIK_FUZZ_TARGET` names the target; into the directory `CHRONIK_FUZZ_SEEDS`, when set, its seeds are written first.
+//! `CHRONIK_FUZZ_TARGET` selects the target. If `CHRONIK_FUZZ_SEEDS` is set, the target's seed inputs are first written
+//! to that directory.
 #![no_main]
 
 use std::path::Path;
@@ -14,8 +15,8 @@ static TARGET: OnceLock<&'static Target> = OnceLock::new();
 fn target() -> &'static Target {
     TARGET.get_or_init(|| {
         let name = std::env::var("CHRONIK_FUZZ_TARGET").unwrap_or_default();
-        let found = TARGETS.iter().find(|target| target.name == name);
-        let target = found.unwrap_or_else(|| {
+        let selected = TARGETS.iter().find(|target| target.name == name);
+        let target = selected.unwrap_or_else(|| {
             let names: Vec<_> = TARGETS.iter().map(|target| target.name).collect();
             eprintln!("CHRONIK_FUZZ_TARGET must be one of {}", names.join(", "));
             std::process::exit(2)
@@ -23,7 +24,7 @@ fn target() -> &'static Target {
         if let Some(dir) = std::env::var_os("CHRONIK_FUZZ_SEEDS")
             && let Err(error) = write_seeds(target, Path::new(&dir))
         {
-            eprintln!("cannot write the seeds: {error}");
+            eprintln!("cannot write the seed inputs: {error}");
             std::process::exit(2);
         }
         target

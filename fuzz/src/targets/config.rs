@@ -1,12 +1,14 @@
-//! Properties files: the operator's settings and the stamp of a data directory share the syntax.
+//! Fuzzes the parsing and validation of JAAS files and Java properties files. Broker configuration and
+//! `meta.properties` both use the properties syntax.
 
 use chronik_config::{
-    BrokerConfig, Layer, Origin, Settings, TopicConfig, parse_properties, validate_dynamic, validate_topic_overrides,
+    BrokerConfig, ConfigOrigin, Layer, Settings, TopicConfig, parse_properties, validate_dynamic,
+    validate_topic_overrides,
 };
 
 use crate::budget;
 
-/// An entry of two bytes is two strings and a place in memory.
+/// Memory budget per input byte. A two-byte entry allocates two strings and a vector element.
 const PER_BYTE: usize = 512;
 const FIXED: usize = 512 * 1024;
 
@@ -21,7 +23,7 @@ fn settings(text: &str) {
         Ok(entries) => entries,
         Err(error) => return drop(error.to_string()),
     };
-    assert!(entries.iter().all(|entry| !entry.key.is_empty()), "an entry without a key");
+    assert!(entries.iter().all(|entry| !entry.key.is_empty()), "a parsed entry has an empty key");
     let pairs = || entries.iter().map(|entry| (entry.key.as_str(), entry.value.as_str()));
     for (key, value) in pairs().take(1) {
         for for_all_brokers in [false, true] {
@@ -35,7 +37,7 @@ fn settings(text: &str) {
         TopicConfig::resolve(&defaults, pairs());
     }
     drop(defaults.with_dynamic(pairs(), pairs()));
-    match Settings::parse(&[Layer::new(Origin::File("server.properties".to_owned()), entries.clone())]) {
+    match Settings::parse(&[Layer::new(ConfigOrigin::File("server.properties".to_owned()), entries.clone())]) {
         Ok((settings, warnings)) => {
             drop(warnings.iter().map(ToString::to_string).collect::<Vec<_>>());
             if let Err(error) = BrokerConfig::resolve(&settings) {

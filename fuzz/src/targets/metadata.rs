@@ -1,4 +1,4 @@
-//! Metadata records, entries of them, and snapshots of the image they make.
+//! Fuzzes the decoding of metadata records, metadata log entries and snapshots.
 
 use chronik_metadata::record::{
     BrokerList, ClientQuota, ClusterCreated, Config, ControllerElected, Endpoint, FeatureLevel, FinalizedFeature,
@@ -8,99 +8,101 @@ use chronik_metadata::record::{
 };
 use chronik_metadata::{Image, Record, entry, snapshot};
 
-use super::steer;
+use super::split_control;
 use crate::budget;
 
-/// Two bytes can be an empty endpoint, or a partition of a topic with its place in the indexes of the image.
+/// Memory budget per input byte. Two bytes can decode to an empty endpoint, or to a partition with its index entries in
+/// the metadata image.
 const PER_BYTE: usize = 512;
-/// A snapshot is written in pieces of 256 KiB, and the bytes gathered.
+/// Fixed memory budget. A snapshot is encoded in 256 KiB chunks, which are then concatenated.
 const FIXED: usize = 1024 * 1024;
 const CRC_LEN: usize = 4;
 
-/// Bits of the first byte.
+/// Flag in the first input byte: decode the input as a snapshot.
 const SNAPSHOT: u8 = 1;
-/// The snapshot's magic number, format, feature level, record count and checksum are put right, so that the records are reached.
-const REPAIR: u8 = 2;
-/// The value of a record of the log.
+/// Flag: give the snapshot a valid magic number, format, feature level, record count and checksum, so that decoding
+/// reaches the records.
+const FIX_HEADER: u8 = 2;
+/// Flag: decode the input as a metadata log entry, which contains a sequence of records.
 const ENTRY: u8 = 4;
 
 pub(super) fn run(input: &[u8]) {
-    let ([mode], rest) = steer(input);
+    let ([mode], rest) = split_control(input);
     if mode & (SNAPSHOT | ENTRY) == 0 {
-        return record(rest);
+        return check_record(rest);
     }
     if mode & SNAPSHOT == 0 {
-        return whole_entry(rest);
+        return check_entry(rest);
     }
-    let bytes = if mode & REPAIR == 0 { rest.to_vec() } else { repaired(rest) };
-    budget::proportional(bytes.len(), PER_BYTE, FIXED, || whole_snapshot(&bytes));
+    let bytes = if mode & FIX_HEADER == 0 { rest.to_vec() } else { build_snapshot(rest) };
+    budget::proportional(bytes.len(), PER_BYTE, FIXED, || check_snapshot(&bytes));
 }
 
-/// What decodes must encode again, and decode to the same; and be applied.
-fn record(bytes: &[u8]) {
+/// Checks that a decodable record survives an encode/decode round trip and can be applied to an image.
+fn check_record(bytes: &[u8]) {
     budget::proportional(bytes.len(), PER_BYTE, FIXED, || {
         let record = match Record::decode(bytes) {
             Ok(record) => record,
             Err(error) => return drop(error.to_string()),
         };
-        let again = record.encode();
-        assert_eq!(again.len(), record.encoded_len());
-        assert_eq!(Record::decode(&again).as_ref(), Ok(&record));
+        let encoded = record.encode();
+        assert_eq!(encoded.len(), record.encoded_len());
+        assert_eq!(Record::decode(&encoded).as_ref(), Ok(&record));
         Image::default().apply(0, 0, &[record]);
     });
 }
 
-/// As a record, all of them together.
-fn whole_entry(bytes: &[u8]) {
+/// Checks that a decodable log entry survives an encode/decode round trip and can be applied to an image.
+fn check_entry(bytes: &[u8]) {
     budget::proportional(bytes.len(), PER_BYTE, FIXED, || {
         let records = match entry::decode(bytes) {
             Ok(records) => records,
             Err(error) => return drop(error.to_string()),
         };
-        let again = entry_of(&records);
-        assert_eq!(again.len(), entry::encoded_len(&records));
-        assert_eq!(entry::decode(&again).as_ref(), Ok(&records));
+        let encoded = encode_entry(&records);
+        assert_eq!(encoded.len(), entry::encoded_len(&records));
+        assert_eq!(entry::decode(&encoded).as_ref(), Ok(&records));
         Image::default().apply(0, 0, &records);
     });
 }
 
-fn entry_of(records: &[Record]) -> Vec<u8> {
+fn encode_entry(records: &[Record]) -> Vec<u8> {
     let mut bytes = Vec::new();
     entry::encode_into(records, &mut bytes);
     bytes
 }
 
-/// What loads must be written again and load to the same.
-fn whole_snapshot(bytes: &[u8]) {
+/// Checks that a decodable snapshot survives an encode/decode round trip.
+fn check_snapshot(bytes: &[u8]) {
     let image = match snapshot::decode(bytes) {
         Ok(image) => image,
         Err(error) => return drop(error.to_string()),
     };
     let canonical = snapshot::encode(&image);
-    let again = snapshot::decode(&canonical).expect("an image can be written and read");
-    assert_eq!(again.hash(), image.hash());
-    assert_eq!((again.offset(), again.epoch()), (image.offset(), image.epoch()));
-    assert_eq!(snapshot::encode(&again), canonical, "equal state has equal bytes");
-    assert_eq!(again.partition_count(), image.topics().map(|topic| topic.partitions().len() as u64).sum::<u64>());
+    let reloaded = snapshot::decode(&canonical).expect("an encoded snapshot can be decoded");
+    assert_eq!(reloaded.hash(), image.hash());
+    assert_eq!((reloaded.offset(), reloaded.epoch()), (image.offset(), image.epoch()));
+    assert_eq!(snapshot::encode(&reloaded), canonical, "equal images must encode to equal bytes");
+    assert_eq!(reloaded.partition_count(), image.topics().map(|topic| topic.partitions().len() as u64).sum::<u64>());
 }
 
-/// `bytes` with a header that fits the records in it, and their checksum.
-pub(super) fn repaired(bytes: &[u8]) -> Vec<u8> {
+/// Builds a snapshot with a valid header and checksum around the length-prefixed records in `bytes`.
+pub(super) fn build_snapshot(bytes: &[u8]) -> Vec<u8> {
     let empty = snapshot::encode(&Image::default());
     let (header, _) = empty.split_at(empty.len() - CRC_LEN);
     let mut out = header.to_vec();
-    let ([offset, epoch], body) = steer(bytes);
+    let ([offset, epoch], body) = split_control(bytes);
     out[14..22].copy_from_slice(&i64::from(offset as i8).to_be_bytes());
     out[22..26].copy_from_slice(&i32::from(epoch as i8).to_be_bytes());
     let mut records = 0u64;
     let mut level = 0;
     let mut rest = body;
-    // One byte of length is enough for the records that a short input holds.
+    // A one-byte length prefix is enough for the records in a short input.
     while let Some((&length, after)) = rest.split_first() {
         let (record, after) = after.split_at(usize::from(length).min(after.len()));
         rest = after;
-        if let Ok(Record::FeatureLevel(found)) = Record::decode(record) {
-            level = found.level;
+        if let Ok(Record::FeatureLevel(feature)) = Record::decode(record) {
+            level = feature.level;
         }
         out.extend_from_slice(&(record.len() as u32).to_be_bytes());
         out.extend_from_slice(record);
@@ -113,7 +115,7 @@ pub(super) fn repaired(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// One record of each type, and of some a second.
+/// Returns sample metadata records of the common types.
 pub(super) fn records() -> Vec<Record> {
     let topic_id = Id { high: 1, low: 2 };
     let endpoint = Endpoint { listener: "PLAINTEXT".into(), host: "h".into(), port: 9092, security_protocol: 0 };
@@ -125,7 +127,7 @@ pub(super) fn records() -> Vec<Record> {
         rack: Some("r".into()),
         fenced: false,
         registered_ms: 6,
-        moved_at: 12,
+        state_change_offset: 12,
     };
     let partition = PartitionRecord {
         topic_id,
@@ -210,11 +212,11 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let records = records();
     let mut seeds: Vec<_> = records.iter().map(|record| [&[0], &record.encode()[..]].concat()).collect();
     let entries = [&records[..0], &records[..2], &records[5..8], &records[..]];
-    seeds.extend(entries.map(|records| [&[ENTRY], &entry_of(records)[..]].concat()));
+    seeds.extend(entries.map(|records| [&[ENTRY], &encode_entry(records)[..]].concat()));
     seeds.push([&[ENTRY], &records[0].encode()[..]].concat());
-    // Snapshots after each record, and the same records as they came.
+    // After each record, add a snapshot of the image and the raw record sequence so far.
     let mut image = Image::default();
-    let mut sequence = vec![SNAPSHOT | REPAIR, 5, 1];
+    let mut sequence = vec![SNAPSHOT | FIX_HEADER, 5, 1];
     for (offset, record) in (0..).zip(&records) {
         image.apply(offset, 1, std::slice::from_ref(record));
         seeds.push([&[SNAPSHOT], &snapshot::encode(&image)[..]].concat());

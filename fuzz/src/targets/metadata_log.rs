@@ -1,6 +1,7 @@
-//! The directory of a standalone node's metadata log with bytes of the input for its log or its snapshot.
+//! Fuzzes the recovery of a standalone node's metadata log by replacing its segment or snapshot with the input.
 //!
-//! Opening either names what is wrong or gives a log that commits a record, and that opens again with it.
+//! Opening the log must either return an error or produce a log that can commit a record and still contains it after
+//! reopening.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,35 +12,35 @@ use chronik_env::clock::Clock;
 use chronik_env::fs::{Disk, read_file, replace_file};
 use chronik_env::net::{BoxFuture, ListenOptions, Listener, Net, Stream};
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::record::{FeatureLevel, ProducerIds, QuorumMember};
 use chronik_metadata::{Image, Record, snapshot};
-use chronik_quorum::raft::{Outgoing, Peers};
+use chronik_quorum::raft::{OutgoingMessage, Peers};
 use chronik_quorum::{LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal, local};
-use chronik_storage::Start;
+use chronik_storage::LastShutdown;
 use tokio::runtime::{Builder, Runtime};
 
-use super::storage::repair_batches;
-use super::{metadata, steer};
+use super::storage::fix_batch_checksums;
+use super::{metadata, split_control};
 use crate::budget;
 
 const DATA_DIR: &str = "/data";
 const NOW_MS: i64 = 1_700_000_000_000;
-/// As of the metadata target, and the copies of the simulated disk.
+/// Memory budget per input byte: that of the `metadata` target plus the simulated disk's copies.
 const PER_BYTE: usize = 1024;
 const FIXED: usize = 12 * 1024 * 1024;
 
-/// Bits of the first byte.
+/// Flag in the first input byte: write the input as a snapshot instead of a segment.
 const SNAPSHOT: u8 = 1;
-const REPAIR: u8 = 2;
+const FIX_CHECKSUMS: u8 = 2;
 const UNCLEAN: u8 = 4;
-/// All of the log was known to be durable.
+/// Flag: set the recovery point to the original log end offset, so that the whole log counts as flushed.
 const DURABLE: u8 = 8;
 
-struct StillClock;
+struct FixedClock;
 
-impl Clock for StillClock {
+impl Clock for FixedClock {
     fn wall_ms(&self) -> i64 {
         NOW_MS
     }
@@ -49,7 +50,7 @@ impl Clock for StillClock {
     }
 }
 
-/// Everything on the event loop that runs the input.
+/// A task spawner that runs everything on the current Tokio runtime.
 struct LoopTasks;
 
 impl Tasks for LoopTasks {
@@ -82,18 +83,18 @@ impl Net for NoNet {
     }
 }
 
-struct Nobody;
+struct NoPeers;
 
-impl Peers for Nobody {
-    fn send(&self, _: &QuorumMember, _: Outgoing) {}
+impl Peers for NoPeers {
+    fn send(&self, _: &QuorumMember, _: OutgoingMessage) {}
 
-    fn refuses(&self, _: &QuorumMember) -> bool {
+    fn is_connection_refused(&self, _: &QuorumMember) -> bool {
         false
     }
 }
 
 struct Baseline {
-    /// A directory as a clean stop leaves it.
+    /// A disk that contains the metadata log after a clean shutdown.
     disk: SimDisk,
     log: PathBuf,
     log_contents: Vec<u8>,
@@ -101,48 +102,54 @@ struct Baseline {
 }
 
 fn runtime() -> Runtime {
-    Builder::new_current_thread().build().expect("a runtime without drivers needs nothing of the system")
+    Builder::new_current_thread().build().expect("a runtime without I/O or time drivers can always be built")
 }
 
 fn dir() -> PathBuf {
     Path::new(DATA_DIR).join(local::DIRECTORY)
 }
 
-/// Of all types but that of members: with one the log is a quorum's, and not run alone.
+/// Returns the sample records except `QuorumMember`, which would make the log belong to a quorum instead of a
+/// standalone node.
 fn records() -> Vec<Record> {
     metadata::records().into_iter().filter(|record| !matches!(record, Record::QuorumMember(_))).collect()
 }
 
-/// `None`: the log is a quorum's.
-async fn open(disk: &SimDisk, start: Start, recovery_point: i64) -> Result<Option<Arc<LocalLog>>, OpenError> {
+/// Opens the log as a standalone node. Returns `None` if the log belongs to a quorum.
+async fn open(disk: &SimDisk, shutdown: LastShutdown, recovery_point: i64) -> Result<Option<Arc<LocalLog>>, OpenError> {
     let env = Env {
-        clock: Arc::new(StillClock),
+        clock: Arc::new(FixedClock),
         random: Random::from_seed(1),
         disk: Arc::new(disk.clone()),
         net: Arc::new(NoNet),
         tasks: Arc::new(LoopTasks),
     };
-    let options = LocalOptions { recovery_point, segment_bytes: 16 * 1024, ..LocalOptions::new(start) };
+    let options = LocalOptions { recovery_point, segment_bytes: 16 * 1024, ..LocalOptions::new(shutdown) };
     let opened = OpenedLog::open(&env, PathBuf::from(DATA_DIR), options).await?;
-    Ok((!opened.had_quorum()).then(|| opened.run_alone(1, Arc::new(Nobody))))
+    Ok((!opened.had_quorum()).then(|| opened.run_standalone(1, Arc::new(NoPeers))))
 }
 
-/// Commits an entry and gives its offset.
+/// Commits one entry and returns its offset.
 async fn commit(log: &LocalLog, records: Vec<Record>) -> i64 {
     let (epoch, mut image) = (log.leader().epoch, Image::clone(&log.image()));
     let offset = image.offset() + 1;
     image.apply(offset, epoch, &records);
     let proposal = Proposal { epoch, entries: vec![records], image: Arc::new(image) };
-    log.propose(proposal).await.expect("an open log commits");
+    log.propose(proposal).await.expect("an open log accepts proposals");
     offset
 }
 
 impl Baseline {
     fn new() -> Self {
         let disk = SimDisk::new(1);
-        disk.create_dir_all(Path::new(DATA_DIR)).and_then(|()| disk.sync_dir(Path::new("/"))).expect("a healthy disk");
+        disk.create_dir_all(Path::new(DATA_DIR))
+            .and_then(|()| disk.sync_dir(Path::new("/")))
+            .expect("disk I/O succeeds");
         let end = runtime().block_on(async {
-            let log = open(&disk, Start::Clean, 0).await.expect("a new log opens").expect("it has no members");
+            let log = open(&disk, LastShutdown::Clean, 0)
+                .await
+                .expect("a new log can be opened")
+                .expect("a new log has no quorum members");
             let mut last = -1;
             for records in records().chunks(3) {
                 last = commit(&log, records.to_vec()).await;
@@ -151,7 +158,8 @@ impl Baseline {
             last + 1
         });
         let log = dir().join(format!("{:020}.log", 0));
-        let log_contents = read_file(&disk, &log, 1 << 20).expect("a healthy disk").expect("the log begins at 0");
+        let log_contents =
+            read_file(&disk, &log, 1 << 20).expect("disk I/O succeeds").expect("the first segment starts at offset 0");
         Baseline { disk, log, log_contents, end }
     }
 }
@@ -162,31 +170,33 @@ fn baseline() -> &'static Baseline {
 }
 
 pub(super) fn run(input: &[u8]) {
-    let ([mode, end], contents) = steer(input);
+    let ([mode, end], contents) = split_control(input);
     let baseline = baseline();
-    let disk = baseline.disk.image(Cut::Everything, 1);
+    let disk = baseline.disk.image(CrashMode::KeepAll, 1);
     if mode & SNAPSHOT != 0 {
-        let bytes = if mode & REPAIR == 0 { contents.to_vec() } else { metadata::repaired(contents) };
-        // Named as it says itself, so that the contents count.
+        let bytes = if mode & FIX_CHECKSUMS == 0 { contents.to_vec() } else { metadata::build_snapshot(contents) };
+        // Derive the file name from the snapshot header, so that a name mismatch does not reject the contents.
         let header = snapshot::decode_header(&bytes).ok();
         let (end, epoch) = header.map_or((end.into(), 1), |h| (h.last_offset.saturating_add(1), h.epoch));
         let path = dir().join(format!("{end:020}-{epoch:010}.checkpoint"));
-        replace_file(&disk, &path, &bytes).expect("a healthy disk");
+        replace_file(&disk, &path, &bytes).expect("disk I/O succeeds");
     } else {
         let mut bytes = contents.to_vec();
-        if mode & REPAIR != 0 {
-            repair_batches(&mut bytes);
+        if mode & FIX_CHECKSUMS != 0 {
+            fix_batch_checksums(&mut bytes);
         }
-        replace_file(&disk, &baseline.log, &bytes).expect("a healthy disk");
+        replace_file(&disk, &baseline.log, &bytes).expect("disk I/O succeeds");
     }
-    let start = if mode & UNCLEAN == 0 { Start::Clean } else { Start::Unclean };
+    let shutdown = if mode & UNCLEAN == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
     let recovery_point = if mode & DURABLE == 0 { 0 } else { baseline.end };
     let runtime = runtime();
-    budget::proportional(contents.len(), PER_BYTE, FIXED, || runtime.block_on(exercise(&disk, start, recovery_point)));
+    budget::proportional(contents.len(), PER_BYTE, FIXED, || {
+        runtime.block_on(exercise(&disk, shutdown, recovery_point))
+    });
 }
 
-async fn exercise(disk: &SimDisk, start: Start, recovery_point: i64) {
-    let log = match open(disk, start, recovery_point).await {
+async fn exercise(disk: &SimDisk, shutdown: LastShutdown, recovery_point: i64) {
+    let log = match open(disk, shutdown, recovery_point).await {
         Ok(Some(log)) => log,
         Ok(None) => return,
         Err(error) => return drop(error.to_string()),
@@ -197,28 +207,28 @@ async fn exercise(disk: &SimDisk, start: Start, recovery_point: i64) {
     assert_eq!(log.image().offset(), offset);
     log.close().await;
     drop(log);
-    for start in [Start::Clean, Start::Unclean] {
-        let log = open(disk, start, offset + 1).await.expect("a log that was opened and closed opens again");
-        let log = log.expect("no member has come");
+    for shutdown in [LastShutdown::Clean, LastShutdown::Unclean] {
+        let log = open(disk, shutdown, offset + 1).await.expect("a cleanly closed log can be reopened");
+        let log = log.expect("no quorum member was added");
         let image: Arc<Image> = log.image();
-        assert_eq!((image.offset(), image.hash()), (offset, hash), "after {start:?}");
-        assert!(log.leader().epoch > epoch, "epoch {epoch} is given out twice");
+        assert_eq!((image.offset(), image.hash()), (offset, hash), "after {shutdown:?}");
+        assert!(log.leader().epoch > epoch, "leader epoch {epoch} was reused after reopening");
         log.close().await;
     }
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let contents = &baseline().log_contents;
-    let log = [0, UNCLEAN, UNCLEAN | REPAIR, REPAIR, UNCLEAN | DURABLE | REPAIR]
+    let log = [0, UNCLEAN, UNCLEAN | FIX_CHECKSUMS, FIX_CHECKSUMS, UNCLEAN | DURABLE | FIX_CHECKSUMS]
         .map(|mode| [&[mode, 0], &contents[..]].concat());
     let mut image = Image::default();
     image.apply(baseline().end - 1, 1, &records());
-    let whole = [0, UNCLEAN].map(|mode| [&[SNAPSHOT | mode, 0], &snapshot::encode(&image)[..]].concat());
-    let mut sequence = vec![SNAPSHOT | REPAIR, 0, 5, 1];
+    let snapshots = [0, UNCLEAN].map(|mode| [&[SNAPSHOT | mode, 0], &snapshot::encode(&image)[..]].concat());
+    let mut sequence = vec![SNAPSHOT | FIX_CHECKSUMS, 0, 5, 1];
     for record in records() {
         let bytes = record.encode();
         sequence.push(bytes.len() as u8);
         sequence.extend_from_slice(&bytes);
     }
-    log.into_iter().chain(whole).chain([sequence]).collect()
+    log.into_iter().chain(snapshots).chain([sequence]).collect()
 }

@@ -1,4 +1,4 @@
-//! The targets, one file each.
+//! The fuzz targets, one per module.
 
 mod authentication;
 mod config;
@@ -11,19 +11,19 @@ mod request;
 mod response;
 mod storage;
 
-/// One kind of input.
+/// A fuzz target for one kind of input.
 pub struct Target {
-    /// As given to `cargo xtask fuzz`.
+    /// The name that selects this target in `cargo xtask fuzz`.
     pub name: &'static str,
-    /// Runs one input; panics, aborts or does not return when something is wrong.
+    /// Runs one input. A bug shows as a panic, an abort or a hang.
     pub run: fn(&[u8]),
-    /// Valid inputs to start from, small ones. The same at each call.
+    /// Returns small seed inputs for the fuzzer to mutate. The result is deterministic.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Bytes of input worth trying.
+    /// Maximum input length for libFuzzer, in bytes.
     pub max_len: usize,
 }
 
-/// All targets, in the order they run.
+/// All fuzz targets, in execution order.
 pub const TARGETS: &[Target] = &[
     Target { name: "frame", run: frame::run, seeds: frame::seeds, max_len: 4096 },
     Target { name: "request", run: request::run, seeds: request::seeds, max_len: 4096 },
@@ -37,10 +37,11 @@ pub const TARGETS: &[Target] = &[
     Target { name: "authentication", run: authentication::run, seeds: authentication::seeds, max_len: 1024 },
 ];
 
-/// Takes the first bytes of an input, which steer the target; zeros where it is too short.
-fn steer<const N: usize>(input: &[u8]) -> ([u8; N], &[u8]) {
+/// Splits off the first `N` bytes, which select what the target does with the rest of the input. Short inputs are
+/// padded with zeros.
+fn split_control<const N: usize>(input: &[u8]) -> ([u8; N], &[u8]) {
     let mut head = [0; N];
-    let (taken, rest) = input.split_at(N.min(input.len()));
-    head[..taken.len()].copy_from_slice(taken);
+    let (prefix, rest) = input.split_at(N.min(input.len()));
+    head[..prefix.len()].copy_from_slice(prefix);
     (head, rest)
 }

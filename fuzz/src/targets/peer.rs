@@ -1,33 +1,34 @@
-//! What the nodes of a cluster send each other: frames, greetings, answers of a controller.
+//! Fuzzes the decoding of inter-node messages: request and response frames, discovery messages, message fragments and
+//! join responses.
 
 use bytes::{Bytes, BytesMut};
-use chronik_protocol::peer::{self, Ask, PeerRequest, Piece};
-use chronik_quorum::formation::{self, Greeting, Quorum};
+use chronik_protocol::peer::{self, Chunk, PeerRequest, PeerRequestType};
+use chronik_quorum::formation::{self, DiscoveryInfo, QuorumView};
 
-use super::steer;
+use super::split_control;
 use crate::budget;
 
 const PER_BYTE: usize = 256;
 const FIXED: usize = 16 * 1024;
 
 pub(super) fn run(input: &[u8]) {
-    let ([mode], rest) = steer(input);
+    let ([mode], rest) = split_control(input);
     budget::proportional(rest.len(), PER_BYTE, FIXED, || match mode % 5 {
         0 => request(rest),
         1 => responses(rest),
-        2 => greeting(rest),
-        3 => drop(Piece::decode(Bytes::copy_from_slice(rest))),
-        _ => drop(formation::decode_joined(rest)),
+        2 => discovery(rest),
+        3 => drop(Chunk::decode(Bytes::copy_from_slice(rest))),
+        _ => drop(formation::decode_join_response(rest)),
     });
 }
 
-/// What is read is written again as it was.
+/// Checks that a decodable request survives an encode/decode round trip.
 fn request(bytes: &[u8]) {
     let frame = Bytes::copy_from_slice(bytes);
     match PeerRequest::decode(&frame) {
         Some(Ok(request)) => {
-            let again = request.encode();
-            assert_eq!(PeerRequest::decode(&again.slice(4..)), Some(Ok(request)));
+            let encoded = request.encode();
+            assert_eq!(PeerRequest::decode(&encoded.slice(4..)), Some(Ok(request)));
         }
         Some(Err(error)) => assert!(error.to_string().len() < 200),
         None => {}
@@ -41,36 +42,34 @@ fn responses(bytes: &[u8]) {
     }
 }
 
-fn greeting(bytes: &[u8]) {
-    if let Some(greeting) = Greeting::decode(bytes) {
-        assert_eq!(Greeting::decode(&greeting.encode()), Some(greeting));
+fn discovery(bytes: &[u8]) {
+    if let Some(info) = DiscoveryInfo::decode(bytes) {
+        assert_eq!(DiscoveryInfo::decode(&info.encode()), Some(info));
     }
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let request = |ask| PeerRequest {
+    let request = |kind| PeerRequest {
         correlation_id: 7,
         cluster_id: "MkU3OEVBNTcwNTJENDM2Qk".to_owned(),
-        ask,
+        request_type: kind,
         link: 5,
         connection: 1,
         body: Bytes::from_static(b"body"),
     };
-    let requests = [Ask::Greeting, Ask::Log, Ask::Decision].map(|ask| [b"\0", &request(ask).encode()[4..]].concat());
-    let greeting = Greeting {
+    let requests = [PeerRequestType::Discovery, PeerRequestType::Raft, PeerRequestType::Controller]
+        .map(|kind| [b"\0", &request(kind).encode()[4..]].concat());
+    let info = DiscoveryInfo {
         node_id: 1,
         directory_id: chronik_protocol::Uuid::from_u128(5),
         incarnation_id: chronik_protocol::Uuid::from_u128(6),
         address: ("host".to_owned(), 9092),
         cluster_id: Some("c".to_owned()),
         controller: Some(("host".to_owned(), 9092)),
-        sees: [chronik_protocol::Uuid::from_u128(5)].into(),
-        quorum: Some(Quorum { epoch: 3, offset: 42, members: [1, 7].into() }),
+        visible_nodes: [chronik_protocol::Uuid::from_u128(5)].into(),
+        quorum: Some(QuorumView { epoch: 3, offset: 42, members: [1, 7].into() }),
     };
-    let others = [
-        b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(),
-        [b"\x02", &greeting.encode()[..]].concat(),
-        vec![3],
-    ];
-    requests.into_iter().chain(others).collect()
+    let other_seeds =
+        [b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(), [b"\x02", &info.encode()[..]].concat(), vec![3]];
+    requests.into_iter().chain(other_seeds).collect()
 }

@@ -1,4 +1,5 @@
-//! The body of every advertised request version. What decodes must encode again, and decode to the same.
+//! Fuzzes the request body of every supported API version. A request that decodes must survive an encode/decode round
+//! trip.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_protocol::api::{self, RequestBody, TABLE};
@@ -7,15 +8,15 @@ use chronik_protocol::messages::*;
 use chronik_protocol::{Encodable, StrBytes, Uuid};
 
 use super::frame::{FIXED, PER_BYTE};
-use super::steer;
+use super::split_control;
 use crate::budget;
 
-/// Every key with every version answered.
+/// Returns every supported (API key, version) pair.
 pub(super) fn versions() -> Vec<(i16, i16)> {
     TABLE.iter().flat_map(|api| (api.min..=api.max).map(|version| (api.key, version))).collect()
 }
 
-/// A frame without its length around a body: correlation id 7, client id `f`.
+/// Prepends a request header with correlation ID 7 and client ID `f` to `body`. The result has no length prefix.
 pub(super) fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(body.len() + 12);
     frame.put_i16(key);
@@ -30,29 +31,29 @@ pub(super) fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// What became of a message in a version.
+/// The result of encoding a message in a given version.
 pub(super) enum Encoded {
-    /// The version has no room for one of its fields.
-    Impossible,
-    /// The codec counts a tagged field it does not know, and then leaves it out: one whose number does not fit 31 bits. Such a message
-    /// came from a peer and is never sent on.
+    /// The version does not support one of the message's fields.
+    Unsupported,
+    /// The encoder counted an unknown tagged field in the size but did not write it, which happens if the tag does not
+    /// fit in 31 bits. Such a message can only be received and is never forwarded.
     Partial,
-    Whole(Bytes),
+    Complete(Bytes),
 }
 
-pub(super) fn encoded<M: Encodable>(message: &M, version: i16) -> Encoded {
+pub(super) fn try_encode<M: Encodable>(message: &M, version: i16) -> Encoded {
     let mut bytes = BytesMut::new();
     match (message.encode(&mut bytes, version), message.compute_size(version)) {
-        (Ok(()), Ok(size)) if size == bytes.len() => Encoded::Whole(bytes.freeze()),
+        (Ok(()), Ok(size)) if size == bytes.len() => Encoded::Complete(bytes.freeze()),
         (Ok(()), Ok(_)) => Encoded::Partial,
-        _ => Encoded::Impossible,
+        _ => Encoded::Unsupported,
     }
 }
 
 macro_rules! bodies {
     ($($name:ident)*) => {
         fn encode(body: &RequestBody, version: i16) -> Encoded {
-            match body { $(RequestBody::$name(request) => encoded(request, version),)* }
+            match body { $(RequestBody::$name(request) => try_encode(request, version),)* }
         }
 
         fn key_of(body: &RequestBody) -> i16 {
@@ -87,7 +88,7 @@ fn log_dir() -> alter_replica_log_dirs_request::AlterReplicaLogDir {
 }
 
 pub(super) fn run(input: &[u8]) {
-    let ([selector], body) = steer(input);
+    let ([selector], body) = split_control(input);
     let versions = versions();
     let (key, version) = versions[usize::from(selector) % versions.len()];
     let bytes = Bytes::from(frame(key, version, body));
@@ -95,14 +96,16 @@ pub(super) fn run(input: &[u8]) {
     let Ok(Frame::Request(parsed)) = parsed else { return };
     let (header, request) = *parsed;
     assert_eq!((header.api_key, header.api_version, header.correlation_id), (key, version, 7));
-    let again = match encode(&request, version) {
-        Encoded::Whole(again) => again,
+    let reencoded = match encode(&request, version) {
+        Encoded::Complete(reencoded) => reencoded,
         Encoded::Partial => return,
-        Encoded::Impossible => panic!("{request:?} was decoded from version {version} and cannot be said in it"),
+        Encoded::Unsupported => {
+            panic!("{request:?} was decoded from version {version} but cannot be encoded in that version")
+        }
     };
-    match frame::parse_request(frame(key, version, &again).into()) {
+    match frame::parse_request(frame(key, version, &reencoded).into()) {
         Ok(Frame::Request(parsed)) => assert_eq!(parsed.1, request, "api key {key} version {version}"),
-        other => panic!("api key {key} version {version}: encoded again it is {other:?}"),
+        other => panic!("API key {key} version {version}: the re-encoded request parsed as {other:?}"),
     }
 }
 
@@ -112,14 +115,14 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     samples().filter_map(|(key, version, body)| Some([&[selector(key, version)?], &body[..]].concat())).collect()
 }
 
-/// Key, version and body of a few requests in every version that can say them.
+/// Returns (API key, version, body) for each sample request in every version that can encode it.
 pub(super) fn samples() -> impl Iterator<Item = (i16, i16, Vec<u8>)> {
     let bodies = requests();
     versions().into_iter().flat_map(move |(key, version)| {
-        let of_version = bodies.iter().filter(move |body| key_of(body) == key);
-        let encoded = of_version.filter_map(move |body| match encode(body, version) {
-            Encoded::Whole(bytes) => Some((key, version, bytes.to_vec())),
-            Encoded::Partial | Encoded::Impossible => None,
+        let for_key = bodies.iter().filter(move |body| key_of(body) == key);
+        let encoded = for_key.filter_map(move |body| match encode(body, version) {
+            Encoded::Complete(bytes) => Some((key, version, bytes.to_vec())),
+            Encoded::Partial | Encoded::Unsupported => None,
         });
         encoded.collect::<Vec<_>>()
     })
@@ -137,7 +140,7 @@ fn id() -> Uuid {
     Uuid::from_u128(0x0123_4567_89ab_4cde_8fed_cba9_8765_4321)
 }
 
-/// Each API empty, and where it carries more, filled.
+/// Returns sample requests: default requests, plus populated ones for APIs with nested fields.
 fn requests() -> Vec<RequestBody> {
     let mut bodies = vec![
         RequestBody::Produce(ProduceRequest::default()),
@@ -230,7 +233,7 @@ fn requests() -> Vec<RequestBody> {
     bodies
 }
 
-/// By name for the older versions, by id for the newer ones.
+/// Returns Produce and Fetch requests that identify topics by name (older versions) and by ID (newer versions).
 fn produce_and_fetch() -> Vec<RequestBody> {
     let records = Some(Bytes::from_static(b"not a batch"));
     let produce = |topic| {
@@ -266,16 +269,16 @@ fn topics() -> Vec<RequestBody> {
         .with_assignments(vec![assignment]);
     let growth = create_partitions_request::CreatePartitionsTopic::default().with_name(topic()).with_count(3);
     let cursor = describe_topic_partitions_request::Cursor::default().with_topic_name(topic()).with_partition_index(1);
-    let wanted = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
-    let gone = delete_topics_request::DeleteTopicState::default().with_name(Some(topic()));
+    let topic_request = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
+    let deletion = delete_topics_request::DeleteTopicState::default().with_name(Some(topic()));
     vec![
         RequestBody::Metadata(MetadataRequest::default().with_topics(Some(vec![by_name]))),
         RequestBody::CreateTopics(CreateTopicsRequest::default().with_topics(vec![new]).with_timeout_ms(9)),
         RequestBody::DeleteTopics(DeleteTopicsRequest::default().with_topic_names(vec![topic(), topic()])),
-        RequestBody::DeleteTopics(DeleteTopicsRequest::default().with_topics(vec![gone])),
+        RequestBody::DeleteTopics(DeleteTopicsRequest::default().with_topics(vec![deletion])),
         RequestBody::CreatePartitions(CreatePartitionsRequest::default().with_topics(vec![growth])),
         RequestBody::DescribeTopicPartitions(
-            DescribeTopicPartitionsRequest::default().with_topics(vec![wanted]).with_cursor(Some(cursor)),
+            DescribeTopicPartitionsRequest::default().with_topics(vec![topic_request]).with_cursor(Some(cursor)),
         ),
     ]
 }
@@ -290,24 +293,24 @@ fn groups() -> Vec<RequestBody> {
         .with_member_id(text("member"))
         .with_assignment("a".into());
     let sync = SyncGroupRequest::default().with_group_id(group()).with_assignments(vec![assignment]);
-    let leaver = leave_group_request::MemberIdentity::default().with_member_id(text("member"));
+    let leaving_member = leave_group_request::MemberIdentity::default().with_member_id(text("member"));
     let offset = offset_commit_request::OffsetCommitRequestPartition::default().with_committed_offset(5);
     let offsets =
         offset_commit_request::OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(vec![offset]);
     let fetched =
         offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic()).with_partition_indexes(vec![0]);
-    let of_group = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(None);
+    let fetch_group = offset_fetch_request::OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(None);
     let deleted = offset_delete_request::OffsetDeleteRequestPartition::default().with_partition_index(1);
     let deletes =
         offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic()).with_partitions(vec![deleted]);
     vec![
         RequestBody::JoinGroup(join),
         RequestBody::SyncGroup(sync),
-        RequestBody::LeaveGroup(LeaveGroupRequest::default().with_group_id(group()).with_members(vec![leaver])),
+        RequestBody::LeaveGroup(LeaveGroupRequest::default().with_group_id(group()).with_members(vec![leaving_member])),
         RequestBody::LeaveGroup(LeaveGroupRequest::default().with_group_id(group()).with_member_id(text("member"))),
         RequestBody::OffsetCommit(OffsetCommitRequest::default().with_group_id(group()).with_topics(vec![offsets])),
         RequestBody::OffsetFetch(OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![fetched]))),
-        RequestBody::OffsetFetch(OffsetFetchRequest::default().with_groups(vec![of_group])),
+        RequestBody::OffsetFetch(OffsetFetchRequest::default().with_groups(vec![fetch_group])),
         RequestBody::OffsetDelete(OffsetDeleteRequest::default().with_group_id(group()).with_topics(vec![deletes])),
         RequestBody::DescribeGroups(DescribeGroupsRequest::default().with_groups(vec![group(), group()])),
         RequestBody::DeleteGroups(DeleteGroupsRequest::default().with_groups_names(vec![group()])),
@@ -316,10 +319,14 @@ fn groups() -> Vec<RequestBody> {
 }
 
 fn offsets_and_configs() -> Vec<RequestBody> {
-    let asked = list_offsets_request::ListOffsetsPartition::default().with_partition_index(1).with_timestamp(-2);
-    let list = list_offsets_request::ListOffsetsTopic::default().with_name(topic()).with_partitions(vec![asked]);
-    let cut = delete_records_request::DeleteRecordsPartition::default().with_offset(5);
-    let delete = delete_records_request::DeleteRecordsTopic::default().with_name(topic()).with_partitions(vec![cut]);
+    let list_partition =
+        list_offsets_request::ListOffsetsPartition::default().with_partition_index(1).with_timestamp(-2);
+    let list =
+        list_offsets_request::ListOffsetsTopic::default().with_name(topic()).with_partitions(vec![list_partition]);
+    let delete_partition = delete_records_request::DeleteRecordsPartition::default().with_offset(5);
+    let delete = delete_records_request::DeleteRecordsTopic::default()
+        .with_name(topic())
+        .with_partitions(vec![delete_partition]);
     let epoch = offset_for_leader_epoch_request::OffsetForLeaderPartition::default().with_leader_epoch(2);
     let epochs = offset_for_leader_epoch_request::OffsetForLeaderTopic::default()
         .with_topic(topic())
@@ -342,7 +349,7 @@ mod tests {
 
     #[test]
     fn every_version_has_a_seed_that_decodes() {
-        assert!(versions().len() <= 256, "one byte selects among them");
+        assert!(versions().len() <= 256, "a single input byte must be able to select any API version");
         for (key, version) in versions() {
             let mut bodies = samples().filter(|(k, v, _)| (*k, *v) == (key, version)).peekable();
             assert!(bodies.peek().is_some(), "api key {key} version {version}");

@@ -1,4 +1,5 @@
-//! The answer to every request version, as the client reads it. What decodes must encode again, and decode to the same.
+//! Fuzzes the client's response decoder for every supported API version. A response that decodes must survive an
+//! encode/decode round trip.
 
 use bytes::{Buf, Bytes};
 use chronik_protocol::Decodable;
@@ -6,8 +7,8 @@ use chronik_protocol::messages::*;
 use chronik_protocol::request::{Request, decode_response};
 
 use super::frame::{FIXED, PER_BYTE};
-use super::request::{self, Encoded, encoded};
-use super::steer;
+use super::request::{self, Encoded, try_encode};
+use super::split_control;
 use crate::budget;
 
 fn check<R: Request>(frame: Bytes, version: i16)
@@ -17,22 +18,24 @@ where
     let length = frame.len();
     let decoded = budget::proportional(length, PER_BYTE, FIXED, || decode_response::<R>(frame, version));
     let Ok((_, response)) = decoded else { return };
-    let mut again = match encoded(&response, version) {
-        Encoded::Whole(again) => again,
+    let mut reencoded = match try_encode(&response, version) {
+        Encoded::Complete(reencoded) => reencoded,
         Encoded::Partial => return,
-        Encoded::Impossible => panic!("{response:?} was decoded from version {version} and cannot be said in it"),
+        Encoded::Unsupported => {
+            panic!("{response:?} was decoded from version {version} but cannot be encoded in that version")
+        }
     };
-    let decoded = R::Response::decode(&mut again, version).expect("what was encoded can be decoded");
+    let decoded = R::Response::decode(&mut reencoded, version).expect("an encoded response can be decoded");
     assert_eq!(decoded, response, "api key {} version {version}", R::KEY);
 }
 
-/// Correlation id 7, no tagged fields, and the default of a response.
+/// Returns the encoded default response with correlation ID 7 and no tagged fields.
 fn sample<R: Request>(version: i16) -> Option<Vec<u8>>
 where
     R::Response: Default,
 {
     let mut frame = chronik_protocol::frame::encode_response(R::KEY, version, 7, &R::Response::default()).ok()?;
-    // What follows is read without the length.
+    // The decoder expects a frame without its length prefix.
     frame.advance(4);
     Some(frame.copy_to_bytes(frame.remaining()).to_vec())
 }
@@ -40,13 +43,13 @@ where
 macro_rules! responses {
     ($($request:ident)*) => {
         pub(super) fn run(input: &[u8]) {
-            let ([selector], frame) = steer(input);
+            let ([selector], frame) = split_control(input);
             let versions = request::versions();
             let (key, version) = versions[usize::from(selector) % versions.len()];
             let frame = Bytes::copy_from_slice(frame);
             match key {
                 $(<$request as Request>::KEY => check::<$request>(frame, version),)*
-                _ => unreachable!("api key {key} is in the table and not here"),
+                _ => unreachable!("API key {key} is in the API table but missing from the responses! list"),
             }
         }
 

@@ -1,7 +1,7 @@
-//! Each file of a partition's directory, and the checkpoints beside it, with bytes of the input in its place.
+//! Fuzzes log recovery by replacing one partition file or checkpoint file with the input.
 //!
-//! Whatever a file holds, opening either names what is wrong or gives a log that serves what it has, takes new batches, and has them
-//! again after the next start, clean or not.
+//! Opening the log must either return an error or produce a working log: one that serves its records, accepts new
+//! batches, and retains them across a clean or unclean restart.
 
 mod baseline;
 
@@ -12,26 +12,29 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::{Disk, replace_file};
-use chronik_env::sim_disk::{Cut, SimDisk};
+use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::batch::{self, BatchHeader, HEADER_LEN};
 use chronik_protocol::builder::BatchBuilder;
 use chronik_storage::compaction::CompactionOptions;
 use chronik_storage::unclean::{self, UncleanPartitions};
-use chronik_storage::{AppendError, Checkpointed, Log, LogReader, OpenError, ReadError, Start, checkpoint};
+use chronik_storage::{
+    AppendError, CheckpointedOffsets, LastShutdown, Log, LogReader, OpenError, ReadError, checkpoint,
+};
 
-use super::steer;
+use super::split_control;
 use crate::budget;
 use baseline::{Baseline, DATA_DIR, NOW_MS, TOPIC_ID, log_dir, options};
 
-/// Copies of the file in the simulated disk's two trees and in what is written back, and what is read of it.
+/// Memory budget per input byte. It covers the simulated disk's two copies of the file, the rewritten file and the read
+/// buffer.
 const PER_BYTE: usize = 8;
-/// The rest of the directory, buffers of 256 KiB for scanning and copying, pooled blocks.
+/// Fixed memory budget. It covers the other files, the 256 KiB scan and copy buffers, and pooled blocks.
 const FIXED: usize = 4 * 1024 * 1024;
 
-/// Bits of the second byte.
+/// Flag in the second input byte: open the log as after an unclean shutdown.
 const UNCLEAN: u8 = 1;
-/// Checksums are put right, so that what lies behind them is reached.
-const REPAIR: u8 = 2;
+/// Flag: recompute checksums so that parsing reaches the data that they protect.
+const FIX_CHECKSUMS: u8 = 2;
 const TRUNCATE: u8 = 4;
 const RETAIN: u8 = 8;
 const ADVANCE: u8 = 16;
@@ -43,56 +46,59 @@ fn baseline() -> &'static Baseline {
 }
 
 pub(super) fn run(input: &[u8]) {
-    let ([file, mode, recovery_point, log_start], contents) = steer(input);
+    let ([file, mode, recovery_point, log_start], contents) = split_control(input);
     let baseline = baseline();
     let name = &baseline.files[usize::from(file) % baseline.files.len()].0;
-    let contents = if mode & REPAIR == 0 { contents.to_vec() } else { repaired(name, contents) };
-    let disk = baseline.disk.image(Cut::Everything, 1);
+    let contents = if mode & FIX_CHECKSUMS == 0 { contents.to_vec() } else { fix_checksums(name, contents) };
+    let disk = baseline.disk.image(CrashMode::KeepAll, 1);
     let path = if baseline.is_checkpoint(name) { Path::new(DATA_DIR).join(name) } else { log_dir().join(name) };
-    replace_file(&disk, &path, &contents).expect("a healthy disk");
+    replace_file(&disk, &path, &contents).expect("disk I/O succeeds");
     budget::proportional(contents.len(), PER_BYTE, FIXED, || {
         if name == unclean::FILE_NAME {
-            return unclean_partitions(&disk);
+            return check_unclean_partitions(&disk);
         }
         if baseline.is_checkpoint(name) {
-            return offsets(&disk, &path);
+            return check_checkpoint(&disk, &path);
         }
-        let known = Checkpointed { log_start_offset: log_start.into(), recovery_point: recovery_point.into() };
-        let start = if mode & UNCLEAN == 0 { Start::Clean } else { Start::Unclean };
-        // A list of damage with a right checksum is believed.
-        let believed = name == "damaged-ranges";
-        log(&disk, known, start, mode, believed);
+        let checkpointed =
+            CheckpointedOffsets { log_start_offset: log_start.into(), recovery_point: recovery_point.into() };
+        let shutdown = if mode & UNCLEAN == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
+        // Recovery trusts a `damaged-ranges` file that has a valid checksum.
+        let trusts_ranges_file = name == "damaged-ranges";
+        check_log(&disk, checkpointed, shutdown, mode, trusts_ranges_file);
     });
 }
 
-/// What is read is written and read again.
-fn offsets(disk: &SimDisk, path: &Path) {
+/// Checks that a readable offset checkpoint survives a write/read round trip.
+fn check_checkpoint(disk: &SimDisk, path: &Path) {
     match checkpoint::read_offsets(disk, path) {
         Ok(offsets) => {
-            checkpoint::write_offsets(disk, path, &offsets).expect("a healthy disk");
-            assert_eq!(checkpoint::read_offsets(disk, path).expect("what was written is readable"), offsets);
+            checkpoint::write_offsets(disk, path, &offsets).expect("disk I/O succeeds");
+            assert_eq!(checkpoint::read_offsets(disk, path).expect("a newly written checkpoint can be read"), offsets);
         }
         Err(error) => drop(error.to_string()),
     }
 }
 
-/// What is believed is named again by the file begun from it, along with what is marked since.
-fn unclean_partitions(disk: &SimDisk) {
+/// Checks that recreating a readable `unclean-partitions` file preserves its entries, and that partitions marked later
+/// are added.
+fn check_unclean_partitions(disk: &SimDisk) {
     let dir = Path::new(DATA_DIR);
-    let read = || UncleanPartitions::read(disk, dir).expect("a healthy disk");
-    let Some(mut believed) = read() else { return };
-    let mut file = UncleanPartitions::create(Arc::new(disk.clone()), dir, believed.clone()).expect("a healthy disk");
-    assert_eq!(read().as_ref(), Some(&believed));
-    file.mark(TOPIC_ID, 3).expect("a healthy disk");
-    believed.insert((TOPIC_ID, 3));
-    assert_eq!(read(), Some(believed));
+    let read = || UncleanPartitions::read(disk, dir).expect("disk I/O succeeds");
+    let Some(mut partitions) = read() else { return };
+    let mut file =
+        UncleanPartitions::create(Arc::new(disk.clone()), dir, partitions.clone()).expect("disk I/O succeeds");
+    assert_eq!(read().as_ref(), Some(&partitions));
+    file.mark(TOPIC_ID, 3).expect("disk I/O succeeds");
+    partitions.insert((TOPIC_ID, 3));
+    assert_eq!(read(), Some(partitions));
 }
 
-fn open(disk: &SimDisk, known: Checkpointed, start: Start) -> Option<Log> {
+fn open(disk: &SimDisk, checkpointed: CheckpointedOffsets, shutdown: LastShutdown) -> Option<Log> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    match Log::open(disk, log_dir(), TOPIC_ID, options(), known, start, NOW_MS, BlockPool::default()) {
+    match Log::open(disk, log_dir(), TOPIC_ID, options(), checkpointed, shutdown, NOW_MS, BlockPool::default()) {
         Ok((log, _)) => Some(log),
-        // A healthy disk has no errors, but a file may be too long to be what it should be.
+        // The simulated disk injects no faults, so the only acceptable I/O error is a file that exceeds its size limit.
         Err(OpenError::Io { path, error }) if error.kind() != io::ErrorKind::FileTooLarge => {
             panic!("{}: {error}", path.display())
         }
@@ -103,130 +109,141 @@ fn open(disk: &SimDisk, known: Checkpointed, start: Start) -> Option<Log> {
     }
 }
 
-fn log(disk: &SimDisk, known: Checkpointed, start: Start, mode: u8, believed: bool) {
-    let Some(mut log) = open(disk, known, start) else { return };
-    assert!(log.log_start_offset() >= known.log_start_offset, "the log start goes back");
-    // A start that trusts nothing serves nothing unchecked.
-    let all_checked = start == Start::Unclean && known.recovery_point == 0 && !believed;
+fn check_log(
+    disk: &SimDisk,
+    checkpointed: CheckpointedOffsets,
+    shutdown: LastShutdown,
+    mode: u8,
+    trusts_ranges_file: bool,
+) {
+    let Some(mut log) = open(disk, checkpointed, shutdown) else { return };
+    assert!(log.log_start_offset() >= checkpointed.log_start_offset, "the log start offset moved below its checkpoint");
+    // An unclean start with recovery point 0 verifies every batch, so all batches served must be valid.
+    let all_checked = shutdown == LastShutdown::Unclean && checkpointed.recovery_point == 0 && !trusts_ranges_file;
     read_all(&log, all_checked);
-    look_up(&log);
-    change(&mut log, mode);
+    check_lookups(&log);
+    modify_log(&mut log, mode);
     let (offset, appended) = append(&mut log);
     read_all(&log, false);
-    log.close().expect("a healthy disk");
+    log.close().expect("disk I/O succeeds");
     let (log_start, end) = (log.log_start_offset(), log.log_end_offset());
     drop(log);
-    for (start, recovery_point) in [(Start::Clean, end), (Start::Unclean, end), (Start::Unclean, 0)] {
-        let known = Checkpointed { log_start_offset: log_start, recovery_point };
-        let mut log = open(disk, known, start).expect("a log that was opened and closed opens again");
+    for (shutdown, recovery_point) in
+        [(LastShutdown::Clean, end), (LastShutdown::Unclean, end), (LastShutdown::Unclean, 0)]
+    {
+        let checkpointed = CheckpointedOffsets { log_start_offset: log_start, recovery_point };
+        let mut log = open(disk, checkpointed, shutdown).expect("a cleanly closed log can be reopened");
         if recovery_point == end {
-            assert_eq!((log.log_start_offset(), log.log_end_offset()), (log_start, end), "after {start:?}");
-            let found = log.reader().read(offset, appended.len(), true, end);
-            assert_eq!(found.as_ref().ok(), Some(&appended), "after {start:?}: {found:?}");
+            assert_eq!((log.log_start_offset(), log.log_end_offset()), (log_start, end), "after {shutdown:?}");
+            let read = log.reader().read(offset, appended.len(), true, end);
+            assert_eq!(read.as_ref().ok(), Some(&appended), "after {shutdown:?}: {read:?}");
         }
         read_all(&log, false);
-        log.close().expect("a healthy disk");
+        log.close().expect("disk I/O succeeds");
     }
 }
 
-/// Reads from start to end as a consumer does, past what is damaged.
+/// Reads the whole log as a consumer would, skipping known corrupt ranges.
 fn read_all(log: &Log, all_checked: bool) {
     let (reader, end) = (log.reader(), log.log_end_offset());
     let mut from = log.log_start_offset();
     assert!(from <= end && log.synced_offset() <= end);
-    let most = 2 * (log.size_bytes() as usize / HEADER_LEN + log.damaged_ranges().len() + 2);
-    for _ in 0..most {
+    let max_reads = 2 * (log.size_bytes() as usize / HEADER_LEN + log.corrupt_ranges().len() + 2);
+    for _ in 0..max_reads {
         from = match reader.read(from, 512, true, end) {
             Ok(bytes) if bytes.is_empty() => {
-                assert_eq!(from, end, "nothing to read, and not at the end");
+                assert_eq!(from, end, "a read returned no data before the log end offset");
                 return;
             }
-            Ok(bytes) => after(&bytes, from, end, all_checked),
-            // What follows a gap may be damaged as well.
-            Err(ReadError::Damaged { .. }) => match log.damaged_ranges().iter().find(|range| range.to_offset > from) {
-                Some(damaged) => damaged.to_offset,
-                // Found only now, in a file that was trusted.
+            Ok(bytes) => check_batches(&bytes, from, end, all_checked),
+            // The batches that follow an offset gap may also be corrupt.
+            Err(ReadError::Corrupt { .. }) => match log.corrupt_ranges().iter().find(|range| range.to_offset > from) {
+                Some(corrupt) => corrupt.to_offset,
+                // This read is the first to find the corruption, because recovery did not scan the segment.
                 None if !all_checked => return,
-                None => panic!("offset {from} is damaged and recovery did not see it"),
+                None => panic!("offset {from} is corrupt, but recovery did not detect it"),
             },
-            Err(error) => panic!("reading at {from} of {end}: {error}"),
+            Err(error) => panic!("read at offset {from} failed (log end offset {end}): {error}"),
         };
         if from >= end {
             return;
         }
     }
-    panic!("{most} reads do not get to the end {end}, only to {from}");
+    panic!("{max_reads} reads reached only offset {from}, not the log end offset {end}");
 }
 
-/// The offset after the batches read at `from`.
-fn after(bytes: &Bytes, from: i64, end: i64, checked: bool) -> i64 {
+/// Validates the batches returned by a read at `from`, and returns the offset that follows them.
+fn check_batches(bytes: &Bytes, from: i64, end: i64, checked: bool) -> i64 {
     let (mut rest, mut next) = (&bytes[..], None);
     while !rest.is_empty() {
-        let header = BatchHeader::parse(rest).expect("whole batches are read");
-        let size = header.size().filter(|size| *size <= rest.len()).expect("whole batches are read");
+        let header = BatchHeader::parse(rest).expect("reads return complete batches");
+        let size = header.size().filter(|size| *size <= rest.len()).expect("reads return complete batches");
         assert!(next.map_or(header.last_offset() >= from, |next| header.base_offset >= next), "batches out of order");
-        assert!(!checked || batch::crc_of(&rest[..size]) == header.crc, "a bad batch is served");
-        assert!(header.base_offset < end, "a batch past the end is served");
+        assert!(!checked || batch::crc_of(&rest[..size]) == header.crc, "a batch with an invalid checksum was served");
+        assert!(header.base_offset < end, "a batch beyond the log end offset was served");
         next = Some(header.next_offset());
         rest = &rest[size..];
     }
     let next = next.expect("some bytes were read");
-    assert!(next > from, "from {from} reading goes to {next}");
+    assert!(next > from, "a read at offset {from} made no progress: the next offset is {next}");
     next
 }
 
-fn look_up(log: &Log) {
+fn check_lookups(log: &Log) {
     let (reader, range) = (log.reader(), log.log_start_offset()..log.log_end_offset());
     for timestamp in [i64::MIN, -1, 0, NOW_MS, NOW_MS + 7, i64::MAX] {
-        if let Ok(Some(found)) = healthy(reader.offset_for_timestamp(timestamp, range.end)) {
+        if let Ok(Some(found)) = panic_on_io_error(reader.offset_for_timestamp(timestamp, range.end)) {
             assert!(
                 range.contains(&found.offset) && found.timestamp >= timestamp,
-                "{timestamp} found as {found:?} in {range:?}"
+                "the lookup of timestamp {timestamp} returned {found:?}; the log covers {range:?}"
             );
         }
     }
-    if let Ok(Some(found)) = healthy(reader.max_timestamp(range.end)) {
-        assert!(range.contains(&found.offset), "the largest timestamp is {found:?}, outside {range:?}");
+    if let Ok(Some(found)) = panic_on_io_error(reader.max_timestamp(range.end)) {
+        assert!(
+            range.contains(&found.offset),
+            "the max timestamp lookup returned {found:?}, which is outside {range:?}"
+        );
     }
     for epoch in [-1, 0, 1, 5, i32::MAX] {
-        let (found, offset) = log.end_offset_for_epoch(epoch);
-        assert!(found <= epoch.max(-1) && offset <= range.end);
+        let (found_epoch, offset) = log.end_offset_for_epoch(epoch);
+        assert!(found_epoch <= epoch.max(-1) && offset <= range.end);
     }
-    outside(&reader, range.end);
+    check_out_of_range(&reader, range.end);
 }
 
-fn outside(reader: &LogReader, end: i64) {
+fn check_out_of_range(reader: &LogReader, end: i64) {
     for offset in [-1, end + 1, i64::MAX] {
         assert!(
             matches!(reader.read(offset, 512, true, end), Err(ReadError::OutOfRange { .. })),
-            "{offset} is outside"
+            "a read at offset {offset} must be out of range"
         );
     }
 }
 
-fn healthy<T>(result: Result<T, ReadError>) -> Result<T, ReadError> {
+fn panic_on_io_error<T>(result: Result<T, ReadError>) -> Result<T, ReadError> {
     match result {
-        Err(ReadError::Io(error)) => panic!("a healthy disk: {error}"),
+        Err(ReadError::Io(error)) => panic!("unexpected I/O error from the simulated disk: {error}"),
         other => other,
     }
 }
 
-fn change(log: &mut Log, mode: u8) {
+fn modify_log(log: &mut Log, mode: u8) {
     let middle = |log: &Log| log.log_start_offset() + (log.log_end_offset() - log.log_start_offset()) / 2;
     if mode & ADVANCE != 0 {
         log.advance_log_start(middle(log));
     }
     if mode & TRUNCATE != 0 {
-        log.truncate_to(middle(log)).expect("an offset within the log");
+        log.truncate_to(middle(log)).expect("the offset is within the log");
     }
     if mode & RETAIN != 0 {
-        log.trim_memory(NOW_MS).expect("a healthy disk");
-        log.apply_retention(NOW_MS, log.log_end_offset()).expect("a healthy disk");
+        log.trim_memory(NOW_MS).expect("disk I/O succeeds");
+        log.apply_retention(NOW_MS, log.log_end_offset()).expect("disk I/O succeeds");
     }
     if mode & COMPACT != 0 {
-        let due = log.compaction(0, log.log_end_offset(), compaction(), NOW_MS).expect("a healthy disk");
-        // Damage ends it early.
-        _ = due.map(|due| due.run(&|| true, |rewritten| log.replace(rewritten)));
+        let plan = log.plan_compaction(0, log.log_end_offset(), compaction(), NOW_MS).expect("disk I/O succeeds");
+        // The result is ignored because corruption can abort the compaction.
+        _ = plan.map(|plan| plan.run(&|| true, |rewritten| log.replace_segments(rewritten)));
     }
     assert!(log.log_start_offset() <= log.log_end_offset());
 }
@@ -243,35 +260,38 @@ fn compaction() -> CompactionOptions {
     }
 }
 
-/// Appends a batch of an idempotent producer as a leader would, durably, and reads it.
+/// Appends an idempotent producer's batch as a leader would, flushes it and reads it back. Returns its offset and
+/// bytes.
 fn append(log: &mut Log) -> (i64, Bytes) {
     let offset = log.log_end_offset();
     let mut builder =
         BatchBuilder::new().base_offset(offset).leader_epoch(log.latest_epoch().max(0)).producer(4242, 0, 0);
     builder.push(NOW_MS, Some(b"key"), Some(b"value"), &[]);
-    let bytes = builder.build().expect("one record fits a batch");
+    let bytes = builder.build().expect("one record fits in a batch");
     let header = BatchHeader::parse(&bytes).expect("a batch has a header");
-    // Either answer is right: the producer may be known.
+    // The check may pass or fail, because the fuzzed state may already contain this producer ID.
     let _ = log.producers().check(&header, NOW_MS);
     match log.append(&header, &bytes[HEADER_LEN..], NOW_MS) {
         Ok(()) => {}
-        Err(error @ (AppendError::Io(_) | AppendError::Failed)) => panic!("a healthy disk: {error}"),
-        Err(error) => panic!("an open log takes batches: {error}"),
+        Err(error @ (AppendError::Io(_) | AppendError::Failed)) => {
+            panic!("unexpected I/O error from the simulated disk: {error}")
+        }
+        Err(error) => panic!("an open log rejected a valid batch: {error}"),
     }
-    let ticket = log.unsynced().expect("what was appended is not yet synced");
-    ticket.run().expect("a healthy disk");
-    log.synced(&ticket);
+    let ticket = log.sync_ticket().expect("the appended batch has not been flushed yet");
+    ticket.run().expect("disk I/O succeeds");
+    log.complete_sync(&ticket);
     assert_eq!(log.synced_offset(), log.log_end_offset());
-    let found = log.reader().read(offset, bytes.len(), true, log.log_end_offset());
-    assert_eq!(found.as_ref().ok(), Some(&bytes), "{found:?}");
+    let read = log.reader().read(offset, bytes.len(), true, log.log_end_offset());
+    assert_eq!(read.as_ref().ok(), Some(&bytes), "{read:?}");
     (offset, bytes)
 }
 
-/// Puts checksums right by the kind of file.
-fn repaired(name: &str, contents: &[u8]) -> Vec<u8> {
+/// Returns `contents` with the checksums recomputed for the file type that `name` indicates.
+fn fix_checksums(name: &str, contents: &[u8]) -> Vec<u8> {
     let mut out = contents.to_vec();
     if name.ends_with(".log") {
-        repair_batches(&mut out);
+        fix_batch_checksums(&mut out);
     } else if name.ends_with(".snapshot") || name == "index-summaries" {
         store_crc(&mut out, |bytes| crc32c::crc32c(&bytes[6..]));
     } else if name == "damaged-ranges" {
@@ -287,7 +307,7 @@ fn store_crc(bytes: &mut [u8], crc: impl FnOnce(&[u8]) -> u32) {
     }
 }
 
-pub(super) fn repair_batches(bytes: &mut [u8]) {
+pub(super) fn fix_batch_checksums(bytes: &mut [u8]) {
     let mut at = 0;
     while let Some(size) = BatchHeader::parse(&bytes[at..]).and_then(|header| header.size()) {
         let Some(batch) = bytes.get_mut(at..at.saturating_add(size)) else { return };
@@ -300,12 +320,18 @@ pub(super) fn repair_batches(bytes: &mut [u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (at, (_, contents)) in baseline().files.iter().enumerate() {
-        let modes =
-            [0, UNCLEAN, UNCLEAN | REPAIR, REPAIR, UNCLEAN | REPAIR | TRUNCATE, UNCLEAN | RETAIN | ADVANCE | REPAIR];
+        let modes = [
+            0,
+            UNCLEAN,
+            UNCLEAN | FIX_CHECKSUMS,
+            FIX_CHECKSUMS,
+            UNCLEAN | FIX_CHECKSUMS | TRUNCATE,
+            UNCLEAN | RETAIN | ADVANCE | FIX_CHECKSUMS,
+        ];
         for mode in modes {
             seeds.push([&[at as u8, mode, 0, 0], &contents[..]].concat());
         }
-        // All below offset 20 was durable, and nothing below 3 can be read.
+        // This seed has recovery point 20 and log start offset 3.
         seeds.push([&[at as u8, UNCLEAN, 20, 3], &contents[..]].concat());
     }
     seeds

@@ -1,27 +1,37 @@
-//! Record batches v2 (KIP-98), built right and then spoiled field by field, and read back for comparison.
+//! Builds v2 record batches (KIP-98) whose fields tests can override with invalid values, and parses fetched batches.
 
 use crate::codec;
 use crate::dec::{Dec, DecError};
 use crate::enc::Enc;
 
-/// Bytes of a batch header.
+/// Size of a record batch header, in bytes.
 pub const HEADER_LEN: usize = 61;
+/// Attribute bit that selects `LogAppendTime` timestamps.
 pub const TIMESTAMP_TYPE_BIT: i16 = 0x08;
+/// Attribute bit of a transactional batch.
 pub const TRANSACTIONAL_BIT: i16 = 0x10;
+/// Attribute bit of a control batch.
 pub const CONTROL_BIT: i16 = 0x20;
+/// Attribute bit that marks the base timestamp as a delete horizon (KIP-534).
 pub const DELETE_HORIZON_BIT: i16 = 0x40;
 
-/// One record. Deltas are relative to the batch.
+/// A record in a [`Batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
+    /// Milliseconds since the batch's base timestamp.
     pub timestamp_delta: i64,
+    /// Offset relative to the batch's base offset.
     pub offset_delta: i32,
+    /// The key, or `None` for null.
     pub key: Option<Vec<u8>>,
+    /// The value, or `None` for null.
     pub value: Option<Vec<u8>>,
+    /// Headers as (key, value) pairs.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
 impl Record {
+    /// Creates a record with the key `k` and no headers.
     pub fn new(offset_delta: i32, value: &[u8]) -> Self {
         Record {
             timestamp_delta: 0,
@@ -32,11 +42,12 @@ impl Record {
         }
     }
 
+    /// Encodes the record, including its length prefix.
     pub fn encode(&self) -> Vec<u8> {
-        sized(self.inner().done())
+        length_prefixed(self.encode_fields().done())
     }
 
-    fn inner(&self) -> Enc {
+    fn encode_fields(&self) -> Enc {
         let head = Enc::new(false).i8(0).varint(self.timestamp_delta).varint(i64::from(self.offset_delta));
         let head = opt_varbytes(head, self.key.as_deref());
         let head = opt_varbytes(head, self.value.as_deref()).varint(self.headers.len() as i64);
@@ -53,39 +64,54 @@ fn opt_varbytes(e: Enc, bytes: Option<&[u8]>) -> Enc {
     }
 }
 
-/// A record's bytes behind their varint length.
-pub fn sized(inner: Vec<u8>) -> Vec<u8> {
+/// Prefixes the encoded fields of a record with their length as a varint.
+pub fn length_prefixed(inner: Vec<u8>) -> Vec<u8> {
     Enc::new(false).varint(inner.len() as i64).raw(&inner).done()
 }
 
-/// A batch. The `Option` fields are computed from the records unless given.
+/// A record batch to encode. Each `Option` field overrides a value that is otherwise computed from the records.
 #[derive(Clone, Debug)]
 pub struct Batch {
+    /// Offset of the first record. Producers send 0.
     pub base_offset: i64,
+    /// Partition leader epoch. Producers send -1.
     pub leader_epoch: i32,
+    /// Record format version.
     pub magic: i8,
+    /// Compression codec (lowest three bits) and flags.
     pub attributes: i16,
+    /// Base of the records' timestamp deltas, in milliseconds since the Unix epoch.
     pub base_timestamp: i64,
+    /// Producer ID, or -1 if the producer is not idempotent.
     pub producer_id: i64,
+    /// Producer epoch, or -1.
     pub producer_epoch: i16,
+    /// Sequence number of the first record, or -1.
     pub base_sequence: i32,
+    /// The records.
     pub records: Vec<Record>,
-    /// What follows the header, in place of the encoded (and compressed) records.
+    /// Bytes to write after the header instead of the encoded and compressed records.
     pub body: Option<Vec<u8>>,
+    /// Override for the batch length.
     pub batch_length: Option<i32>,
+    /// Override for the CRC-32C.
     pub crc: Option<u32>,
+    /// Override for the last offset delta.
     pub last_offset_delta: Option<i32>,
+    /// Override for the maximum timestamp.
     pub max_timestamp: Option<i64>,
+    /// Override for the record count.
     pub records_count: Option<i32>,
 }
 
-/// The wall clock, milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |d| d.as_millis() as i64)
 }
 
 impl Batch {
+    /// Creates a valid uncompressed batch with one record per value, timestamped with the current time.
     pub fn of(values: &[&[u8]]) -> Self {
         Batch {
             base_offset: 0,
@@ -106,32 +132,35 @@ impl Batch {
         }
     }
 
+    /// Creates a valid batch with a single record.
     pub fn one(value: &[u8]) -> Self {
         Batch::of(&[value])
     }
 
-    /// The same records under `codec`.
+    /// Sets the compression codec.
     pub fn compressed(mut self, codec: i16) -> Self {
         self.attributes |= codec;
         self
     }
 
-    /// Stamped as an idempotent producer's.
+    /// Sets the producer ID, epoch and base sequence of an idempotent producer.
     pub fn from_producer(mut self, producer_id: i64, epoch: i16, sequence: i32) -> Self {
         (self.producer_id, self.producer_epoch, self.base_sequence) = (producer_id, epoch, sequence);
         self
     }
 
+    /// Encodes the batch, applying the overrides.
     pub fn encode(&self) -> Vec<u8> {
-        let plain: Vec<u8> = self.records.iter().flat_map(Record::encode).collect();
-        let body = self.body.clone().unwrap_or_else(|| codec::compress((self.attributes & 7).min(codec::ZSTD), &plain));
+        let uncompressed: Vec<u8> = self.records.iter().flat_map(Record::encode).collect();
+        let body =
+            self.body.clone().unwrap_or_else(|| codec::compress((self.attributes & 7).min(codec::ZSTD), &uncompressed));
         let count = self.records.len() as i32;
-        let newest = self.records.iter().map(|r| r.timestamp_delta).max().unwrap_or(0);
-        let checked = Enc::new(false)
+        let max_delta = self.records.iter().map(|r| r.timestamp_delta).max().unwrap_or(0);
+        let crc_covered = Enc::new(false)
             .i16(self.attributes)
             .i32(self.last_offset_delta.unwrap_or(count - 1))
             .i64(self.base_timestamp)
-            .i64(self.max_timestamp.unwrap_or(self.base_timestamp.wrapping_add(newest)))
+            .i64(self.max_timestamp.unwrap_or(self.base_timestamp.wrapping_add(max_delta)))
             .i64(self.producer_id)
             .i16(self.producer_epoch)
             .i32(self.base_sequence)
@@ -144,49 +173,61 @@ impl Batch {
             .i32(self.batch_length.unwrap_or(length))
             .i32(self.leader_epoch)
             .i8(self.magic)
-            .i32(self.crc.unwrap_or_else(|| crc32c::crc32c(&checked)) as i32)
-            .raw(&checked)
+            .i32(self.crc.unwrap_or_else(|| crc32c::crc32c(&crc_covered)) as i32)
+            .raw(&crc_covered)
             .done()
     }
 }
 
-/// A batch as fetched: header fields and, for uncompressed ones, the records.
+/// A record batch parsed from a Fetch response.
 #[derive(Clone, Debug)]
-pub struct Fetched {
+pub struct FetchedBatch {
+    /// Offset of the first record.
     pub base_offset: i64,
+    /// Partition leader epoch.
     pub leader_epoch: i32,
+    /// Compression codec (lowest three bits) and flags.
     pub attributes: i16,
+    /// Offset of the last record, relative to the base offset.
     pub last_offset_delta: i32,
+    /// Maximum timestamp, in milliseconds since the Unix epoch.
     pub max_timestamp: i64,
-    pub crc_is_right: bool,
+    /// Whether the stored CRC matches the batch's contents.
+    pub is_crc_valid: bool,
+    /// Size in bytes, including the header.
     pub size: usize,
-    /// Values of the records; empty when the batch is compressed.
+    /// The record values. Empty if the batch is compressed.
     pub values: Vec<Vec<u8>>,
 }
 
-/// Every whole batch in fetched bytes; a partial one at the end is left out.
-pub fn parse_batches(mut bytes: &[u8]) -> Result<Vec<Fetched>, DecError> {
+/// Parses all complete batches in `bytes`, ignoring a partial batch at the end.
+///
+/// # Errors
+///
+/// Returns [`DecError`] if a batch length is negative or an uncompressed record is malformed.
+pub fn parse_batches(mut bytes: &[u8]) -> Result<Vec<FetchedBatch>, DecError> {
     let mut out = Vec::new();
     while bytes.len() >= HEADER_LEN {
         let mut d = Dec::new(bytes, false);
         let (base_offset, length) = (d.i64()?, d.i32()?);
-        let size = usize::try_from(length).map_err(|_| DecError::Length { at: 8, length: i64::from(length) })? + 12;
-        let Some(whole) = bytes.get(..size) else { break };
+        let size =
+            usize::try_from(length).map_err(|_| DecError::Length { position: 8, length: i64::from(length) })? + 12;
+        let Some(batch) = bytes.get(..size) else { break };
         let (leader_epoch, _magic, crc) = (d.i32()?, d.i8()?, d.i32()? as u32);
         let (attributes, last_offset_delta) = (d.i16()?, d.i32()?);
         let (_base, max_timestamp) = (d.i64()?, d.i64()?);
         d.take(8 + 2 + 4)?;
         let count = d.i32()?;
-        let crc_is_right = crc32c::crc32c(&whole[21..]) == crc;
-        let plain = attributes & 7 == 0;
-        let values = if plain { values_of(&whole[HEADER_LEN..], count)? } else { Vec::new() };
-        out.push(Fetched {
+        let is_crc_valid = crc32c::crc32c(&batch[21..]) == crc;
+        let is_uncompressed = attributes & 7 == 0;
+        let values = if is_uncompressed { parse_values(&batch[HEADER_LEN..], count)? } else { Vec::new() };
+        out.push(FetchedBatch {
             base_offset,
             leader_epoch,
             attributes,
             last_offset_delta,
             max_timestamp,
-            crc_is_right,
+            is_crc_valid,
             size,
             values,
         });
@@ -195,7 +236,7 @@ pub fn parse_batches(mut bytes: &[u8]) -> Result<Vec<Fetched>, DecError> {
     Ok(out)
 }
 
-fn values_of(records: &[u8], count: i32) -> Result<Vec<Vec<u8>>, DecError> {
+fn parse_values(records: &[u8], count: i32) -> Result<Vec<Vec<u8>>, DecError> {
     let mut d = Dec::new(records, false);
     let mut values = Vec::new();
     for _ in 0..count {

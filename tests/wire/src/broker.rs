@@ -1,4 +1,4 @@
-//! A broker to test: the binary started for one test, or one that already runs somewhere.
+//! The broker under test: either a `chronik` process started for one test, or an external Apache Kafka broker.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -14,33 +14,45 @@ use crate::conn::{Conn, WireError};
 use crate::requests::{self, NewTopic, Topic};
 use crate::responses;
 
-/// Names the broker binary to start.
+/// Environment variable with the path of the `chronik` binary to test.
 pub const BINARY_VARIABLE: &str = "CHRONIK_BIN";
-/// Names a running broker, HOST:PORT, to test instead of starting one. Such a broker is taken for Apache Kafka, the oracle.
+/// Environment variable with the address (`IP:PORT`) of a running Apache Kafka broker to test instead of starting
+/// Chronik. Running the tests against Kafka validates their expectations.
 pub const BOOTSTRAP_VARIABLE: &str = "CHRONIK_WIRE_BOOTSTRAP";
-/// As [`BOOTSTRAP_VARIABLE`], one with users and an authorizer.
+/// The equivalent of [`BOOTSTRAP_VARIABLE`] for tests that need a broker with users and an authorizer.
 pub const SECURED_VARIABLE: &str = "CHRONIK_WIRE_SECURED";
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const STEP: Duration = Duration::from_millis(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Why there is no broker to test.
+/// An error that prevented the broker under test from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("no broker binary at {0:?}: build it, or name one in CHRONIK_BIN")]
+    /// The binary exists at none of these paths.
+    #[error("chronik binary not found at {0:?}: build it or set CHRONIK_BIN to its path")]
     NoBinary(Vec<PathBuf>),
-    #[error("{variable} is not an address: {given}")]
-    Bootstrap { variable: &'static str, given: String },
-    #[error("the broker ended before it was ready; its log:\n{0}")]
-    Ended(String),
-    #[error("the broker was not ready within {READY_WITHIN:?}; its log:\n{0}")]
+    /// The address of the external broker is invalid.
+    #[error("{variable} must be an IP:PORT address, but is {value}")]
+    Bootstrap {
+        /// Name of the environment variable.
+        variable: &'static str,
+        /// Value of the environment variable.
+        value: String,
+    },
+    /// The process exited during startup. Contains its log.
+    #[error("the broker exited before it was ready; broker log:\n{0}")]
+    Exited(String),
+    /// The broker did not become ready in time. Contains its log.
+    #[error("the broker was not ready within {READY_TIMEOUT:?}; broker log:\n{0}")]
     NotReady(String),
+    /// A file, socket or process operation failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// A broker under test. Dropping it ends the process and removes its files.
+/// A broker under test. If the test started it, dropping it kills the process and deletes its files.
 #[derive(Debug)]
 pub struct Broker {
+    /// Address of the Kafka listener.
     pub address: SocketAddr,
     process: Option<Process>,
 }
@@ -49,140 +61,169 @@ pub struct Broker {
 struct Process {
     child: Child,
     http: SocketAddr,
-    scratch: PathBuf,
+    temp_dir: PathBuf,
 }
 
 impl Process {
-    fn log(&self) -> PathBuf {
-        self.scratch.join("log")
+    fn log_path(&self) -> PathBuf {
+        self.temp_dir.join("log")
     }
 }
 
 impl Broker {
-    /// The broker of [`BOOTSTRAP_VARIABLE`] if set, else a fresh process with an empty data directory and default settings.
+    /// Starts a broker with an empty data directory and default settings, or uses the external broker if
+    /// [`BOOTSTRAP_VARIABLE`] is set.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if the broker cannot be started or the external address is invalid.
     pub fn start() -> Result<Broker, StartError> {
         Broker::start_with(&[])
     }
 
-    /// As [`Broker::start`], a process of its own with `settings` (key=value) in place of their defaults.
+    /// Starts a broker like [`Broker::start`], with `settings` (`key=value`). The settings do not apply to an external
+    /// broker.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Broker::start`].
     pub fn start_with(settings: &[&str]) -> Result<Broker, StartError> {
-        Broker::start_unless_named(BOOTSTRAP_VARIABLE, settings)
+        Broker::start_or_use_external(BOOTSTRAP_VARIABLE, settings)
     }
 
-    /// As [`Broker::start_with`], or else the broker of [`SECURED_VARIABLE`].
+    /// Starts a broker like [`Broker::start_with`], but takes the external broker from [`SECURED_VARIABLE`].
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Broker::start`].
     pub fn start_secured(settings: &[&str]) -> Result<Broker, StartError> {
-        Broker::start_unless_named(SECURED_VARIABLE, settings)
+        Broker::start_or_use_external(SECURED_VARIABLE, settings)
     }
 
-    fn start_unless_named(variable: &'static str, settings: &[&str]) -> Result<Broker, StartError> {
+    fn start_or_use_external(variable: &'static str, settings: &[&str]) -> Result<Broker, StartError> {
         match std::env::var(variable) {
-            Ok(given) => {
-                let address = given.parse().map_err(|_| StartError::Bootstrap { variable, given })?;
+            Ok(value) => {
+                let address = value.parse().map_err(|_| StartError::Bootstrap { variable, value })?;
                 Ok(Broker { address, process: None })
             }
             Err(_) => Broker::spawn(settings, &[]),
         }
     }
 
-    /// A fresh process that finds these environment variables.
-    pub fn start_in(variables: &[(&str, &str)]) -> Result<Broker, StartError> {
+    /// Starts a broker process with these environment variables.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if the process cannot be started or does not become ready.
+    pub fn start_with_env(variables: &[(&str, &str)]) -> Result<Broker, StartError> {
         Broker::spawn(&[], variables)
     }
 
-    /// A fresh process as the container image starts it, with these variables; `address` is that of a listener among them.
-    pub fn start_as_image(address: SocketAddr, variables: &[(&str, &str)]) -> Result<Broker, StartError> {
+    /// Starts a broker through the container image's entrypoint script with these environment variables. `address` must
+    /// be one of the listeners that they configure.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StartError`] if the process cannot be started or does not become ready.
+    pub fn start_via_entrypoint(address: SocketAddr, variables: &[(&str, &str)]) -> Result<Broker, StartError> {
         let binary = std::path::absolute(find_binary()?)?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/docker/etc/kafka/docker/run");
-        let scratch = scratch()?;
+        let temp_dir = create_temp_dir()?;
         let http = free_address()?;
         let mut command = Command::new("/bin/bash");
         let path = format!("{}:/usr/bin:/bin", binary.parent().unwrap_or(Path::new("/")).display());
         command.env("PATH", path).arg(script);
-        without_settings(&mut command);
-        command.env("KAFKA_LOG_DIRS", scratch.join("data")).env("KAFKA_HTTP_LISTENER", http.to_string());
+        clear_config_env(&mut command);
+        command.env("KAFKA_LOG_DIRS", temp_dir.join("data")).env("KAFKA_HTTP_LISTENER", http.to_string());
         command.envs(variables.iter().copied());
-        Broker::run(command, scratch, address, http)
+        Broker::run(command, temp_dir, address, http)
     }
 
     fn spawn(settings: &[&str], variables: &[(&str, &str)]) -> Result<Broker, StartError> {
-        let scratch = scratch()?;
+        let temp_dir = create_temp_dir()?;
         let (address, http) = (free_address()?, free_address()?);
-        let mut command = start_command(&scratch.join("data"), address, http)?;
+        let mut command = start_command(&temp_dir.join("data"), address, http)?;
         command.envs(variables.iter().copied()).args(settings.iter().flat_map(|setting| ["--set", setting]));
-        Broker::run(command, scratch, address, http)
+        Broker::run(command, temp_dir, address, http)
     }
 
     fn run(
         mut command: Command,
-        scratch: PathBuf,
+        temp_dir: PathBuf,
         address: SocketAddr,
         http: SocketAddr,
     ) -> Result<Broker, StartError> {
-        let log = File::create(scratch.join("log"))?;
+        let log = File::create(temp_dir.join("log"))?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        let mut broker = Broker { address, process: Some(Process { child, http, scratch }) };
+        let mut broker = Broker { address, process: Some(Process { child, http, temp_dir }) };
         broker.wait_ready(http)?;
         Ok(broker)
     }
 
     fn wait_ready(&mut self, http: SocketAddr) -> Result<(), StartError> {
-        let deadline = Instant::now() + READY_WITHIN;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while !is_ready(http) {
             if let Some(process) = &mut self.process
                 && process.child.try_wait()?.is_some()
             {
-                return Err(StartError::Ended(self.log()));
+                return Err(StartError::Exited(self.log()));
             }
             if Instant::now() > deadline {
                 return Err(StartError::NotReady(self.log()));
             }
-            std::thread::sleep(STEP);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    /// Whether this is the oracle, whose answers differ where a row says so.
-    pub fn is_oracle(&self) -> bool {
+    /// Returns whether this is an external Apache Kafka broker, for which some tests expect different responses.
+    pub fn is_apache_kafka(&self) -> bool {
         self.process.is_none()
     }
 
-    /// Where its files are; `None` for a broker not started here.
+    /// Returns the data directory, or `None` for an external broker.
     pub fn data_dir(&self) -> Option<PathBuf> {
-        Some(self.process.as_ref()?.scratch.join("data"))
+        Some(self.process.as_ref()?.temp_dir.join("data"))
     }
 
+    /// Opens a connection to the broker.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WireError::Io`] if the connection fails.
     pub fn connect(&self) -> Result<Conn, WireError> {
         Conn::open(self.address)
     }
 
-    /// All the broker printed so far; empty for a broker that was not started here.
+    /// Returns the broker's standard output and standard error so far. Empty for an external broker.
     pub fn log(&self) -> String {
-        let bytes = self.process.as_ref().and_then(|p| std::fs::read(p.log()).ok()).unwrap_or_default();
+        let bytes = self.process.as_ref().and_then(|p| std::fs::read(p.log_path()).ok()).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// The text of its metrics; `None` for a broker not started here.
+    /// Returns the HTTP response to `GET /metrics`, or `None` for an external broker.
     pub fn metrics(&self) -> Option<std::io::Result<String>> {
         Some(get(self.process.as_ref()?.http, "/metrics"))
     }
 
-    /// Whether a line of the log from byte `from` on contains `word` before the deadline. True for a broker not started here.
-    pub fn logs_within(&self, from: usize, word: &str, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
-        while !self.is_oracle() {
-            if self.log().get(from..).is_some_and(|log| log.contains(word)) {
+    /// Waits until the log contains `text` at or after byte `from`. Returns `false` on timeout, and always `true` for
+    /// an external broker.
+    pub fn wait_for_log(&self, from: usize, text: &str, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
+        while !self.is_apache_kafka() {
+            if self.log().get(from..).is_some_and(|log| log.contains(text)) {
                 break;
             }
             if Instant::now() > deadline {
                 return false;
             }
-            std::thread::sleep(STEP);
+            std::thread::sleep(POLL_INTERVAL);
         }
         true
     }
 
-    /// Resident memory in KiB: (now, the highest so far). `None` for a broker not started here.
-    pub fn resident_kib(&self) -> Option<(u64, u64)> {
+    /// Returns the (current, peak) resident set size in KiB, or `None` for an external broker.
+    pub fn rss_kib(&self) -> Option<(u64, u64)> {
         let pid = self.process.as_ref()?.child.id();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let field = |name: &str| {
@@ -191,28 +232,36 @@ impl Broker {
         Some((field("VmRSS:")?, field("VmHWM:")?))
     }
 
-    /// Starts the highest resident memory anew from the present one, where the kernel allows it (`clear_refs`, Linux 4.0).
-    pub fn forget_highest_resident(&self) {
+    /// Resets the peak resident set size to the current one, if the kernel supports that (`clear_refs`, Linux 4.0).
+    pub fn reset_peak_rss(&self) {
         if let Some(process) = &self.process {
-            // Without it a peak is blamed on later rows too; the limit itself still holds.
+            // If the reset fails, a peak is also attributed to later test cases, but the memory limit is still checked.
             let _ = std::fs::write(format!("/proc/{}/clear_refs", process.child.id()), "5");
         }
     }
 
-    /// Whether the process still runs; true for a broker not started here.
+    /// Returns whether the process is still running. Always `true` for an external broker.
     pub fn is_alive(&mut self) -> bool {
         self.process.as_mut().is_none_or(|p| matches!(p.child.try_wait(), Ok(None)))
     }
 
-    /// Creates a topic with one partition and returns its id. A topic of that name that exists already is deleted first.
+    /// Creates a topic with one partition and returns its ID. Deletes an existing topic with that name first.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`WireError`] if a request fails or the topic is not ready within the connection's timeout.
     pub fn fresh_topic(&self, name: &str) -> Result<[u8; 16], WireError> {
         self.fresh_topic_with(NewTopic::new(name, 1))
     }
 
-    /// As [`Broker::fresh_topic`], with the partitions and configs of `topic`.
+    /// Recreates a topic like [`Broker::fresh_topic`], with the partition count and configs of `topic`.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`Broker::fresh_topic`].
     pub fn fresh_topic_with(&self, topic: NewTopic<'_>) -> Result<[u8; 16], WireError> {
         let mut conn = self.connect()?;
-        let deadline = Instant::now() + conn.patience;
+        let deadline = Instant::now() + conn.timeout;
         conn.call(requests::DELETE_TOPICS, 6, &requests::delete_topics(6, &[Topic::named(topic.name)]))?;
         let create = requests::create_topics(7, std::slice::from_ref(&topic), false);
         loop {
@@ -221,47 +270,53 @@ impl Broker {
                 self.await_leaders(&mut conn, &topic, deadline)?;
                 return Ok(*id);
             }
-            give_up_after(deadline, conn.patience)?;
+            backoff_or_time_out(deadline, conn.timeout)?;
         }
     }
 
-    /// Waits until every partition answers for itself, which comes after the metadata knows its leader.
+    /// Waits until every partition serves ListOffsets, which can be later than when its leader appears in the metadata.
     fn await_leaders(&self, conn: &mut Conn, topic: &NewTopic<'_>, deadline: Instant) -> Result<(), WireError> {
         let latest: Vec<(i32, i32, i64)> = (0..topic.partitions).map(|p| (p, -1, -1)).collect();
-        let ask = requests::list_offsets(7, 0, topic.name, &latest);
+        let request = requests::list_offsets(7, 0, topic.name, &latest);
         loop {
-            let body = conn.call(requests::LIST_OFFSETS, 7, &ask)?;
+            let body = conn.call(requests::LIST_OFFSETS, 7, &request)?;
             if responses::list_offsets(7, &body)?.iter().all(|p| p.error == 0) {
                 return Ok(());
             }
-            give_up_after(deadline, conn.patience)?;
+            backoff_or_time_out(deadline, conn.timeout)?;
         }
     }
 }
 
-fn give_up_after(deadline: Instant, patience: Duration) -> Result<(), WireError> {
+fn backoff_or_time_out(deadline: Instant, timeout: Duration) -> Result<(), WireError> {
     if Instant::now() > deadline {
-        return Err(WireError::TimedOut(patience));
+        return Err(WireError::TimedOut(timeout));
     }
-    std::thread::sleep(STEP);
+    std::thread::sleep(POLL_INTERVAL);
     Ok(())
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
         if let Some(process) = &mut self.process {
-            // Failures mean that the process has ended or the directory is gone, which is what was wanted.
+            // Errors are ignored because they mean that the process has already exited or the directory is already
+            // deleted.
             let _ = process.child.kill();
             let _ = process.child.wait();
-            let _ = std::fs::remove_dir_all(&process.scratch);
+            let _ = std::fs::remove_dir_all(&process.temp_dir);
         }
     }
 }
 
-/// The binary of [`BINARY_VARIABLE`], else the one that was built beside these tests.
+/// Returns the path in [`BINARY_VARIABLE`], or else the release or debug binary in the tests' target directory.
+///
+/// # Errors
+///
+/// Returns [`StartError::NoBinary`] if neither binary exists, or [`StartError::Io`] if the test executable cannot be
+/// located.
 pub fn find_binary() -> Result<PathBuf, StartError> {
-    if let Some(given) = std::env::var_os(BINARY_VARIABLE) {
-        return Ok(given.into());
+    if let Some(value) = std::env::var_os(BINARY_VARIABLE) {
+        return Ok(value.into());
     }
     let test = std::env::current_exe()?;
     let target = test.ancestors().nth(3).unwrap_or(Path::new("target"));
@@ -270,14 +325,22 @@ pub fn find_binary() -> Result<PathBuf, StartError> {
     candidates.iter().find(|path| path.is_file()).cloned().ok_or(StartError::NoBinary(candidates))
 }
 
-/// The binary, with none of the settings of whoever runs the tests.
+/// Returns a command that runs the binary without inheriting `CHRONIK_*` and `KAFKA_*` environment variables.
+///
+/// # Errors
+///
+/// Same as [`find_binary`].
 pub fn command() -> Result<Command, StartError> {
     let mut command = Command::new(find_binary()?);
-    without_settings(&mut command);
+    clear_config_env(&mut command);
     Ok(command)
 }
 
-/// Starts a broker with this data directory and these listeners.
+/// Returns a `chronik start` command with this data directory, Kafka listener and HTTP listener.
+///
+/// # Errors
+///
+/// Same as [`find_binary`].
 pub fn start_command(data_dir: &Path, address: SocketAddr, http: SocketAddr) -> Result<Command, StartError> {
     let mut command = command()?;
     command.arg("start").arg("--data-dir").arg(data_dir);
@@ -285,17 +348,21 @@ pub fn start_command(data_dir: &Path, address: SocketAddr, http: SocketAddr) -> 
     Ok(command)
 }
 
-/// A new directory.
-pub fn scratch() -> std::io::Result<PathBuf> {
+/// Creates a uniquely named temporary directory.
+///
+/// # Errors
+///
+/// Returns the I/O error if the directory cannot be created.
+pub fn create_temp_dir() -> std::io::Result<PathBuf> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let unique = format!("chronik-wire-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let scratch = std::env::temp_dir().join(unique);
-    std::fs::create_dir_all(&scratch)?;
-    Ok(scratch)
+    let dir = std::env::temp_dir().join(unique);
+    std::fs::create_dir_all(&dir)?;
+    Ok(dir)
 }
 
-/// The broker reads settings from variables; a test's own are none.
-fn without_settings(command: &mut Command) {
+/// Removes inherited `CHRONIK_*` and `KAFKA_*` environment variables, which the broker would read as settings.
+fn clear_config_env(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"CHRONIK_") || name.as_encoded_bytes().starts_with(b"KAFKA_") {
             command.env_remove(name);
@@ -303,28 +370,37 @@ fn without_settings(command: &mut Command) {
     }
 }
 
-/// A port that nobody has now, and that this process is not given again: whoever asked first may not have taken it yet.
+/// Returns a loopback address with an unused port. A process never gets the same port twice, because an earlier caller
+/// may not have bound its port yet.
+///
+/// # Errors
+///
+/// Returns the I/O error if no port can be bound.
 pub fn free_address() -> std::io::Result<SocketAddr> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    static ALLOCATED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port()) {
+        if ALLOCATED.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port()) {
             return Ok(address);
         }
     }
 }
 
-/// Whether the broker with this HTTP listener serves.
+/// Returns whether `/readyz` on this HTTP listener responds with status 200.
 pub fn is_ready(http: SocketAddr) -> bool {
-    get(http, "/readyz").is_ok_and(|answer| answer.get(9..12) == Some("200"))
+    get(http, "/readyz").is_ok_and(|response| response.get(9..12) == Some("200"))
 }
 
-/// What an HTTP listener answers, with its head.
+/// Sends an HTTP GET request and returns the full response, including the status line and headers.
+///
+/// # Errors
+///
+/// Returns the I/O error if the connection fails or times out, or the response is not UTF-8.
 pub fn get(http: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&http, Duration::from_secs(1))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }

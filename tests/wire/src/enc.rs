@@ -1,6 +1,6 @@
-//! Writing Kafka's primitive types. Nothing is checked: hostile values are the point.
+//! Encodes the primitive types of the Kafka protocol. Values are not validated, so that tests can send invalid ones.
 
-/// Bytes under construction. `flexible` chooses the compact forms (KIP-482) for strings, arrays and the tag section.
+/// A builder that appends protocol fields to a byte buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Enc {
     bytes: Vec<u8>,
@@ -8,44 +8,53 @@ pub struct Enc {
 }
 
 impl Enc {
+    /// Creates an empty encoder. `flexible` selects compact encodings and tagged fields (KIP-482).
     pub fn new(flexible: bool) -> Self {
         Enc { bytes: Vec::new(), flexible }
     }
 
+    /// Returns the encoded bytes.
     pub fn done(self) -> Vec<u8> {
         self.bytes
     }
 
+    /// Appends bytes without a length prefix.
     pub fn raw(mut self, bytes: &[u8]) -> Self {
         self.bytes.extend_from_slice(bytes);
         self
     }
 
+    /// Appends an `INT8`.
     pub fn i8(self, v: i8) -> Self {
         self.raw(&v.to_be_bytes())
     }
 
+    /// Appends a `BOOLEAN`.
     pub fn bool(self, v: bool) -> Self {
         self.i8(i8::from(v))
     }
 
+    /// Appends an `INT16`.
     pub fn i16(self, v: i16) -> Self {
         self.raw(&v.to_be_bytes())
     }
 
+    /// Appends an `INT32`.
     pub fn i32(self, v: i32) -> Self {
         self.raw(&v.to_be_bytes())
     }
 
+    /// Appends an `INT64`.
     pub fn i64(self, v: i64) -> Self {
         self.raw(&v.to_be_bytes())
     }
 
+    /// Appends a `UUID`.
     pub fn uuid(self, v: [u8; 16]) -> Self {
         self.raw(&v)
     }
 
-    /// Unsigned LEB128, at most five bytes.
+    /// Appends an unsigned varint of at most five bytes.
     pub fn uvarint(mut self, mut v: u32) -> Self {
         while v >= 0x80 {
             self.bytes.push((v as u8 & 0x7f) | 0x80);
@@ -55,7 +64,7 @@ impl Enc {
         self
     }
 
-    /// Zig-zag LEB128, as record fields use it.
+    /// Appends a zigzag-encoded varint, as used in records.
     pub fn varint(self, v: i64) -> Self {
         let mut z = ((v << 1) ^ (v >> 63)) as u64;
         let mut out = self;
@@ -67,7 +76,7 @@ impl Enc {
         out
     }
 
-    /// A string of at most 32,767 bytes, `None` = null.
+    /// Appends a nullable string. The protocol allows at most 32,767 bytes, but this is not checked.
     pub fn opt_str(self, v: Option<&str>) -> Self {
         match (self.flexible, v) {
             (true, None) => self.uvarint(0),
@@ -77,11 +86,12 @@ impl Enc {
         }
     }
 
+    /// Appends a non-null string.
     pub fn str(self, v: &str) -> Self {
         self.opt_str(Some(v))
     }
 
-    /// A byte string, `None` = null.
+    /// Appends nullable bytes with a length prefix.
     pub fn opt_bytes(self, v: Option<&[u8]>) -> Self {
         match (self.flexible, v) {
             (true, None) => self.uvarint(0),
@@ -91,25 +101,27 @@ impl Enc {
         }
     }
 
-    /// The count in front of an array.
+    /// Appends the length prefix of an array with `count` elements.
     pub fn arr(self, count: usize) -> Self {
         if self.flexible { self.uvarint(count as u32 + 1) } else { self.i32(count as i32) }
     }
 
+    /// Appends a null array.
     pub fn null_arr(self) -> Self {
         if self.flexible { self.uvarint(0) } else { self.i32(-1) }
     }
 
-    /// An array of `items`, each written by `put`.
+    /// Appends an array, calling `put` for each item.
     pub fn each<T>(self, items: &[T], put: impl Fn(Enc, &T) -> Enc) -> Self {
         items.iter().fold(self.arr(items.len()), put)
     }
 
-    /// The end of a structure: an empty tag section when flexible.
+    /// Ends a structure. In a flexible version, this appends an empty set of tagged fields.
     pub fn end(self) -> Self {
         if self.flexible { self.uvarint(0) } else { self }
     }
 
+    /// Returns whether the encoder uses the flexible encoding.
     pub fn is_flexible(&self) -> bool {
         self.flexible
     }

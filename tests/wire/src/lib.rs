@@ -1,7 +1,19 @@
-//! A small wire toolkit and a harness for tests that speak raw bytes to a broker.
+//! A minimal Kafka protocol client and a harness for end-to-end tests of the `chronik` binary.
 //!
-//! Owns: its own encoder, decoder, record batches and response parsers, so that it shares no mistake with the broker's codec.
-//! Never: names a crate of the broker, decides what a right answer is (that is the tests' part).
+//! The crate has its own encoder ([`enc::Enc`]), decoder ([`dec::Dec`]), record batch builder ([`batch::Batch`]),
+//! request builders and response parsers, so that a bug in the broker's codec cannot hide itself. [`broker::Broker`]
+//! starts a broker process, and [`conn::Conn`] exchanges frames with it. The library does not depend on any Chronik
+//! crate and does not decide which response is correct; the tests do.
+//!
+//! # Examples
+//!
+//! ```
+//! use chronik_wire_tests::batch::{Batch, parse_batches};
+//!
+//! let bytes = Batch::one(b"hello").encode();
+//! let batches = parse_batches(&bytes).unwrap();
+//! assert_eq!(batches[0].values, [b"hello".to_vec()]);
+//! ```
 
 pub mod api;
 pub mod batch;

@@ -1,4 +1,4 @@
-//! Producer ids for tests of idempotence.
+//! Obtains producer IDs for idempotent producer tests.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +7,14 @@ use crate::errors::{COORDINATOR_LOAD_IN_PROGRESS, NONE};
 use crate::requests::{INIT_PRODUCER_ID, init_producer_id};
 use crate::responses;
 
-/// A fresh producer id, whose epoch is 0. A broker that is still getting its block of ids is asked again.
+/// Obtains a new producer ID with epoch 0. Retries while the broker responds with `COORDINATOR_LOAD_IN_PROGRESS`, up to
+/// the connection's timeout.
+///
+/// # Errors
+///
+/// Returns [`WireError::Rejected`] if InitProducerId fails, or the errors of [`Conn::call`].
 pub fn new_id(conn: &mut Conn) -> Result<i64, WireError> {
-    let deadline = Instant::now() + conn.patience;
+    let deadline = Instant::now() + conn.timeout;
     loop {
         let body = conn.call(INIT_PRODUCER_ID, 4, &init_producer_id(4, None, 60_000, (-1, -1)))?;
         match responses::init_producer_id(4, &body)? {
@@ -17,7 +22,7 @@ pub fn new_id(conn: &mut Conn) -> Result<i64, WireError> {
             (COORDINATOR_LOAD_IN_PROGRESS, ..) if Instant::now() < deadline => {
                 std::thread::sleep(Duration::from_millis(10))
             }
-            (error, ..) => return Err(WireError::Refused(error)),
+            (error, ..) => return Err(WireError::Rejected(error)),
         }
     }
 }

@@ -1,25 +1,29 @@
-//! Well-formed request bodies, one builder per API, written for any version the tests use.
+//! Builders for well-formed request bodies, one per API. Each supports the versions that the tests use.
 
 pub use crate::api::*;
 use crate::enc::Enc;
 
-/// An empty body of `api` at `version`.
+/// Returns an empty encoder for the request body of this API version.
 pub fn body(api: i16, version: i16) -> Enc {
-    Enc::new(version >= flexible_from(api))
+    Enc::new(version >= first_flexible_version(api))
 }
 
-/// A topic by name, or by id where the version carries ids only.
+/// A topic reference. The request version determines whether the name or the ID is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Topic<'a> {
+    /// Topic name, or an empty string.
     pub name: &'a str,
+    /// Topic ID, or [`NO_UUID`].
     pub id: [u8; 16],
 }
 
 impl<'a> Topic<'a> {
+    /// Refers to a topic by name.
     pub fn named(name: &'a str) -> Self {
         Topic { name, id: NO_UUID }
     }
 
+    /// Refers to a topic by ID.
     pub fn with_id(id: [u8; 16]) -> Self {
         Topic { name: "", id }
     }
@@ -29,12 +33,13 @@ impl<'a> Topic<'a> {
     }
 }
 
+/// Builds an ApiVersions request. The client software name and version are sent in v3+.
 pub fn api_versions(version: i16, software: &str, software_version: &str) -> Vec<u8> {
     let e = body(API_VERSIONS, version);
     if version >= 3 { e.str(software).str(software_version).end().done() } else { e.done() }
 }
 
-/// `None` = every topic.
+/// Builds a Metadata request. If `topics` is `None`, it requests all topics.
 pub fn metadata(version: i16, topics: Option<&[Topic<'_>]>, auto_create: bool) -> Vec<u8> {
     let e = body(METADATA, version);
     let e = match topics {
@@ -53,15 +58,16 @@ pub fn metadata(version: i16, topics: Option<&[Topic<'_>]>, auto_create: bool) -
     e.end().done()
 }
 
-/// One topic's partitions and their records.
+/// The data of one topic in a Produce request, as (partition, encoded batches) pairs.
 pub type Records<'a> = &'a [(i32, Option<&'a [u8]>)];
 
+/// Builds a Produce request without a transactional ID.
 pub fn produce(version: i16, acks: i16, topics: &[(Topic<'_>, Records<'_>)]) -> Vec<u8> {
-    produce_in(version, None, acks, topics)
+    produce_transactional(version, None, acks, topics)
 }
 
-/// A produce request that names a transactional id.
-pub fn produce_in(
+/// Builds a Produce request with an optional transactional ID.
+pub fn produce_transactional(
     version: i16,
     transactional_id: Option<&str>,
     acks: i16,
@@ -77,45 +83,58 @@ pub fn produce_in(
     e.end().done()
 }
 
-/// One batch to one partition, acks=all.
+/// Builds a Produce request for a single partition with `acks=all`.
 pub fn produce_one(version: i16, topic: Topic<'_>, partition: i32, records: &[u8]) -> Vec<u8> {
     produce(version, -1, &[(topic, &[(partition, Some(records))])])
 }
 
-/// One partition of a fetch.
+/// A partition in a Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartition {
+    /// Partition index.
     pub index: i32,
+    /// Leader epoch known to the client, or -1 to skip the check (v9+).
     pub current_leader_epoch: i32,
+    /// Offset to fetch from.
     pub offset: i64,
+    /// Epoch of the last fetched record, or -1 (v12+).
     pub last_fetched_epoch: i32,
+    /// Maximum bytes to return for this partition.
     pub max_bytes: i32,
 }
 
 impl FetchPartition {
+    /// Creates a fetch of up to 1 MiB from `offset`, without epoch checks.
     pub fn at(index: i32, offset: i64) -> Self {
         FetchPartition { index, current_leader_epoch: -1, offset, last_fetched_epoch: -1, max_bytes: 1 << 20 }
     }
 }
 
-/// A fetch, without its topics.
+/// The top-level fields of a Fetch request.
 #[derive(Clone, Copy, Debug)]
-pub struct Fetch {
+pub struct FetchParams {
+    /// Broker ID of a follower, or -1 for a consumer (before v15).
     pub replica_id: i32,
+    /// Maximum time to wait for `min_bytes`, in milliseconds.
     pub max_wait_ms: i32,
+    /// Minimum bytes to accumulate before responding.
     pub min_bytes: i32,
+    /// Maximum bytes to return in total.
     pub max_bytes: i32,
+    /// Isolation level: 0 for `read_uncommitted`, 1 for `read_committed`.
     pub isolation: i8,
+    /// Fetch session ID, or 0 for none (v7+, KIP-227).
     pub session_id: i32,
+    /// Fetch session epoch: 0 opens a session, and -1 closes it or fetches without one.
     pub session_epoch: i32,
-    /// From version 11 on.
+    /// Rack of the client (v11+, KIP-392).
     pub rack: &'static str,
 }
 
-impl Default for Fetch {
-    /// No session, no waiting, up to 50 MiB.
+impl Default for FetchParams {
+    /// Returns a sessionless consumer fetch of up to 50 MiB that does not wait.
     fn default() -> Self {
-        Fetch {
+        FetchParams {
             replica_id: -1,
             max_wait_ms: 0,
             min_bytes: 1,
@@ -128,22 +147,23 @@ impl Default for Fetch {
     }
 }
 
-pub fn fetch(version: i16, how: Fetch, topics: &[(Topic<'_>, Vec<FetchPartition>)]) -> Vec<u8> {
-    fetch_forgetting(version, how, topics, &[])
+/// Builds a Fetch request.
+pub fn fetch(version: i16, params: FetchParams, topics: &[(Topic<'_>, Vec<FetchPartition>)]) -> Vec<u8> {
+    fetch_forgetting(version, params, topics, &[])
 }
 
-/// A fetch that also takes partitions out of its session.
+/// Builds a Fetch request that also removes the `forgotten` partitions from its fetch session.
 pub fn fetch_forgetting(
     version: i16,
-    how: Fetch,
+    params: FetchParams,
     topics: &[(Topic<'_>, Vec<FetchPartition>)],
     forgotten: &[(Topic<'_>, Vec<i32>)],
 ) -> Vec<u8> {
     let by_id = version >= 13;
     let e = body(FETCH, version);
-    let e = if version < 15 { e.i32(how.replica_id) } else { e };
-    let e = e.i32(how.max_wait_ms).i32(how.min_bytes).i32(how.max_bytes).i8(how.isolation);
-    let e = if version >= 7 { e.i32(how.session_id).i32(how.session_epoch) } else { e };
+    let e = if version < 15 { e.i32(params.replica_id) } else { e };
+    let e = e.i32(params.max_wait_ms).i32(params.min_bytes).i32(params.max_bytes).i8(params.isolation);
+    let e = if version >= 7 { e.i32(params.session_id).i32(params.session_epoch) } else { e };
     let e = e.each(topics, |e, (topic, partitions)| {
         topic.put(e, by_id).each(partitions, |e, p| fetch_partition(e, version, p)).end()
     });
@@ -152,7 +172,7 @@ pub fn fetch_forgetting(
     } else {
         e
     };
-    let e = if version >= 11 { e.str(how.rack) } else { e };
+    let e = if version >= 11 { e.str(params.rack) } else { e };
     e.end().done()
 }
 
@@ -165,7 +185,7 @@ fn fetch_partition(e: Enc, version: i16, p: &FetchPartition) -> Enc {
     e.i32(p.max_bytes).end()
 }
 
-/// Partitions as (index, current leader epoch, timestamp).
+/// Builds a ListOffsets request. `partitions` are (index, current leader epoch, timestamp).
 pub fn list_offsets(version: i16, isolation: i8, topic: &str, partitions: &[(i32, i32, i64)]) -> Vec<u8> {
     let e = body(LIST_OFFSETS, version).i32(-1);
     let e = if version >= 2 { e.i8(isolation) } else { e };
@@ -179,7 +199,7 @@ pub fn list_offsets(version: i16, isolation: i8, topic: &str, partitions: &[(i32
     e.end().done()
 }
 
-/// Commits from outside of a group: (partition, offset) of one topic.
+/// Builds an OffsetCommit request from a client that is not a group member. `offsets` are (partition, offset).
 pub fn offset_commit(version: i16, group: &str, topic: Topic<'_>, offsets: &[(i32, i64)]) -> Vec<u8> {
     let e = body(OFFSET_COMMIT, version).str(group).i32(-1).str("");
     let e = if version >= 7 { e.opt_str(None) } else { e };
@@ -192,7 +212,7 @@ pub fn offset_commit(version: i16, group: &str, topic: Topic<'_>, offsets: &[(i3
     e.end().end().done()
 }
 
-/// What a group has committed for partitions of one topic; `None` = for all.
+/// Builds an OffsetFetch request for partitions of one topic, or for all topics if `topic` is `None`.
 pub fn offset_fetch(version: i16, group: &str, topic: Option<(Topic<'_>, &[i32])>) -> Vec<u8> {
     let e = body(OFFSET_FETCH, version);
     let e = if version >= 8 { e.arr(1).str(group) } else { e.str(group) };
@@ -206,37 +226,47 @@ pub fn offset_fetch(version: i16, group: &str, topic: Option<(Topic<'_>, &[i32])
     e.end().done()
 }
 
-/// A topic to create; assignments as (partition, brokers).
+/// A topic in a CreateTopics request.
 #[derive(Clone, Debug)]
 pub struct NewTopic<'a> {
+    /// Topic name.
     pub name: &'a str,
+    /// Partition count, or -1 for the default or a manual assignment.
     pub partitions: i32,
+    /// Replication factor, or -1 for the default or a manual assignment.
     pub replication_factor: i16,
+    /// Manual replica assignment, as (partition, broker IDs).
     pub assignments: Vec<(i32, Vec<i32>)>,
+    /// Topic configs, as (key, value).
     pub configs: Vec<(&'a str, Option<&'a str>)>,
 }
 
 impl<'a> NewTopic<'a> {
+    /// Creates a topic description with replication factor 1 and no configs.
     pub fn new(name: &'a str, partitions: i32) -> Self {
         NewTopic { name, partitions, replication_factor: 1, assignments: Vec::new(), configs: Vec::new() }
     }
 
+    /// Adds a topic config.
     pub fn config(mut self, key: &'a str, value: Option<&'a str>) -> Self {
         self.configs.push((key, value));
         self
     }
 
+    /// Sets the replication factor.
     pub fn replicas(mut self, factor: i16) -> Self {
         self.replication_factor = factor;
         self
     }
 
+    /// Adds a manual replica assignment for one partition.
     pub fn assigned(mut self, partition: i32, brokers: &[i32]) -> Self {
         self.assignments.push((partition, brokers.to_vec()));
         self
     }
 }
 
+/// Builds a CreateTopics request.
 pub fn create_topics(version: i16, topics: &[NewTopic<'_>], validate_only: bool) -> Vec<u8> {
     body(CREATE_TOPICS, version)
         .each(topics, |e, t| {
@@ -253,7 +283,7 @@ pub fn create_topics(version: i16, topics: &[NewTopic<'_>], validate_only: bool)
         .done()
 }
 
-/// From version 6 on topics go by id when it is not zero, else by name.
+/// Builds a DeleteTopics request. In v6+, a topic with a non-zero ID is identified by that ID instead of its name.
 pub fn delete_topics(version: i16, topics: &[Topic<'_>]) -> Vec<u8> {
     let e = body(DELETE_TOPICS, version);
     let e = if version >= 6 {
@@ -264,7 +294,7 @@ pub fn delete_topics(version: i16, topics: &[Topic<'_>]) -> Vec<u8> {
     e.i32(10_000).end().done()
 }
 
-/// Partitions as (index, offset).
+/// Builds a DeleteRecords request. `partitions` are (index, offset).
 pub fn delete_records(version: i16, topic: &str, partitions: &[(i32, i64)]) -> Vec<u8> {
     body(DELETE_RECORDS, version)
         .arr(1)
@@ -276,6 +306,7 @@ pub fn delete_records(version: i16, topic: &str, partitions: &[(i32, i64)]) -> V
         .done()
 }
 
+/// Builds an InitProducerId request. `producer` is the current (ID, epoch), or (-1, -1), and is sent in v3+.
 pub fn init_producer_id(
     version: i16,
     transactional_id: Option<&str>,
@@ -287,19 +318,19 @@ pub fn init_producer_id(
     e.end().done()
 }
 
-/// Partitions as (index, current leader epoch, asked epoch).
+/// Builds an OffsetForLeaderEpoch request. `partitions` are (index, current leader epoch, epoch to look up).
 pub fn offset_for_leader_epoch(version: i16, topic: &str, partitions: &[(i32, i32, i32)]) -> Vec<u8> {
     let e = body(OFFSET_FOR_LEADER_EPOCH, version);
     let e = if version >= 3 { e.i32(-1) } else { e };
     e.arr(1)
         .str(topic)
-        .each(partitions, |e, (p, current, asked)| e.i32(*p).i32(*current).i32(*asked).end())
+        .each(partitions, |e, (p, current, epoch)| e.i32(*p).i32(*current).i32(*epoch).end())
         .end()
         .end()
         .done()
 }
 
-/// Topics as (name, wanted partition count).
+/// Builds a CreatePartitions request. `topics` are (name, new partition count).
 pub fn create_partitions(version: i16, topics: &[(&str, i32)], validate_only: bool) -> Vec<u8> {
     body(CREATE_PARTITIONS, version)
         .each(topics, |e, (name, count)| e.str(name).i32(*count).null_arr().end())
@@ -309,7 +340,7 @@ pub fn create_partitions(version: i16, topics: &[(&str, i32)], validate_only: bo
         .done()
 }
 
-/// Resources as (Kafka's type number, name), every key.
+/// Builds a DescribeConfigs request for all keys of `resources`, which are (resource type, name).
 pub fn describe_configs(version: i16, resources: &[(i8, &str)]) -> Vec<u8> {
     let e = body(DESCRIBE_CONFIGS, version)
         .each(resources, |e, (kind, name)| e.i8(*kind).str(name).null_arr().end())
@@ -318,11 +349,12 @@ pub fn describe_configs(version: i16, resources: &[(i8, &str)]) -> Vec<u8> {
     e.end().done()
 }
 
-/// Partitions of one topic.
+/// Builds a DescribeLogDirs request for partitions of one topic.
 pub fn describe_log_dirs(version: i16, topic: &str, partitions: &[i32]) -> Vec<u8> {
     body(DESCRIBE_LOG_DIRS, version).arr(1).str(topic).each(partitions, |e, p| e.i32(*p)).end().end().done()
 }
 
+/// Builds a DescribeCluster request. `endpoint_type` is 1 for brokers or 2 for controllers (v1+).
 pub fn describe_cluster(version: i16, endpoint_type: i8) -> Vec<u8> {
     let e = body(DESCRIBE_CLUSTER, version).bool(false);
     let e = if version >= 1 { e.i8(endpoint_type) } else { e };
@@ -330,7 +362,7 @@ pub fn describe_cluster(version: i16, endpoint_type: i8) -> Vec<u8> {
     e.end().done()
 }
 
-/// `cursor` as (topic, partition).
+/// Builds a DescribeTopicPartitions request. `cursor` is the (topic, partition) to start from.
 pub fn describe_topic_partitions(topics: &[&str], limit: i32, cursor: Option<(&str, i32)>) -> Vec<u8> {
     let e = body(DESCRIBE_TOPIC_PARTITIONS, 0).each(topics, |e, t| e.str(t).end()).i32(limit);
     let e = match cursor {
@@ -340,14 +372,15 @@ pub fn describe_topic_partitions(topics: &[&str], limit: i32, cursor: Option<(&s
     e.end().done()
 }
 
-/// One resource, and of each key the operation and the value.
+/// Builds an IncrementalAlterConfigs request for one resource (type, name). `keys` are (key, operation, value).
 pub fn incremental_alter_configs(version: i16, resource: (i8, &str), keys: &[(&str, i8, Option<&str>)]) -> Vec<u8> {
     let e = body(INCREMENTAL_ALTER_CONFIGS, version).arr(1).i8(resource.0).str(resource.1);
     let e = e.each(keys, |e, (key, operation, value)| e.str(key).i8(*operation).opt_str(*value).end());
     e.end().bool(false).end().done()
 }
 
-/// One partition; without `replicas` what is under way is given up.
+/// Builds an AlterPartitionReassignments request for one partition. If `replicas` is `None`, it cancels the
+/// reassignment in progress.
 pub fn alter_partition_reassignments(
     version: i16,
     allow_replication_factor_change: bool,
@@ -365,7 +398,7 @@ pub fn alter_partition_reassignments(
     e.end().end().end().done()
 }
 
-/// `None` = all partitions, otherwise those of a topic.
+/// Builds a ListPartitionReassignments request for partitions of one topic, or for all partitions if `None`.
 pub fn list_partition_reassignments(partitions: Option<(&str, &[i32])>) -> Vec<u8> {
     let e = body(LIST_PARTITION_REASSIGNMENTS, 0).i32(10_000);
     let e = match partitions {
@@ -375,7 +408,8 @@ pub fn list_partition_reassignments(partitions: Option<(&str, &[i32])>) -> Vec<u
     e.end().done()
 }
 
-/// Of each feature the level and the upgrade type; version 0 has a flag in its place.
+/// Builds an UpdateFeatures request. `features` are (name, level, upgrade type). In v0, the third value is sent as the
+/// `AllowDowngrade` flag.
 pub fn update_features(version: i16, features: &[(&str, i16, i8)]) -> Vec<u8> {
     let e = body(UPDATE_FEATURES, version).i32(10_000);
     let e = e.each(features, |e, (feature, level, upgrade_type)| e.str(feature).i16(*level).i8(*upgrade_type).end());
@@ -383,7 +417,8 @@ pub fn update_features(version: i16, features: &[(&str, i16, i8)]) -> Vec<u8> {
     e.end().done()
 }
 
-/// All keys of one type of coordinator: 0 of groups, 1 of transactions.
+/// Builds a FindCoordinator request. `key_type` is 0 for groups or 1 for transactions. Before v4, only the first key is
+/// sent.
 pub fn find_coordinator(version: i16, key_type: i8, keys: &[&str]) -> Vec<u8> {
     let e = body(FIND_COORDINATOR, version);
     let e = if version < 4 { e.str(keys.first().copied().unwrap_or_default()) } else { e };
@@ -392,18 +427,26 @@ pub fn find_coordinator(version: i16, key_type: i8, keys: &[&str]) -> Vec<u8> {
     e.end().done()
 }
 
-/// Kafka's numbers for its words.
+/// An ACL binding. Enumerations are given as Kafka's numeric codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acl<'a> {
+    /// Resource type code.
     pub resource_type: i8,
+    /// Resource name or prefix.
     pub name: &'a str,
+    /// Pattern type code.
     pub pattern_type: i8,
+    /// Principal, such as `User:alice`.
     pub principal: &'a str,
+    /// Client IP address, or `*`.
     pub host: &'a str,
+    /// Operation code.
     pub operation: i8,
+    /// Permission type code.
     pub permission: i8,
 }
 
+/// Builds a CreateAcls request.
 pub fn create_acls(version: i16, acls: &[Acl<'_>]) -> Vec<u8> {
     let creation = |e: Enc, acl: &Acl<'_>| {
         let e = e.i8(acl.resource_type).str(acl.name).i8(acl.pattern_type);
@@ -412,10 +455,10 @@ pub fn create_acls(version: i16, acls: &[Acl<'_>]) -> Vec<u8> {
     body(CREATE_ACLS, version).each(acls, creation).end().done()
 }
 
-/// A resource by type, name and type of pattern, on which all ACLs are meant.
+/// An ACL filter as (resource type, name, pattern type). It matches any principal, host, operation and permission.
 pub type AclFilter<'a> = (i8, Option<&'a str>, i8);
 
-/// Every ACL there is.
+/// The filter that matches every ACL.
 pub const ANY_ACL: AclFilter<'static> = (1, None, 1);
 
 fn acl_filter(e: Enc, (resource_type, name, pattern_type): &AclFilter<'_>) -> Enc {
@@ -424,15 +467,17 @@ fn acl_filter(e: Enc, (resource_type, name, pattern_type): &AclFilter<'_>) -> En
     e.opt_str(None).opt_str(None).i8(ANY).i8(ANY).end()
 }
 
+/// Builds a DescribeAcls request.
 pub fn describe_acls(version: i16, filter: AclFilter<'_>) -> Vec<u8> {
     acl_filter(body(DESCRIBE_ACLS, version), &filter).done()
 }
 
+/// Builds a DeleteAcls request.
 pub fn delete_acls(version: i16, filters: &[AclFilter<'_>]) -> Vec<u8> {
     body(DELETE_ACLS, version).each(filters, acl_filter).end().done()
 }
 
-/// `None` = every user.
+/// Builds a DescribeUserScramCredentials request. If `users` is `None`, it requests all users.
 pub fn describe_user_scram_credentials(users: Option<&[&str]>) -> Vec<u8> {
     let e = body(DESCRIBE_USER_SCRAM_CREDENTIALS, 0);
     let e = match users {
@@ -442,6 +487,7 @@ pub fn describe_user_scram_credentials(users: Option<&[&str]>) -> Vec<u8> {
     e.end().done()
 }
 
+/// Builds a ListTransactions request with state filters and a transactional ID pattern (v2+).
 pub fn list_transactions(version: i16, states: &[&str], pattern: Option<&str>) -> Vec<u8> {
     let e = body(LIST_TRANSACTIONS, version).each(states, |e, state| e.str(state)).arr(0);
     let e = if version >= 1 { e.i64(-1) } else { e };

@@ -1,4 +1,4 @@
-//! Reading whole answers: every field is consumed and nothing may be left over.
+//! Parsers for response bodies. Each parser reads every field and fails if bytes remain.
 
 mod admin;
 mod group;
@@ -10,26 +10,33 @@ pub use group::*;
 
 type Parsed<T> = Result<T, DecError>;
 
-fn dec(api: i16, version: i16, body: &[u8]) -> Dec<'_> {
-    Dec::new(body, version >= flexible_from(api))
+fn decoder(api: i16, version: i16, body: &[u8]) -> Dec<'_> {
+    Dec::new(body, version >= first_flexible_version(api))
 }
 
-fn whole<'a, T>(mut d: Dec<'a>, get: impl FnOnce(&mut Dec<'a>) -> Parsed<T>) -> Parsed<T> {
+fn parse_exact<'a, T>(mut d: Dec<'a>, get: impl FnOnce(&mut Dec<'a>) -> Parsed<T>) -> Parsed<T> {
     let value = get(&mut d)?;
     d.end()?;
     d.finish()?;
     Ok(value)
 }
 
-/// Error code and advertised (key, min, max) rows. `version` is the body's, 0 for the fallback answer (KIP-511).
+/// An ApiVersions response.
 #[derive(Debug)]
 pub struct ApiVersions {
+    /// Error code.
     pub error: i16,
+    /// Supported APIs as (key, minimum version, maximum version).
     pub keys: Vec<(i16, i16, i16)>,
 }
 
+/// Parses an ApiVersions response. Pass `version` 0 for the fallback response to an unsupported version (KIP-511).
+///
+/// # Errors
+///
+/// Returns [`DecError`] if the body is malformed or has trailing bytes.
 pub fn api_versions(version: i16, body: &[u8]) -> Parsed<ApiVersions> {
-    whole(dec(API_VERSIONS, version, body), |d| {
+    parse_exact(decoder(API_VERSIONS, version, body), |d| {
         let error = d.i16()?;
         let keys = d.each(|d| {
             let row = (d.i16()?, d.i16()?, d.i16()?);
@@ -43,23 +50,34 @@ pub fn api_versions(version: i16, body: &[u8]) -> Parsed<ApiVersions> {
     })
 }
 
+/// The result for one partition in a Produce response.
 #[derive(Debug)]
 pub struct ProducedPartition {
+    /// Partition index.
     pub index: i32,
+    /// Error code.
     pub error: i16,
+    /// Offset assigned to the first record.
     pub base_offset: i64,
+    /// Append timestamp in milliseconds, or -1 if the topic uses `CreateTime`.
     pub log_append_time_ms: i64,
+    /// Log start offset, or -1 before v5.
     pub log_start_offset: i64,
-    /// Indexes of the records refused one by one (KIP-467).
+    /// Indexes within the batch of the records that failed validation (KIP-467).
     pub record_errors: Vec<i32>,
-    /// As [`FetchedPartition::current_leader`].
+    /// The current leader's (broker ID, epoch), if the response includes it (KIP-951).
     pub current_leader: Option<(i32, i32)>,
 }
 
+/// Parses a Produce response and returns the partitions of all topics in order.
+///
+/// # Errors
+///
+/// Returns [`DecError`] if the body is malformed or has trailing bytes.
 pub fn produce(version: i16, body: &[u8]) -> Parsed<Vec<ProducedPartition>> {
-    whole(dec(PRODUCE, version, body), |d| {
+    parse_exact(decoder(PRODUCE, version, body), |d| {
         let topics = d.each(|d| {
-            topic_key(d, version >= 13)?;
+            skip_topic_name_or_id(d, version >= 13)?;
             let partitions = d.each(|d| produced_partition(d, version))?;
             d.end()?;
             Ok(partitions)
@@ -69,7 +87,7 @@ pub fn produce(version: i16, body: &[u8]) -> Parsed<Vec<ProducedPartition>> {
     })
 }
 
-fn topic_key(d: &mut Dec<'_>, by_id: bool) -> Parsed<()> {
+fn skip_topic_name_or_id(d: &mut Dec<'_>, by_id: bool) -> Parsed<()> {
     if by_id { d.uuid().map(drop) } else { d.str().map(drop) }
 }
 
@@ -80,10 +98,10 @@ fn produced_partition(d: &mut Dec<'_>, version: i16) -> Parsed<ProducedPartition
     let mut record_errors = Vec::new();
     if version >= 8 {
         record_errors = d.each(|d| {
-            let at = d.i32()?;
+            let record_index = d.i32()?;
             d.opt_str()?;
             d.end()?;
-            Ok(at)
+            Ok(record_index)
         })?;
         d.opt_str()?;
     }
@@ -99,38 +117,54 @@ fn produced_partition(d: &mut Dec<'_>, version: i16) -> Parsed<ProducedPartition
     })
 }
 
+/// A Fetch response.
 #[derive(Debug)]
-pub struct Fetched {
+pub struct FetchResult {
+    /// Top-level error code, or 0 before v7.
     pub error: i16,
+    /// Fetch session ID, or 0 if there is no session.
     pub session_id: i32,
+    /// The partitions of all topics, in order.
     pub partitions: Vec<FetchedPartition>,
 }
 
+/// The result for one partition in a Fetch response.
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
+    /// Partition index.
     pub index: i32,
+    /// Error code.
     pub error: i16,
+    /// High watermark.
     pub high_watermark: i64,
+    /// Last stable offset.
     pub last_stable_offset: i64,
+    /// Log start offset, or -1 before v5.
     pub log_start_offset: i64,
-    /// -1 = this one.
+    /// Broker that the client should fetch from (KIP-392), or -1 to stay with this broker.
     pub preferred_read_replica: i32,
+    /// The encoded record batches.
     pub records: Vec<u8>,
-    /// Its id and its epoch, where another broker leads.
+    /// The current leader's (broker ID, epoch), if the response includes it (KIP-951).
     pub current_leader: Option<(i32, i32)>,
 }
 
-pub fn fetch(version: i16, body: &[u8]) -> Parsed<Fetched> {
-    whole(dec(FETCH, version, body), |d| {
+/// Parses a Fetch response.
+///
+/// # Errors
+///
+/// Returns [`DecError`] if the body is malformed or has trailing bytes.
+pub fn fetch(version: i16, body: &[u8]) -> Parsed<FetchResult> {
+    parse_exact(decoder(FETCH, version, body), |d| {
         d.i32()?;
         let (error, session_id) = if version >= 7 { (d.i16()?, d.i32()?) } else { (0, 0) };
         let topics = d.each(|d| {
-            topic_key(d, version >= 13)?;
+            skip_topic_name_or_id(d, version >= 13)?;
             let partitions = d.each(|d| fetched_partition(d, version))?;
             d.end()?;
             Ok(partitions)
         })?;
-        Ok(Fetched { error, session_id, partitions: topics.into_iter().flatten().collect() })
+        Ok(FetchResult { error, session_id, partitions: topics.into_iter().flatten().collect() })
     })
 }
 
@@ -157,21 +191,30 @@ fn fetched_partition(d: &mut Dec<'_>, version: i16) -> Parsed<FetchedPartition> 
     })
 }
 
-/// Who leads and under which epoch, where one of the tagged fields says so (KIP-951).
+/// Parses the leader's (broker ID, epoch) from the tagged field `tag`, if present (KIP-951).
 fn current_leader(tagged: &[(u32, &[u8])], tag: u32) -> Parsed<Option<(i32, i32)>> {
-    let found = tagged.iter().find(|(known, _)| *known == tag);
-    found.map(|(_, bytes)| whole(Dec::new(bytes, true), |d| Ok((d.i32()?, d.i32()?)))).transpose()
+    let field = tagged.iter().find(|(field_tag, _)| *field_tag == tag);
+    field.map(|(_, bytes)| parse_exact(Dec::new(bytes, true), |d| Ok((d.i32()?, d.i32()?)))).transpose()
 }
 
+/// The result for one partition in a ListOffsets response.
 #[derive(Debug)]
 pub struct ListedOffset {
+    /// Error code.
     pub error: i16,
+    /// Timestamp of the record at `offset`, or -1.
     pub timestamp: i64,
+    /// The offset that was found, or -1.
     pub offset: i64,
 }
 
+/// Parses a ListOffsets response and returns the partitions of all topics in order.
+///
+/// # Errors
+///
+/// Returns [`DecError`] if the body is malformed or has trailing bytes.
 pub fn list_offsets(version: i16, body: &[u8]) -> Parsed<Vec<ListedOffset>> {
-    whole(dec(LIST_OFFSETS, version, body), |d| {
+    parse_exact(decoder(LIST_OFFSETS, version, body), |d| {
         if version >= 2 {
             d.i32()?;
         }
@@ -193,27 +236,39 @@ pub fn list_offsets(version: i16, body: &[u8]) -> Parsed<Vec<ListedOffset>> {
     })
 }
 
+/// A topic in a Metadata response.
 #[derive(Debug)]
 pub struct TopicMetadata {
+    /// Error code.
     pub error: i16,
+    /// Topic name, or `None` if the response has null.
     pub name: Option<String>,
+    /// Topic ID, or the zero UUID before v10.
     pub id: [u8; 16],
-    /// (error, index, leader, leader epoch).
+    /// Partitions as (error code, index, leader, leader epoch).
     pub partitions: Vec<(i16, i32, i32, i32)>,
 }
 
+/// A Metadata response.
 #[derive(Debug)]
 pub struct Metadata {
+    /// Brokers as (ID, host, port).
     pub brokers: Vec<(i32, String, i32)>,
-    /// From version 2 on.
+    /// Cluster ID, or `None` before v2.
     pub cluster_id: Option<String>,
-    /// From version 1 on; -1 = none.
+    /// Controller ID, or -1 if there is none or the version is 0.
     pub controller_id: i32,
+    /// The topics.
     pub topics: Vec<TopicMetadata>,
 }
 
+/// Parses a Metadata response.
+///
+/// # Errors
+///
+/// Returns [`DecError`] if the body is malformed or has trailing bytes.
 pub fn metadata(version: i16, body: &[u8]) -> Parsed<Metadata> {
-    whole(dec(METADATA, version, body), |d| {
+    parse_exact(decoder(METADATA, version, body), |d| {
         if version >= 3 {
             d.i32()?;
         }
@@ -263,31 +318,35 @@ fn topic_metadata(d: &mut Dec<'_>, version: i16) -> Parsed<TopicMetadata> {
     Ok(TopicMetadata { error, name, id, partitions })
 }
 
-/// Every error code of an answer, in order: the request's own first where it has one and is not 0, then each topic's or
-/// partition's.
+/// Parses a response and returns its per-topic, per-partition or top-level error codes in order. For Fetch, a non-zero
+/// top-level error comes first. Returns an empty list for an API that is not handled here.
+///
+/// # Errors
+///
+/// Returns [`DecError`] if the body is malformed or has trailing bytes.
 pub fn error_codes(api: i16, version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
     Ok(match api {
         PRODUCE => produce(version, body)?.iter().map(|p| p.error).collect(),
         FETCH => {
-            let answer = fetch(version, body)?;
-            let of_partitions = answer.partitions.iter().map(|p| p.error);
-            if answer.error == 0 {
-                of_partitions.collect()
+            let response = fetch(version, body)?;
+            let partition_errors = response.partitions.iter().map(|p| p.error);
+            if response.error == 0 {
+                partition_errors.collect()
             } else {
-                std::iter::once(answer.error).chain(of_partitions).collect()
+                std::iter::once(response.error).chain(partition_errors).collect()
             }
         }
         LIST_OFFSETS => list_offsets(version, body)?.iter().map(|o| o.error).collect(),
         OFFSET_COMMIT => offset_commit(version, body)?,
         OFFSET_FETCH => offset_fetch(version, body)?.iter().map(|p| p.error).collect(),
         DESCRIBE_LOG_DIRS => {
-            let of_all =
-                if version >= 3 { Some(dec(api, version, body.get(4..).unwrap_or_default()).i16()?) } else { None };
-            describe_log_dirs(version, body)?.iter().map(|dir| dir.0).chain(of_all).collect()
+            let top_level_error =
+                if version >= 3 { Some(decoder(api, version, body.get(4..).unwrap_or_default()).i16()?) } else { None };
+            describe_log_dirs(version, body)?.iter().map(|dir| dir.0).chain(top_level_error).collect()
         }
         METADATA => {
-            let answer = metadata(version, body)?;
-            answer.topics.iter().map(|t| t.error).collect()
+            let response = metadata(version, body)?;
+            response.topics.iter().map(|t| t.error).collect()
         }
         API_VERSIONS => vec![api_versions(version, body)?.error],
         CREATE_TOPICS => create_topics(version, body)?.iter().map(|t| t.0).collect(),
@@ -299,7 +358,7 @@ pub fn error_codes(api: i16, version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
         CREATE_PARTITIONS => create_partitions(version, body)?,
         INCREMENTAL_ALTER_CONFIGS => incremental_alter_configs(version, body)?,
         UPDATE_FEATURES => vec![update_features(version, body)?],
-        FIND_COORDINATOR => find_coordinator(version, body)?.iter().map(|found| found.0).collect(),
+        FIND_COORDINATOR => find_coordinator(version, body)?.iter().map(|coordinator| coordinator.0).collect(),
         DESCRIBE_ACLS => vec![describe_acls(version, body)?.0],
         CREATE_ACLS => create_acls(version, body)?.iter().map(|result| result.0).collect(),
         DELETE_ACLS => delete_acls(version, body)?.iter().map(|result| result.0).collect(),

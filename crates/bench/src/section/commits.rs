@@ -1,50 +1,50 @@
-//! Offset commits: through a real client that waits for each, and bare requests with many in flight, which show what
-//! committing across groups is worth. The last offset of each bare row is read back.
+//! Benchmarks offset commits in two ways: synchronously through librdkafka, and with pipelined raw requests, which show
+//! the benefit of batching commits. The raw benchmarks verify the last committed offset by fetching it.
 
 use std::time::Duration;
 
 use crate::bench::{Bench, MeasureError};
 use crate::broker::Target;
-use crate::figures::Metric;
 use crate::plan::{COMMITS, CommitRow};
-use crate::section::load::{Loaded, settle};
+use crate::results::Metric;
+use crate::section::load::{BrokerUnderTest, sync_page_cache};
 
-/// Every row against every broker.
-pub fn round(bench: &mut Bench, brokers: &mut [Loaded], round: u32) {
+/// Runs every offset commit benchmark once against every broker.
+pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
     for (index, row) in COMMITS.iter().enumerate() {
         for broker in brokers.iter_mut() {
-            let subject = broker.running.broker();
+            let subject = broker.process.broker();
             let topic = broker.create_topic(bench, &format!("commits-{round}-{index}"), 1, None);
-            let outcome = topic.and_then(|topic| measure(bench, &broker.running.target(), row, &topic));
-            bench.keep(row.name, subject, outcome);
+            let result = topic.and_then(|topic| measure(bench, &broker.process.target(), row, &topic));
+            bench.record(row.name, subject, result);
         }
     }
 }
 
-/// Commits offsets of a topic.
+/// Runs one offset commit benchmark on `topic`.
 ///
 /// # Errors
-/// A commit failed, or is not what was read back.
+/// Fails if a commit fails or the fetched offset differs from the last committed offset.
 pub fn measure(
     bench: &Bench,
     target: &Target,
     row: &CommitRow,
     topic: &str,
 ) -> Result<Vec<(Metric, f64)>, MeasureError> {
-    let (groups, seconds) = (row.groups.to_string(), bench.plan.commits.as_secs().to_string());
+    let (groups, seconds) = (row.groups.to_string(), bench.plan.commit_duration.as_secs().to_string());
     let in_flight = row.in_flight.map(|count| count.to_string());
-    let call: Vec<&str> = match &in_flight {
-        None => vec!["commit", &target.boot, topic, &groups, &seconds],
-        Some(in_flight) => vec!["commits", &target.boot, topic, &groups, in_flight, &seconds],
+    let args: Vec<&str> = match &in_flight {
+        None => vec!["commit", &target.bootstrap, topic, &groups, &seconds],
+        Some(in_flight) => vec!["commits", &target.bootstrap, topic, &groups, in_flight, &seconds],
     };
-    settle();
+    sync_page_cache();
     let before = target.cpu_us(&bench.client)?;
-    let answer = bench.client.probe(&call, Duration::from_secs(60) + bench.plan.commits)?;
+    let output = bench.client.probe(&args, Duration::from_secs(60) + bench.plan.commit_duration)?;
     let after = target.cpu_us(&bench.client)?;
-    if !answer.complete {
-        return Err(MeasureError::Incomplete { line: answer.fields.line().to_owned() });
+    if !output.complete {
+        return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
     }
-    let fields = &answer.fields;
+    let fields = &output.fields;
     let committed = fields.number("committed")?;
     Ok(vec![
         (Metric::Rate, committed * 1e6 / fields.number("elapsed_us")?),

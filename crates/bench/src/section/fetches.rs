@@ -1,39 +1,46 @@
-//! Fetch sessions of few and of many partitions, of which one changes: what a fetch costs the broker, with bare requests.
+//! Measures the broker's CPU time per incremental fetch in small and large fetch sessions (KIP-227). The benchmark uses
+//! raw requests, and only one partition receives records.
 
 use std::time::Duration;
 
 use crate::bench::{Bench, MeasureError};
-use crate::figures::Metric;
 use crate::plan::{FETCHES, FetchRow};
-use crate::section::load::{Loaded, settle};
+use crate::results::Metric;
+use crate::section::load::{BrokerUnderTest, sync_page_cache};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Every row against every broker.
-pub fn round(bench: &mut Bench, brokers: &mut [Loaded], round: u32) {
+/// Runs every fetch session benchmark once against every broker.
+pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
     for row in &FETCHES {
         for broker in brokers.iter_mut() {
-            let subject = broker.running.broker();
+            let subject = broker.process.broker();
             match measure(bench, broker, row, &format!("fetches-{round}-{}", row.partitions)) {
-                Ok((idle, awaited)) => {
-                    bench.keep(row.idle, subject, Ok(vec![(Metric::BrokerCpu, idle)]));
-                    bench.keep(row.awaited, subject, Ok(vec![(Metric::BrokerCpu, awaited)]));
+                Ok((idle, waiting)) => {
+                    bench.record(row.idle, subject, Ok(vec![(Metric::BrokerCpu, idle)]));
+                    bench.record(row.waiting, subject, Ok(vec![(Metric::BrokerCpu, waiting)]));
                 }
-                Err(why) => bench.keep(row.awaited, subject, Err(why)),
+                Err(error) => bench.record(row.waiting, subject, Err(error)),
             }
         }
     }
 }
 
-/// Microseconds of a fetch with nothing new, and of a record with the fetch that waited for it.
-fn measure(bench: &Bench, broker: &mut Loaded, row: &FetchRow, name: &str) -> Result<(f64, f64), MeasureError> {
+/// Returns the broker CPU time in microseconds for an empty fetch, and for one produced record plus the fetch that
+/// waits for it.
+fn measure(
+    bench: &Bench,
+    broker: &mut BrokerUnderTest,
+    row: &FetchRow,
+    name: &str,
+) -> Result<(f64, f64), MeasureError> {
     let topic = broker.create_topic(bench, name, row.partitions, None)?;
-    let (boot, id) = (broker.running.boot(), broker.running.id().to_string());
+    let (bootstrap, pid) = (broker.process.bootstrap(), broker.process.pid().to_string());
     let (partitions, count) = (row.partitions.to_string(), bench.plan.fetches.to_string());
-    settle();
-    let answer = bench.client.probe(&["fetches", &boot, &topic, &partitions, &count, &id], LIMIT)?;
-    if !answer.complete {
-        return Err(MeasureError::Incomplete { line: answer.fields.line().to_owned() });
+    sync_page_cache();
+    let output = bench.client.probe(&["fetches", &bootstrap, &topic, &partitions, &count, &pid], PROBE_TIMEOUT)?;
+    if !output.complete {
+        return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
     }
-    Ok((answer.fields.number("idle_us")?, answer.fields.number("awaited_us")?))
+    Ok((output.fields.number("idle_us")?, output.fields.number("awaited_us")?))
 }

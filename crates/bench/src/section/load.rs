@@ -1,29 +1,29 @@
-//! The sections under load. All brokers run for their whole length; every row is taken from each broker in turn before
-//! the next row begins, so that drift of the machine hits all alike.
+//! Runs the sections that put long-running brokers under load. Each benchmark runs against every broker before the next
+//! one starts, so changes in machine performance affect all brokers equally.
 
 use std::time::{Duration, Instant};
 
 use crate::bench::{Bench, MeasureError};
-use crate::broker::{Running, Seat};
-use crate::figures::Metric;
+use crate::broker::{BrokerProcess, NodeSetup};
 use crate::plan::{IDLE, Section};
+use crate::results::Metric;
 use crate::section::{commits, fetches, latency, limits, produce, window};
 use crate::subject::{Broker, Subject};
 
-/// How long an idle broker is watched for its idle processor use.
-const IDLE_WATCH: Duration = Duration::from_secs(3);
-/// A request about topics is answered by then.
-const TOPIC_LIMIT: Duration = Duration::from_secs(120);
+/// Time over which the CPU usage of an idle broker is measured.
+const IDLE_SAMPLE_DURATION: Duration = Duration::from_secs(3);
+/// Timeout for creating or deleting topics.
+const TOPIC_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A broker under load, and the topics this round made on it.
-pub struct Loaded {
-    pub running: Running,
+/// A running broker and the topics created on it in the current round.
+pub struct BrokerUnderTest {
+    pub process: BrokerProcess,
     topics: Vec<String>,
 }
 
-impl Loaded {
-    /// Makes a topic of `partitions` partitions, with one setting if any is given, and remembers it for
-    /// [`Loaded::delete_topics`].
+impl BrokerUnderTest {
+    /// Creates a topic with an optional `KEY=VALUE` config and returns its name. [`BrokerUnderTest::delete_topics`]
+    /// deletes it at the end of the round.
     pub fn create_topic(
         &mut self,
         bench: &Bench,
@@ -31,84 +31,86 @@ impl Loaded {
         partitions: u32,
         setting: Option<&str>,
     ) -> Result<String, MeasureError> {
-        let (boot, partitions) = (self.running.boot(), partitions.to_string());
-        let mut call = vec!["create", &boot, name, "1", &partitions, "1", "1"];
-        call.extend(setting);
-        let answer = bench.client.probe(&call, TOPIC_LIMIT)?;
-        if !answer.complete {
-            return Err(MeasureError::Incomplete { line: answer.fields.line().to_owned() });
+        let (bootstrap, partitions) = (self.process.bootstrap(), partitions.to_string());
+        let mut args = vec!["create", &bootstrap, name, "1", &partitions, "1", "1"];
+        args.extend(setting);
+        let output = bench.client.probe(&args, TOPIC_TIMEOUT)?;
+        if !output.complete {
+            return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
         }
         let topic = format!("{name}-0");
         self.topics.push(topic.clone());
         Ok(topic)
     }
 
-    /// Deletes what the round made, so that the next round finds memory and disk as this one did.
+    /// Deletes the topics created in this round, so that every round starts with the same memory and disk usage.
     fn delete_topics(&mut self, bench: &mut Bench) {
-        let boot = self.running.boot();
+        let bootstrap = self.process.bootstrap();
         let topics = std::mem::take(&mut self.topics);
         if topics.is_empty() {
             return;
         }
-        let mut call = vec!["delete", boot.as_str()];
-        call.extend(topics.iter().map(String::as_str));
-        let subject = self.running.broker();
-        match bench.client.probe(&call, TOPIC_LIMIT) {
-            Ok(answer) if answer.complete => {}
-            Ok(answer) => bench.figures.fault(format!("{subject}, deleting topics: {}", answer.fields.line())),
-            Err(why) => bench.figures.fault(format!("{subject}, deleting topics: {why}")),
+        let mut args = vec!["delete", bootstrap.as_str()];
+        args.extend(topics.iter().map(String::as_str));
+        let subject = self.process.broker();
+        match bench.client.probe(&args, TOPIC_TIMEOUT) {
+            Ok(output) if output.complete => {}
+            Ok(output) => {
+                bench.results.add_failure(format!("{subject}: failed to delete topics: {}", output.fields.line()))
+            }
+            Err(error) => bench.results.add_failure(format!("{subject}: failed to delete topics: {error}")),
         }
     }
 }
 
-/// Warm-up rounds, counted rounds, then the idle brokers.
+/// Starts the brokers, runs the warm-up and measured rounds, and stops the brokers.
 pub fn run(bench: &mut Bench) {
-    // The data directories go with the seats: they must outlive the processes.
-    let (_seats, mut brokers) = launch_all(bench);
-    bench.rounds(bench.plan.rounds, |bench, round| one_round(bench, &mut brokers, round));
+    // Dropping a setup deletes its data directory, so the setups must outlive the broker processes.
+    let (_setups, mut brokers) = launch_all(bench);
+    bench.run_rounds(bench.plan.rounds, |bench, round| run_round(bench, &mut brokers, round));
     stop_all(bench, brokers);
 }
 
-fn launch_all(bench: &mut Bench) -> (Vec<Seat>, Vec<Loaded>) {
-    let (mut seats, mut brokers) = (Vec::new(), Vec::new());
+fn launch_all(bench: &mut Bench) -> (Vec<NodeSetup>, Vec<BrokerUnderTest>) {
+    let (mut setups, mut brokers) = (Vec::new(), Vec::new());
     for broker in bench.brokers.clone() {
-        let launched = Seat::new(&bench.tools, broker, "load").and_then(|seat| {
-            let running = seat.launch_ready(&bench.tools, &bench.client, "first")?;
-            Ok((seat, running))
+        let launched = NodeSetup::new(&bench.tools, broker, "load").and_then(|setup| {
+            let process = setup.launch_ready(&bench.tools, &bench.client, "first")?;
+            Ok((setup, process))
         });
         match launched {
-            Ok((seat, running)) => {
-                seats.push(seat);
-                brokers.push(Loaded { running, topics: Vec::new() });
+            Ok((setup, process)) => {
+                setups.push(setup);
+                brokers.push(BrokerUnderTest { process, topics: Vec::new() });
             }
-            Err(why) => bench.figures.fault(why.to_string()),
+            Err(error) => bench.results.add_failure(error.to_string()),
         }
     }
-    (seats, brokers)
+    (setups, brokers)
 }
 
-fn one_round(bench: &mut Bench, brokers: &mut Vec<Loaded>, round: u32) {
+fn run_round(bench: &mut Bench, brokers: &mut Vec<BrokerUnderTest>, round: u32) {
     eprintln!("bench: round {round} of the load sections");
-    drop_ended(bench, brokers);
+    remove_exited(bench, brokers);
     let count = brokers.len().max(1);
     brokers.rotate_left(1 % count);
-    if bench.wants(Section::Limits) {
+    if bench.is_selected(Section::Limits) {
         limits::round(bench);
     }
-    if bench.wants(Section::Produce) {
+    if bench.is_selected(Section::Produce) {
         produce::round(bench, brokers, round);
-        note_idle(bench, brokers);
+        record_idle_usage(bench, brokers);
     }
-    if bench.wants(Section::Latency) {
+    if bench.is_selected(Section::Latency) {
         latency::round(bench, brokers, round);
     }
-    if bench.wants(Section::Window) {
+    if bench.is_selected(Section::Window) {
         window::round(bench, brokers, round);
     }
-    if bench.wants(Section::Commits) {
+    if bench.is_selected(Section::Commits) {
         commits::round(bench, brokers, round);
     }
-    if bench.wants(Section::Fetches) {
+    if bench.is_selected(Section::Fetches) {
         fetches::round(bench, brokers, round);
     }
     for broker in brokers {
@@ -116,51 +118,52 @@ fn one_round(bench: &mut Bench, brokers: &mut Vec<Loaded>, round: u32) {
     }
 }
 
-/// A broker that ended by itself takes part no longer.
-fn drop_ended(bench: &mut Bench, brokers: &mut Vec<Loaded>) {
+/// Removes brokers that have exited unexpectedly and records a failure for each.
+fn remove_exited(bench: &mut Bench, brokers: &mut Vec<BrokerUnderTest>) {
     brokers.retain_mut(|broker| {
-        let alive = broker.running.alive();
+        let alive = broker.process.is_alive();
         if !alive {
-            bench.figures.fault(format!("{} ended by itself", broker.running.broker()));
+            bench.results.add_failure(format!("{} exited unexpectedly", broker.process.broker()));
         }
         alive
     });
 }
 
-/// Memory and processor use of each broker while nobody talks to it.
-fn note_idle(bench: &mut Bench, brokers: &[Loaded]) {
-    settle();
-    let used = |bench: &Bench| -> Vec<Option<f64>> {
-        brokers.iter().map(|broker| bench.client.cpu_us(broker.running.id()).ok()).collect()
+/// Records the memory and CPU usage of each broker while it has no clients.
+fn record_idle_usage(bench: &mut Bench, brokers: &[BrokerUnderTest]) {
+    sync_page_cache();
+    let cpu_times = |bench: &Bench| -> Vec<Option<f64>> {
+        brokers.iter().map(|broker| bench.client.cpu_us(broker.process.pid()).ok()).collect()
     };
-    let (before, begun) = (used(bench), Instant::now());
-    std::thread::sleep(IDLE_WATCH);
-    let (after, watched) = (used(bench), begun.elapsed());
+    let (before, start) = (cpu_times(bench), Instant::now());
+    std::thread::sleep(IDLE_SAMPLE_DURATION);
+    let (after, elapsed) = (cpu_times(bench), start.elapsed());
     for (broker, (before, after)) in brokers.iter().zip(before.into_iter().zip(after)) {
-        let subject = Subject::from(broker.running.broker());
-        bench.figures.add(IDLE, subject, Metric::Rss, broker.running.rss_bytes() / 1e6);
+        let subject = Subject::from(broker.process.broker());
+        bench.results.add(IDLE, subject, Metric::Rss, broker.process.rss_bytes() / 1e6);
         if let (Some(before), Some(after)) = (before, after) {
-            let percent = (after - before) / watched.as_secs_f64() / 1e4;
-            bench.figures.add(IDLE, subject, Metric::IdleCpu, percent);
+            let percent = (after - before) / elapsed.as_secs_f64() / 1e4;
+            bench.results.add(IDLE, subject, Metric::IdleCpu, percent);
         }
     }
 }
 
-fn stop_all(bench: &mut Bench, brokers: Vec<Loaded>) {
+fn stop_all(bench: &mut Bench, brokers: Vec<BrokerUnderTest>) {
     for broker in brokers {
-        let subject = broker.running.broker();
-        if !broker.running.stop() {
-            bench.figures.fault(format!("{subject} did not end when asked to and was killed"));
+        let subject = broker.process.broker();
+        if !broker.process.stop() {
+            bench.results.add_failure(format!("{subject} did not exit after SIGTERM and was killed"));
         }
     }
 }
 
-/// Writes back what earlier rows left in the page cache, so that no row pays for another.
-pub fn settle() {
+/// Writes all dirty pages to disk, so that writeback from an earlier benchmark does not slow down the next one.
+pub fn sync_page_cache() {
     rustix::fs::sync();
 }
 
-/// Whose figures a row of Apache Kafka's on synced topics are: the same process under another name.
-pub fn flushed(broker: Broker) -> Option<Subject> {
+/// Returns the subject under which results with `flush.messages=1` are reported, or `None` if `broker` is not Apache
+/// Kafka.
+pub fn flush_subject_for(broker: Broker) -> Option<Subject> {
     (broker == Broker::Kafka).then_some(Subject::KafkaFlush)
 }

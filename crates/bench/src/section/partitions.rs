@@ -1,69 +1,69 @@
-//! Start of a broker of ours with many partitions on disk, each with a record in it, after a clean stop and after
-//! `kill -9`.
+//! Measures Chronik's startup time with many non-empty partitions, after a clean shutdown and after `kill -9`.
 
 use std::time::Duration;
 
 use crate::bench::{Bench, MeasureError};
-use crate::broker::{Running, Seat};
-use crate::figures::Metric;
+use crate::broker::{BrokerProcess, NodeSetup};
 use crate::plan::{START_CLEAN, START_KILLED};
-use crate::section::load::settle;
+use crate::results::Metric;
+use crate::section::load::sync_page_cache;
 use crate::section::start::{first_ack, stop};
 
-const FILL_LIMIT: Duration = Duration::from_secs(1800);
+const FILL_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// One data directory a broker of ours, launched twice a round.
+/// Fills one data directory per Chronik configuration and starts the broker on it twice per round.
 pub fn run(bench: &mut Bench) {
     for broker in bench.brokers.clone() {
-        if !broker.is_ours() {
+        if !broker.is_chronik() {
             continue;
         }
         eprintln!("bench: filling partitions of {broker}");
-        let filled = Seat::new(&bench.tools, broker, "partitions").map_err(MeasureError::from);
-        let filled = filled.and_then(|seat| fill(bench, &seat).map(|()| seat));
-        let seat = match filled {
-            Ok(seat) => seat,
-            Err(why) => {
-                bench.keep(START_CLEAN, broker, Err(why));
+        let filled = NodeSetup::new(&bench.tools, broker, "partitions").map_err(MeasureError::from);
+        let filled = filled.and_then(|setup| fill(bench, &setup).map(|()| setup));
+        let setup = match filled {
+            Ok(setup) => setup,
+            Err(error) => {
+                bench.record(START_CLEAN, broker, Err(error));
                 continue;
             }
         };
         for round in 0..bench.plan.rounds {
-            let outcome = launch(bench, &seat, &format!("clean-{round}")).map(|(running, figures)| {
-                running.kill();
-                figures
+            let result = launch(bench, &setup, &format!("clean-{round}")).map(|(process, samples)| {
+                process.kill();
+                samples
             });
-            bench.keep(START_CLEAN, broker, outcome);
-            let outcome = launch(bench, &seat, &format!("killed-{round}"));
-            let outcome = outcome.and_then(|(running, figures)| stop(running).map(|()| figures));
-            bench.keep(START_KILLED, broker, outcome);
+            bench.record(START_CLEAN, broker, result);
+            let result = launch(bench, &setup, &format!("killed-{round}"));
+            let result = result.and_then(|(process, samples)| stop(process).map(|()| samples));
+            bench.record(START_KILLED, broker, result);
         }
     }
 }
 
-fn fill(bench: &Bench, seat: &Seat) -> Result<(), MeasureError> {
-    let running = seat.launch_ready(&bench.tools, &bench.client, "first")?;
-    let (boot, topics) = (running.boot(), bench.plan.partition_topics.to_string());
-    let each = bench.plan.partitions_each.to_string();
-    for call in
-        [&["create", &boot, "many", &topics, &each, "1", "10"][..], &["fill", &boot, "many", &topics, &each][..]]
-    {
-        let answer = bench.client.probe(call, FILL_LIMIT)?;
-        if !answer.complete {
-            return Err(MeasureError::Incomplete { line: answer.fields.line().to_owned() });
+fn fill(bench: &Bench, setup: &NodeSetup) -> Result<(), MeasureError> {
+    let process = setup.launch_ready(&bench.tools, &bench.client, "first")?;
+    let (bootstrap, topics) = (process.bootstrap(), bench.plan.partition_topics.to_string());
+    let partitions = bench.plan.partitions_per_topic.to_string();
+    for args in [
+        &["create", &bootstrap, "many", &topics, &partitions, "1", "10"][..],
+        &["fill", &bootstrap, "many", &topics, &partitions][..],
+    ] {
+        let output = bench.client.probe(args, FILL_TIMEOUT)?;
+        if !output.complete {
+            return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
         }
     }
-    stop(running)
+    stop(process)
 }
 
-fn launch(bench: &Bench, seat: &Seat, topic: &str) -> Result<(Running, Vec<(Metric, f64)>), MeasureError> {
-    settle();
-    let mut running = seat.launch(&bench.tools)?;
-    if !running.http_ready() {
-        return Err(seat.not_ready().into());
+fn launch(bench: &Bench, setup: &NodeSetup, topic: &str) -> Result<(BrokerProcess, Vec<(Metric, f64)>), MeasureError> {
+    sync_page_cache();
+    let mut process = setup.launch(&bench.tools)?;
+    if !process.wait_for_readyz() {
+        return Err(setup.not_ready().into());
     }
-    let ready = running.launched().elapsed().as_secs_f64() * 1e3;
-    let acked = first_ack(bench, &running, topic)?;
-    let rss = running.rss_bytes() / 1e6;
-    Ok((running, vec![(Metric::Ready, ready), (Metric::FirstAck, acked), (Metric::Rss, rss)]))
+    let ready = process.launched_at().elapsed().as_secs_f64() * 1e3;
+    let acked = first_ack(bench, &process, topic)?;
+    let rss = process.rss_bytes() / 1e6;
+    Ok((process, vec![(Metric::Ready, ready), (Metric::FirstAck, acked), (Metric::Rss, rss)]))
 }

@@ -1,58 +1,63 @@
-//! Produce rows, each followed by reading back everything that was acknowledged. A row whose records are not all there,
-//! once and in order, is a fault and no figure.
+//! Runs the produce benchmarks and reads back all acknowledged records. A benchmark fails and reports no result unless
+//! every record is present exactly once and in order.
 
 use std::time::Duration;
 
 use crate::bench::{Bench, MeasureError};
 use crate::broker::Target;
-use crate::client::{Answer, Fields, ProduceCall, Produced};
-use crate::figures::Metric;
+use crate::client::{Fields, ProbeOutput, ProduceParams, ProduceStats};
 use crate::plan::{PRODUCE, ProduceRow};
-use crate::section::load::{Loaded, settle};
+use crate::results::Metric;
+use crate::section::load::{BrokerUnderTest, sync_page_cache};
 use crate::subject::Subject;
 
-/// Reading a row back is given up after this many seconds; the probe gives up on a silent broker far earlier.
-const READ_SECONDS: u32 = 120;
+/// Maximum duration of a read-back. The probe times out much earlier if the broker stops responding.
+const READ_TIMEOUT_SECS: u32 = 120;
 
-/// What a row gives: its own figures, and those of reading it back.
-pub struct Outcome {
+/// The samples from a produce benchmark and from reading its records back.
+pub struct ProduceSamples {
     pub produce: Vec<(Metric, f64)>,
     pub consume: Vec<(Metric, f64)>,
 }
 
-/// One run of every row against every broker, row by row.
-pub fn round(bench: &mut Bench, brokers: &mut [Loaded], round: u32) {
+/// Runs every produce benchmark once against every broker.
+pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
     for (index, row) in PRODUCE.iter().enumerate() {
         for broker in brokers.iter_mut() {
-            let subject = broker.running.broker();
+            let subject = broker.process.broker();
             let topic = broker.create_topic(bench, &format!("produce-{round}-{index}"), row.partitions, None);
-            let outcome = topic.and_then(|topic| measure(bench, &broker.running.target(), row, &topic));
-            keep(bench, row, subject, outcome);
+            let result = topic.and_then(|topic| measure(bench, &broker.process.target(), row, &topic));
+            record(bench, row, subject, result);
         }
     }
 }
 
-/// Keeps the figures of a row, and those of reading it back where a row is theirs.
-pub fn keep(bench: &mut Bench, row: &ProduceRow, subject: impl Into<Subject>, outcome: Result<Outcome, MeasureError>) {
+/// Records the produce samples, and also the read-back samples if `row` has a consume row.
+pub fn record(
+    bench: &mut Bench,
+    row: &ProduceRow,
+    subject: impl Into<Subject>,
+    result: Result<ProduceSamples, MeasureError>,
+) {
     let subject = subject.into();
-    match outcome {
-        Ok(outcome) => {
-            bench.keep(row.name, subject, Ok(outcome.produce));
+    match result {
+        Ok(samples) => {
+            bench.record(row.name, subject, Ok(samples.produce));
             if let Some(consume) = row.consume {
-                bench.keep(consume, subject, Ok(outcome.consume));
+                bench.record(consume, subject, Ok(samples.consume));
             }
         }
-        Err(why) => bench.keep(row.name, subject, Err(why)),
+        Err(error) => bench.record(row.name, subject, Err(error)),
     }
 }
 
-/// Runs a row against a topic without records.
+/// Runs one produce benchmark on an empty topic and reads the records back.
 ///
 /// # Errors
-/// Not all was acknowledged, or read back.
-pub fn measure(bench: &Bench, target: &Target, row: &ProduceRow, topic: &str) -> Result<Outcome, MeasureError> {
+/// Fails if any record is not acknowledged or not read back.
+pub fn measure(bench: &Bench, target: &Target, row: &ProduceRow, topic: &str) -> Result<ProduceSamples, MeasureError> {
     let messages = bench.plan.messages(row.size);
-    let call = ProduceCall {
+    let params = ProduceParams {
         topic,
         size: row.size,
         messages,
@@ -61,72 +66,74 @@ pub fn measure(bench: &Bench, target: &Target, row: &ProduceRow, topic: &str) ->
         idempotent: row.idempotent,
         lz4: row.lz4,
     };
-    settle();
+    sync_page_cache();
     let before = target.cpu_us(&bench.client)?;
-    let produced = bench.client.produce(&target.boot, &call)?;
+    let stats = bench.client.produce(&target.bootstrap, &params)?;
     let after = target.cpu_us(&bench.client)?;
     let rss = target.rss_bytes();
 
     let before_read = target.cpu_us(&bench.client)?;
-    let answer = read_back(bench, &target.boot, topic, row.partitions, produced.delivered, row.size)?;
+    let output = read_back(bench, &target.bootstrap, topic, row.partitions, stats.delivered, row.size)?;
     let after_read = target.cpu_us(&bench.client)?;
-    if produced.delivered < messages {
-        return Err(MeasureError::Undelivered { sent: messages, failed: messages - produced.delivered });
+    if stats.delivered < messages {
+        return Err(MeasureError::Undelivered { sent: messages, failed: messages - stats.delivered });
     }
-    let mut produce = produce_figures(&produced, row.size, after - before);
+    let mut produce = produce_metrics(&stats, row.size, after - before);
     produce.push((Metric::Rss, rss / 1e6));
-    Ok(Outcome { produce, consume: consume_figures(&answer, after_read - before_read)? })
+    Ok(ProduceSamples { produce, consume: consume_metrics(&output, after_read - before_read)? })
 }
 
-/// Reads `acked` records of `size` bytes from the start of a topic.
+/// Consumes `topic` from the beginning, expecting `acked` records of `size` bytes each.
 ///
 /// # Errors
-/// They are not all there, once each, in order, with their bytes.
+/// Fails if records are missing, duplicated or out of order, or if the total size differs.
 pub fn read_back(
     bench: &Bench,
-    boot: &str,
+    bootstrap: &str,
     topic: &str,
     partitions: u32,
     acked: u64,
     size: u32,
-) -> Result<Answer, MeasureError> {
-    let call = ["consume", boot, topic, &partitions.to_string(), &acked.to_string(), &READ_SECONDS.to_string()];
-    // The probe waits at most 20 s in silence before, and asks each partition's end after.
-    let answer = bench.client.probe(&call, Duration::from_secs(u64::from(READ_SECONDS) + 60))?;
-    check_whole(&answer.fields, acked, size)?;
-    Ok(answer)
+) -> Result<ProbeOutput, MeasureError> {
+    let args =
+        ["consume", bootstrap, topic, &partitions.to_string(), &acked.to_string(), &READ_TIMEOUT_SECS.to_string()];
+    // The extra 60 s covers the probe's 20 s metadata timeout before the read and its high watermark queries after it.
+    let output = bench.client.probe(&args, Duration::from_secs(u64::from(READ_TIMEOUT_SECS) + 60))?;
+    verify_read_back(&output.fields, acked, size)?;
+    Ok(output)
 }
 
-/// What was acknowledged must be what was read: as many records, as many bytes, every partition without gap or repeat.
-fn check_whole(read: &Fields, acked: u64, size: u32) -> Result<(), MeasureError> {
+/// Checks that the consumed record and byte counts match what was acknowledged, and that no partition has offset gaps
+/// or duplicates.
+fn verify_read_back(read: &Fields, acked: u64, size: u32) -> Result<(), MeasureError> {
     let bytes = acked * u64::from(size);
-    let whole = read.number("records")? == acked as f64 && read.number("bytes")? == bytes as f64;
+    let complete = read.number("records")? == acked as f64 && read.number("bytes")? == bytes as f64;
     let in_order = read.number("holes")? == 0.0 && read.number("repeats")? == 0.0;
-    if whole && in_order {
+    if complete && in_order {
         return Ok(());
     }
-    Err(MeasureError::NotReadBack { acked, bytes, read: read.line().to_owned() })
+    Err(MeasureError::ReadBackMismatch { acked, bytes, read: read.line().to_owned() })
 }
 
-fn produce_figures(produced: &Produced, size: u32, broker_cpu_us: f64) -> Vec<(Metric, f64)> {
-    let messages = produced.delivered as f64;
-    let rate = messages * 1e6 / produced.elapsed_us;
+fn produce_metrics(stats: &ProduceStats, size: u32, broker_cpu_us: f64) -> Vec<(Metric, f64)> {
+    let messages = stats.delivered as f64;
+    let rate = messages * 1e6 / stats.elapsed_us;
     vec![
         (Metric::Rate, rate),
         (Metric::Megabytes, rate * f64::from(size) / 1e6),
         (Metric::BrokerCpu, broker_cpu_us / messages),
-        (Metric::ClientCpu, produced.cpu_us / messages),
+        (Metric::ClientCpu, stats.cpu_us / messages),
     ]
 }
 
-fn consume_figures(answer: &Answer, broker_cpu_us: f64) -> Result<Vec<(Metric, f64)>, MeasureError> {
-    let (records, elapsed_us) = (answer.fields.number("records")?, answer.fields.number("elapsed_us")?);
+fn consume_metrics(output: &ProbeOutput, broker_cpu_us: f64) -> Result<Vec<(Metric, f64)>, MeasureError> {
+    let (records, elapsed_us) = (output.fields.number("records")?, output.fields.number("elapsed_us")?);
     Ok(vec![
         (Metric::Rate, records * 1e6 / elapsed_us),
-        (Metric::Megabytes, answer.fields.number("bytes")? / elapsed_us),
+        (Metric::Megabytes, output.fields.number("bytes")? / elapsed_us),
         (Metric::BrokerCpu, broker_cpu_us / records),
-        (Metric::ClientCpu, answer.cpu_us / records),
-        (Metric::First, answer.fields.number("first_us")? / 1e3),
+        (Metric::ClientCpu, output.cpu_us / records),
+        (Metric::FirstMessage, output.fields.number("first_us")? / 1e3),
     ])
 }
 
@@ -135,8 +142,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn anything_but_every_record_once_in_order_is_no_figure() {
-        let check = |line: &str| check_whole(&Fields::parse("probe consume", line.to_owned()), 10, 100);
+    fn read_back_fails_on_missing_duplicate_or_resized_records() {
+        let check = |line: &str| verify_read_back(&Fields::parse("probe consume", line.to_owned()), 10, 100);
         assert!(check("consume records=10 bytes=1000 holes=0 repeats=0").is_ok());
         for bad in [
             "consume records=9 bytes=900 holes=0 repeats=0",
@@ -151,12 +158,12 @@ mod tests {
     }
 
     #[test]
-    fn figures_have_the_units_of_their_headings() {
-        let produced = Produced { delivered: 1_000, failed: 0, elapsed_us: 500_000.0, cpu_us: 4_000.0 };
-        let figures = produce_figures(&produced, 1024, 2_000.0);
-        assert_eq!(figures[0], (Metric::Rate, 2_000.0));
-        assert_eq!(figures[1], (Metric::Megabytes, 2.048));
-        assert_eq!(figures[2], (Metric::BrokerCpu, 2.0));
-        assert_eq!(figures[3], (Metric::ClientCpu, 4.0));
+    fn produce_metrics_use_the_documented_units() {
+        let stats = ProduceStats { delivered: 1_000, failed: 0, elapsed_us: 500_000.0, cpu_us: 4_000.0 };
+        let samples = produce_metrics(&stats, 1024, 2_000.0);
+        assert_eq!(samples[0], (Metric::Rate, 2_000.0));
+        assert_eq!(samples[1], (Metric::Megabytes, 2.048));
+        assert_eq!(samples[2], (Metric::BrokerCpu, 2.0));
+        assert_eq!(samples[3], (Metric::ClientCpu, 4.0));
     }
 }

@@ -1,28 +1,28 @@
-//! Closed loops: a fixed number of single-record requests in flight, the next sent when one is answered. With one in
-//! flight this is the round trip; with 64 it shows what a group commit is worth.
+//! Closed-loop produce benchmarks that keep a fixed number of single-record requests in flight. One request in flight
+//! measures the round-trip time, and 64 show the benefit of group commit.
 
 use std::time::Duration;
 
 use crate::bench::{Bench, MeasureError};
-use crate::figures::Metric;
 use crate::plan::{WINDOWS, WindowRow};
-use crate::section::load::{Loaded, flushed, settle};
+use crate::results::Metric;
+use crate::section::load::{BrokerUnderTest, flush_subject_for, sync_page_cache};
 use crate::section::produce::read_back;
 
-/// The setting that makes Apache Kafka sync a topic before it acknowledges.
-pub const FLUSH_EACH: &str = "flush.messages=1";
+/// The topic config that makes Apache Kafka fsync before it acknowledges a write.
+pub const FLUSH_EVERY_MESSAGE: &str = "flush.messages=1";
 
-/// Every row against every broker, and against Apache Kafka's synced topics.
-pub fn round(bench: &mut Bench, brokers: &mut [Loaded], round: u32) {
+/// Runs every closed-loop benchmark once against every broker, and against Apache Kafka also with `flush.messages=1`.
+pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
     for (index, row) in WINDOWS.iter().enumerate() {
         for broker in brokers.iter_mut() {
-            let subject = broker.running.broker();
-            let outcome = measure(bench, broker, row, &format!("window-{round}-{index}"), None);
-            bench.keep(row.name, subject, outcome);
-            if let Some(flushed) = flushed(subject) {
+            let subject = broker.process.broker();
+            let result = measure(bench, broker, row, &format!("window-{round}-{index}"), None);
+            bench.record(row.name, subject, result);
+            if let Some(flush_subject) = flush_subject_for(subject) {
                 let name = format!("window-flush-{round}-{index}");
-                let outcome = measure(bench, broker, row, &name, Some(FLUSH_EACH));
-                bench.keep(row.name, flushed, outcome);
+                let result = measure(bench, broker, row, &name, Some(FLUSH_EVERY_MESSAGE));
+                bench.record(row.name, flush_subject, result);
             }
         }
     }
@@ -30,26 +30,26 @@ pub fn round(bench: &mut Bench, brokers: &mut [Loaded], round: u32) {
 
 fn measure(
     bench: &Bench,
-    broker: &mut Loaded,
+    broker: &mut BrokerUnderTest,
     row: &WindowRow,
     name: &str,
     setting: Option<&str>,
 ) -> Result<Vec<(Metric, f64)>, MeasureError> {
     let topic = broker.create_topic(bench, name, 1, setting)?;
-    let (boot, id) = (broker.running.boot(), broker.running.id());
-    let count = if row.in_flight == 1 { bench.plan.closed } else { bench.plan.window };
+    let (bootstrap, pid) = (broker.process.bootstrap(), broker.process.pid());
+    let count = if row.in_flight == 1 { bench.plan.serial_requests } else { bench.plan.pipelined_requests };
     let (size, acks) = (row.size.to_string(), row.acks.to_string());
-    settle();
-    let before = bench.client.cpu_us(id)?;
-    let call = ["window", &boot, &topic, &count.to_string(), &acks, &size, &row.in_flight.to_string()];
-    let answer = bench.client.probe(&call, Duration::from_secs(180))?;
-    let after = bench.client.cpu_us(id)?;
-    if !answer.complete {
-        return Err(MeasureError::Incomplete { line: answer.fields.line().to_owned() });
+    sync_page_cache();
+    let before = bench.client.cpu_us(pid)?;
+    let args = ["window", &bootstrap, &topic, &count.to_string(), &acks, &size, &row.in_flight.to_string()];
+    let output = bench.client.probe(&args, Duration::from_secs(180))?;
+    let after = bench.client.cpu_us(pid)?;
+    if !output.complete {
+        return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
     }
-    // The probe sends one record more, untimed, to connect.
-    read_back(bench, &boot, &topic, 1, u64::from(count) + 1, row.size)?;
-    let fields = &answer.fields;
+    // The probe sends one extra, untimed record to establish the connection.
+    read_back(bench, &bootstrap, &topic, 1, u64::from(count) + 1, row.size)?;
+    let fields = &output.fields;
     let acked = fields.number("acked")?;
     Ok(vec![
         (Metric::Rate, acked * 1e6 / fields.number("elapsed_us")?),

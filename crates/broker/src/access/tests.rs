@@ -1,10 +1,10 @@
-//! Who passes for a node.
+//! Tests of which principals are accepted as cluster nodes.
 
 use chronik_metadata::Record;
 use chronik_metadata::record::AclRecord;
 
 use super::*;
-use crate::testing::configured;
+use crate::testing::test_config;
 
 const AUTHORIZER: (&str, &str) = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 const EVERYONE: (&str, &str) = ("allow.everyone.if.no.acl.found", "true");
@@ -17,20 +17,20 @@ fn user(name: &str) -> Arc<Principal> {
     Arc::new(Principal::user(name.to_owned()))
 }
 
-/// From 10.0.0.1.
+/// Returns a connection from 10.0.0.1 that is authenticated as user `name`.
 fn origin(name: &str, listener: usize) -> Origin {
     let address = ([10, 0, 0, 1], 9092).into();
     Origin { principal: user(name), ..Origin::new(address, address, listener, 1) }
 }
 
-/// With a certificate, at the node that has that of `one`.
-fn passes(config: &BrokerConfig, image: &Image, name: &str) -> bool {
+/// Returns whether the certificate user `name` is accepted as a node by a node whose own principal is `one`.
+fn is_accepted_as_node(config: &BrokerConfig, image: &Image, name: &str) -> bool {
     let origin = Origin { own_principal: Some(user("one")), ..origin(name, 0) };
     is_node(config, image, &config.inter_broker.controllers, &origin)
 }
 
-/// With these ACLs of the cluster: permission, user, operation, host.
-fn with(acls: &[(i32, &str, i32, &str)]) -> Image {
+/// Builds an image with the given ACLs on the cluster resource, each as (permission, user, operation, host).
+fn image_with_acls(acls: &[(i32, &str, i32, &str)]) -> Image {
     let record = |&(permission, name, operation, host): &(i32, &str, i32, &str)| {
         let (resource_name, principal, host) = (CLUSTER_NAME.into(), format!("User:{name}"), host.into());
         let (resource_type, pattern_type) = (4, 3);
@@ -42,28 +42,28 @@ fn with(acls: &[(i32, &str, i32, &str)]) -> Image {
 }
 
 #[test]
-fn acls_of_the_cluster_keep_clients_from_posing_as_nodes_and_no_node_from_the_others() {
-    let (_, config) = configured(&[AUTHORIZER, EVERYONE]);
-    let who = |acls: &[_]| ["two", "alice"].map(|name| passes(&config, &with(acls), name));
-    assert_eq!(who(&[(ALLOW, "alice", DESCRIBE, "*")]), [true, true]);
-    assert_eq!(who(&[(ALLOW, "one", CLUSTER_ACTION, "*"), (ALLOW, "two", CLUSTER_ACTION, "*")]), [true, false]);
+fn cluster_acls_exclude_clients_but_never_lock_out_nodes() {
+    let (_, config) = test_config(&[AUTHORIZER, EVERYONE]);
+    let accepted = |acls: &[_]| ["two", "alice"].map(|name| is_accepted_as_node(&config, &image_with_acls(acls), name));
+    assert_eq!(accepted(&[(ALLOW, "alice", DESCRIBE, "*")]), [true, true]);
+    assert_eq!(accepted(&[(ALLOW, "one", CLUSTER_ACTION, "*"), (ALLOW, "two", CLUSTER_ACTION, "*")]), [true, false]);
     let by_host = [(ALLOW, "one", CLUSTER_ACTION, "10.0.0.9"), (ALLOW, "two", CLUSTER_ACTION, "10.0.0.1")];
-    assert_eq!(who(&by_host), [true, false]);
-    assert_eq!(who(&[(DENY, "alice", CLUSTER_ACTION, "*")]), [true, false]);
-    assert_eq!(who(&[(DENY, "*", CLUSTER_ACTION, "*")]), [true, true]);
-    assert_eq!(who(&[(ALLOW, "*", CLUSTER_ACTION, "10.0.0.9")]), [true, true]);
-    assert_eq!(who(&[(ALLOW, "one", CLUSTER_ACTION, "*"), (DENY, "*", CLUSTER_ACTION, "*")]), [true, true]);
+    assert_eq!(accepted(&by_host), [true, false]);
+    assert_eq!(accepted(&[(DENY, "alice", CLUSTER_ACTION, "*")]), [true, false]);
+    assert_eq!(accepted(&[(DENY, "*", CLUSTER_ACTION, "*")]), [true, true]);
+    assert_eq!(accepted(&[(ALLOW, "*", CLUSTER_ACTION, "10.0.0.9")]), [true, true]);
+    assert_eq!(accepted(&[(ALLOW, "one", CLUSTER_ACTION, "*"), (DENY, "*", CLUSTER_ACTION, "*")]), [true, true]);
 }
 
 #[test]
-fn a_node_that_is_a_super_user_takes_no_others_before_it_knows_the_acls() {
-    let (_, config) = configured(&[AUTHORIZER, EVERYONE, ("super.users", "User:one;User:two")]);
-    assert_eq!(["two", "alice"].map(|name| passes(&config, &Image::default(), name)), [true, false]);
+fn super_user_node_accepts_only_super_users_until_acls_load() {
+    let (_, config) = test_config(&[AUTHORIZER, EVERYONE, ("super.users", "User:one;User:two")]);
+    assert_eq!(["two", "alice"].map(|name| is_accepted_as_node(&config, &Image::default(), name)), [true, false]);
 }
 
 #[test]
-fn no_user_of_a_listener_of_clients_is_a_node() {
-    let (_, config) = configured(&[
+fn client_listener_users_are_not_accepted_as_nodes() {
+    let (_, config) = test_config(&[
         AUTHORIZER,
         EVERYONE,
         ("super.users", "User:admin"),
@@ -73,6 +73,8 @@ fn no_user_of_a_listener_of_clients_is_a_node() {
         ("sasl.enabled.mechanisms", "PLAIN"),
         ("sasl.jaas.config", "a.PlainLoginModule required user_admin=a user_alice=b;"),
     ]);
-    let passes = |name, by| is_node(&config, &with(&[]), &config.inter_broker.controllers, &origin(name, by));
-    assert_eq!([passes("admin", 0), passes("admin", 1), passes("alice", 0)], [true, false, false]);
+    let is_accepted = |name, listener| {
+        is_node(&config, &image_with_acls(&[]), &config.inter_broker.controllers, &origin(name, listener))
+    };
+    assert_eq!([is_accepted("admin", 0), is_accepted("admin", 1), is_accepted("alice", 0)], [true, false, false]);
 }

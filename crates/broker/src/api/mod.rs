@@ -1,5 +1,7 @@
-//! From a decoded request to its handler, and from the handler's answer to a frame. Policy common to all APIs lives here;
-//! handlers are plain functions from the newest request shape to the newest response shape.
+//! Dispatches decoded requests to their handlers and encodes the responses.
+//!
+//! Policy that applies to every API lives here: authorization, audit logging, quotas and request metrics. Handlers are
+//! plain functions that take the latest version of a request and return the latest version of its response.
 
 mod audited;
 mod guards;
@@ -30,40 +32,42 @@ use crate::metrics::Metrics;
 use crate::origin::Origin;
 use crate::quotas::ClientQuotas;
 
-/// What a request is answered with.
+/// The action that the network layer takes after a request has been handled.
 pub(crate) enum Reply {
+    /// Send the response.
     Response(Outgoing),
-    /// A produce with acks=0.
-    Silence,
-    /// The connection ends; the text says why.
+    /// Send nothing, because the request was a Produce with `acks=0`.
+    NoResponse,
+    /// Close the connection without a response. The string is the reason.
     Close(String),
-    /// The last answer on its connection, and why it is.
-    Last(Outgoing, String),
+    /// Send the response, then close the connection. The string is the reason for closing.
+    RespondAndClose(Outgoing, String),
 }
 
 impl Reply {
+    /// Makes a `Response` close the connection after it is sent. Other replies are returned unchanged.
     pub(crate) fn and_close(self, reason: String) -> Self {
         match self {
-            Reply::Response(answer) => Reply::Last(answer, reason),
+            Reply::Response(response) => Reply::RespondAndClose(response, reason),
             other => other,
         }
     }
 }
 
-/// The end of a request.
-pub(crate) struct Handled {
+/// The result of handling one request.
+pub(crate) struct HandledRequest {
     pub(crate) reply: Reply,
-    /// How long nothing more is taken from the connection (KIP-219).
+    /// How long to stop reading from the connection because the client is throttled (KIP-219).
     pub(crate) mute: Duration,
 }
 
-impl From<Reply> for Handled {
+impl From<Reply> for HandledRequest {
     fn from(reply: Reply) -> Self {
-        Handled { reply, mute: Duration::ZERO }
+        HandledRequest { reply, mute: Duration::ZERO }
     }
 }
 
-/// All that answers requests: each family of handlers with what it is given.
+/// The request dispatcher, with the services that each family of handlers depends on.
 pub(crate) struct Api {
     pub(crate) data: data::Services,
     pub(crate) group: group::Services,
@@ -76,12 +80,13 @@ pub(crate) struct Api {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// Has a handler answer what of a request is allowed. `$cx` is what it is given of `$services`.
+/// Authorizes `$request`, runs the handler on the authorized part, and encodes the response, including the errors for
+/// denied resources. `$cx` is bound to the handler's request context over `$services`.
 macro_rules! allowed {
     ($call:ident, $services:expr, |$cx:pat_param, $request:ident| $handled:expr) => {
         match guards::guard($call.access.as_ref(), $request) {
             Ok(guards::Allowed { request: $request, permit, complete }) => {
-                let $cx = &$call.to($services, &permit);
+                let $cx = &$call.handler_context($services, &permit);
                 let mut response = $handled;
                 complete(&mut response);
                 $call.encode(response)
@@ -91,7 +96,7 @@ macro_rules! allowed {
     };
 }
 
-/// As `allowed`, of a request that changes something: the audit log is told.
+/// Like `allowed!`, but for requests that modify state: also records the changes in the audit log.
 macro_rules! audited {
     ($call:ident, $services:expr, |$cx:ident, $request:ident| $handled:expr) => {
         allowed!($call, $services, |$cx, $request| {
@@ -103,16 +108,18 @@ macro_rules! audited {
     };
 }
 
-/// What is known of a request before its handler is.
-struct Call {
+/// Per-request state that does not depend on the handler: the connection, the header, the ACLs and the quota meter.
+struct ApiCall {
     origin: Origin,
     header: RequestHeader,
     access: Option<Arc<Access>>,
     meter: Option<Arc<Meter>>,
 }
 
-impl Call {
-    fn to<'a, B>(&'a self, broker: &'a B, _: &guards::Permit) -> RequestContext<'a, B> {
+impl ApiCall {
+    /// Returns the context for a handler. The `Permit` parameter proves that the request has passed its authorization
+    /// guard.
+    fn handler_context<'a, B>(&'a self, broker: &'a B, _: &guards::Permit) -> RequestContext<'a, B> {
         self.context(broker)
     }
 
@@ -127,51 +134,52 @@ impl Call {
     }
 
     fn encode<R: Encodable + Throttled>(&self, response: R) -> Reply {
-        self.encode_with(response, VecDeque::new())
+        self.encode_with_files(response, VecDeque::new())
     }
 
-    /// `files` are what belongs into the response's holes, in their order.
-    fn encode_with<R: Encodable + Throttled>(&self, mut response: R, files: VecDeque<FileSlice>) -> Reply {
+    /// Sets the throttle time and encodes the response. `files` are the file ranges that fill the frame's holes
+    /// (placeholders for record data), in order.
+    fn encode_with_files<R: Encodable + Throttled>(&self, mut response: R, files: VecDeque<FileSlice>) -> Reply {
         response.set_throttle_time_ms(self.context(&()).charge_time());
         frame(self.header.api_key, self.header.api_version, self.header.correlation_id, &response, files)
     }
 }
 
 impl Api {
-    /// The committed metadata. Neither locks nor waits.
+    /// Returns the committed metadata image without locking or blocking.
     pub(crate) fn image(&self) -> Arc<Image> {
         self.controller.image()
     }
 
-    /// Handles one request. A produce appends when this future is first polled.
+    /// Handles one request. A Produce request appends its records when the returned future is first polled.
     pub(crate) fn handle(
         self: Arc<Self>,
         origin: Origin,
         header: RequestHeader,
         body: RequestBody,
-    ) -> BoxFuture<'static, Handled> {
-        let began = Instant::now();
+    ) -> BoxFuture<'static, HandledRequest> {
+        let start = Instant::now();
         let quotas = self.image().quotas().clone();
-        // Quotas are for clients: a follower that waits holds up every producer.
-        let follows =
-            || matches!(&body, RequestBody::Fetch(fetch) if data::fetch::is_of_follower(&self.data, &origin, fetch));
-        let meter = (!quotas.is_empty() && !follows())
+        // Follower fetches are exempt from client quotas, because a throttled follower would delay producers.
+        let is_follower_fetch =
+            || matches!(&body, RequestBody::Fetch(fetch) if data::fetch::is_from_follower(&self.data, &origin, fetch));
+        let meter = (!quotas.is_empty() && !is_follower_fetch())
             .then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
-        let mut call = Call { origin, header, access: None, meter: meter.clone() };
+        let mut call = ApiCall { origin, header, access: None, meter: meter.clone() };
         let work = async move {
             let reply = match self.catch_up(&body).await {
                 Ok(()) => {
-                    // Not before: what is read from a quorum is so by the ACLs that are.
+                    // The image is read after catching up so that a quorum read is authorized against up-to-date ACLs.
                     let (config, image) = (self.cluster.settings.config(), self.image());
-                    let api = (api::of(call.header.api_key).map_or("", |api| api.name), call.header.api_version);
+                    let api = (api::by_key(call.header.api_key).map_or("", |api| api.name), call.header.api_version);
                     call.access = Access::new(&call.origin, config, image, &self.audit, api);
                     self.dispatch(&call, body).await
                 }
                 Err(reason) => Reply::Close(reason),
             };
-            self.metrics.request(call.header.api_key, began.elapsed());
+            self.metrics.record_request(call.header.api_key, start.elapsed());
             let throttle_ms = call.meter.as_ref().map_or(0, |meter| meter.throttle_ms());
-            Handled { reply, mute: Duration::from_millis(throttle_ms.max(0) as u64) }
+            HandledRequest { reply, mute: Duration::from_millis(throttle_ms.max(0) as u64) }
         };
         match meter {
             None => Box::pin(work),
@@ -179,43 +187,45 @@ impl Api {
         }
     }
 
-    /// Where `metadata.read.quorum` asks for it, waits until the metadata here hold all that was acknowledged before this request came.
+    /// If `metadata.read.quorum` is enabled and the request reads metadata, waits until the local image contains every
+    /// change that was acknowledged before the request arrived.
     async fn catch_up(&self, body: &RequestBody) -> Result<(), String> {
         if !reads_metadata(body) || !self.cluster.settings.config().metadata_read_quorum {
             return Ok(());
         }
         let caught_up = self.controller.catch_up().await;
-        caught_up.map_err(|error| format!("the metadata cannot be read from a quorum: {error}"))
+        caught_up.map_err(|error| format!("quorum read of the cluster metadata failed: {error}"))
     }
 
-    async fn dispatch(&self, call: &Call, body: RequestBody) -> Reply {
+    async fn dispatch(&self, call: &ApiCall, body: RequestBody) -> Reply {
         let Api { data, group, cluster, admin, .. } = self;
         match body {
             RequestBody::Produce(mut request) => {
-                let (permit, refused) = guards::guard_produce(call.access.as_ref(), &mut request);
-                let data = &call.to(data, &permit);
+                let (permit, denied) = guards::guard_produce(call.access.as_ref(), &mut request);
+                let data = &call.handler_context(data, &permit);
                 match data::produce::handle(data, request).await {
-                    data::produce::Answer::Response(mut response) => {
-                        response.responses.extend(refused);
+                    data::produce::ProduceReply::Response(mut response) => {
+                        response.responses.extend(denied);
                         call.encode(response)
                     }
-                    // There is no other way to tell a client that wants no answer.
-                    data::produce::Answer::Silence if !refused.is_empty() => {
+                    // With `acks=0` there is no response, so closing the connection is the only way to report the
+                    // error.
+                    data::produce::ProduceReply::NoResponse if !denied.is_empty() => {
                         let reason =
-                            "a produce with acks=0 to a topic that is not there, or that its client may not write to";
+                            "produce request with acks=0 rejected: unknown topic or topic authorization failed";
                         Reply::Close(reason.to_owned())
                     }
-                    data::produce::Answer::Silence => {
+                    data::produce::ProduceReply::NoResponse => {
                         data.charge_time();
-                        Reply::Silence
+                        Reply::NoResponse
                     }
-                    data::produce::Answer::Close(reason) => Reply::Close(reason),
+                    data::produce::ProduceReply::Close(reason) => Reply::Close(reason),
                 }
             }
             RequestBody::Fetch(request) => {
                 let (response, files) =
-                    data::fetch::handle(&call.to(data, &guards::guard_fetch(&request)), request).await;
-                call.encode_with(response, files)
+                    data::fetch::handle(&call.handler_context(data, &guards::guard_fetch(&request)), request).await;
+                call.encode_with_files(response, files)
             }
             RequestBody::ListOffsets(request) => {
                 allowed!(call, data, |cx, request| data::list_offsets::handle(cx, request))
@@ -230,11 +240,15 @@ impl Api {
                 allowed!(call, data, |cx, request| data::init_producer_id::handle(cx, request).await)
             }
             RequestBody::Metadata(mut request) => {
-                cluster::metadata::say_all(&mut request, call.header.api_version);
+                cluster::metadata::normalize_topic_list(&mut request, call.header.api_version);
                 match guards::guard_metadata(call.access.as_ref(), &mut request) {
-                    (permit, None) => call.encode(cluster::metadata::handle(&call.to(cluster, &permit), request).await),
+                    (permit, None) => {
+                        call.encode(cluster::metadata::handle(&call.handler_context(cluster, &permit), request).await)
+                    }
                     (permit, Some(complete)) => {
-                        let mut response = cluster::metadata::handle(&call.to(cluster, &permit), request).await.whole();
+                        let mut response = cluster::metadata::handle(&call.handler_context(cluster, &permit), request)
+                            .await
+                            .into_response();
                         complete(&mut response);
                         call.encode(response)
                     }
@@ -279,7 +293,8 @@ impl Api {
             RequestBody::FindCoordinator(request) => {
                 allowed!(call, cluster, |cx, request| cluster::find_coordinator::handle(cx, request))
             }
-            // A listener that asks who its clients are takes them before this.
+            // The network layer handles SASL requests that are part of an authentication exchange. Any that get here
+            // are out of sequence.
             RequestBody::SaslHandshake(_) => respond(&call.header, &cluster::sasl::handshake()),
             RequestBody::SaslAuthenticate(_) => respond(&call.header, &cluster::sasl::authenticate()),
             RequestBody::ApiVersions(request) => {
@@ -375,7 +390,7 @@ impl Api {
     }
 }
 
-/// Whether a request asks for what the metadata says.
+/// Returns whether the request reads cluster metadata and is therefore subject to `metadata.read.quorum`.
 fn reads_metadata(body: &RequestBody) -> bool {
     matches!(
         body,
@@ -397,25 +412,27 @@ fn reads_metadata(body: &RequestBody) -> bool {
     )
 }
 
-/// The answer to a request that no handler sees.
+/// Encodes the response to a request that bypasses the guards and handlers, such as a SASL request.
 pub(crate) fn respond<R: Encodable>(header: &RequestHeader, response: &R) -> Reply {
     frame(header.api_key, header.api_version, header.correlation_id, response, VecDeque::new())
 }
 
-/// The answer to an ApiVersions request of a version above ours (KIP-511).
-pub(crate) fn newer_api_versions(correlation_id: i32) -> Reply {
+/// Returns the v0 `UNSUPPORTED_VERSION` response to an ApiVersions request whose version is newer than the broker
+/// supports (KIP-511).
+pub(crate) fn unsupported_api_versions(correlation_id: i32) -> Reply {
     let response = cluster::api_versions::unsupported_version();
     frame(cluster::api_versions::KEY, 0, correlation_id, &response, VecDeque::new())
 }
 
-/// The answer to another node of the cluster, or why its connection has to end.
-pub(crate) fn answer_node(correlation_id: i32, answer: Result<Bytes, String>) -> Reply {
-    match answer {
+/// Frames the response to an internal request from another node, or closes the connection if `result` is an error.
+pub(crate) fn respond_to_peer(correlation_id: i32, result: Result<Bytes, String>) -> Reply {
+    match result {
         Ok(body) => Reply::Response(Outgoing::new(peer::response(correlation_id, &body), VecDeque::new())),
         Err(reason) => Reply::Close(reason),
     }
 }
 
+/// Encodes a response frame. If encoding fails, logs the error and closes the connection.
 fn frame<R: Encodable>(
     api_key: i16,
     version: i16,
@@ -426,7 +443,7 @@ fn frame<R: Encodable>(
     match frame::encode_response(api_key, version, correlation_id, response) {
         Ok(frame) => Reply::Response(Outgoing::new(frame, files)),
         Err(e) => {
-            error!("{e}");
+            error!("failed to encode a response, closing the connection: {e}");
             Reply::Close(e.to_string())
         }
     }

@@ -1,17 +1,19 @@
-//! An answer on its way to the client: bytes in memory, and between them records that stay in their files until the client takes them.
+//! A response that is being sent to a client: in-memory bytes, interleaved with record data that stays in the log files
+//! until it is sent.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::Buf;
 use chronik_env::fs::FileSlice;
-use chronik_protocol::frame::{ResponseFrame, is_hole};
+use chronik_protocol::frame::{ResponseFrame, is_placeholder};
 
+/// The unsent part of an encoded response. A "hole" in the frame is a placeholder for a range of a log file.
 pub(crate) struct Outgoing {
     frame: ResponseFrame,
-    /// What belongs into the holes of the frame, in their order.
+    /// The file ranges that fill the frame's holes, in order.
     files: VecDeque<FileSlice>,
-    /// Bytes of the whole answer.
+    /// Total size of the response in bytes, including the file ranges.
     pub(crate) size: usize,
 }
 
@@ -20,33 +22,35 @@ impl Outgoing {
         Outgoing { size: frame.remaining(), frame, files }
     }
 
-    /// The bytes of a file that come next, if it is such.
+    /// Returns the file range to send next, or `None` if the next bytes are in memory.
     pub(crate) fn next_in_file(&self) -> Option<&FileSlice> {
-        self.files.front().filter(|_| is_hole(self.frame.chunk()))
+        self.files.front().filter(|_| is_placeholder(self.frame.chunk()))
     }
 
-    /// Lays out what is in memory before the next hole. How many slices that took, and whether it reaches the end.
+    /// Fills `slices` with the in-memory bytes that precede the next file range. Returns the number of slices filled
+    /// and whether they are known to reach the end of the response.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> (usize, bool) {
         let count = self.frame.chunks_vectored(slices);
-        let hole = if self.files.is_empty() { None } else { slices[..count].iter().position(|slice| is_hole(slice)) };
+        let hole =
+            if self.files.is_empty() { None } else { slices[..count].iter().position(|slice| is_placeholder(slice)) };
         match hole {
             Some(hole) => (hole, false),
             None => (count, count < slices.len()),
         }
     }
 
-    /// Passes over what was sent, at most what is left; how much of `sent` that was.
+    /// Advances by `sent` bytes, but not past the end of the response. Returns the number of bytes consumed.
     pub(crate) fn advance(&mut self, sent: usize) -> usize {
-        let step = sent.min(self.frame.remaining());
-        if let Some(file) = self.files.front_mut().filter(|_| is_hole(self.frame.chunk())) {
-            file.offset += step as u64;
-            file.len -= step;
+        let consumed = sent.min(self.frame.remaining());
+        if let Some(file) = self.files.front_mut().filter(|_| is_placeholder(self.frame.chunk())) {
+            file.offset += consumed as u64;
+            file.len -= consumed;
             if file.len == 0 {
                 self.files.pop_front();
             }
         }
-        self.frame.advance(step);
-        step
+        self.frame.advance(consumed);
+        consumed
     }
 
     pub(crate) fn is_sent(&self) -> bool {

@@ -1,8 +1,8 @@
-//! Backpressure: what requests and answers may take of the memory, over all connections. Who comes above it is not read from, or not
-//! answered, until there is room.
+//! Broker-wide limits on the memory used by requests and responses. When a limit is reached, connections stop reading
+//! or starting requests until memory is released.
 
 mod requests;
 mod responses;
 
 pub(crate) use requests::RequestMemory;
-pub(crate) use responses::{Gathered, ResponseMemory};
+pub(crate) use responses::{FetchReservation, ResponseMemory};

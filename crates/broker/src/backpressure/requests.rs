@@ -1,9 +1,11 @@
-//! How many bytes of requests the broker holds at once, over all connections (`queued.max.request.bytes`).
+//! The broker-wide limit on buffered request bytes (`queued.max.request.bytes`).
 //!
-//! Only bytes that have arrived are counted: a length field alone takes nothing from others. A frame counts until it is answered, or
-//! begun where that may wait for other clients. While the bound is reached no frame is begun, and of those that are half there one at
-//! a time goes on, so that no two wait for each other; one that stops in its middle, or comes too slowly, then loses its connection.
-//! The bound is passed by one frame, and by one read of each connection.
+//! Only bytes that have arrived are counted, so a length prefix reserves nothing. A request counts until its response
+//! is ready. A request that may wait for other clients counts only until it starts.
+//!
+//! While the limit is reached, no connection starts reading a new frame. Partially read frames are completed one at a
+//! time, so they cannot deadlock; a connection whose partial frame stalls or arrives too slowly is closed. Usage can
+//! therefore exceed the limit by one frame plus one read per connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +14,13 @@ use std::task::{Context, Waker};
 use parking_lot::Mutex;
 
 pub(crate) struct RequestMemory {
-    /// `None` = no bound.
+    /// The limit in bytes, or `None` for no limit.
     limit: Option<u64>,
     used: AtomicU64,
-    /// The connection whose frame goes on although the bound is reached; connections count from 1, 0 = none.
+    /// The ID of the one connection that may finish its partial frame while the limit is reached, or 0 for none.
+    /// Connection IDs start at 1.
     finishing: AtomicU64,
-    /// Connections that wait for room, by their ids.
+    /// The wakers of the connections that are waiting for memory, by connection ID.
     waiting: Mutex<BTreeMap<u64, Waker>>,
 }
 
@@ -30,18 +33,19 @@ impl RequestMemory {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Whether the bound is reached.
+    /// Returns whether usage has reached the limit.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.limit.is_some_and(|limit| self.used.load(Ordering::Acquire) >= limit)
     }
 
-    /// Whether the bound is reached and a connection waits because of it.
-    pub(crate) fn is_waited_for(&self) -> bool {
+    /// Returns whether the limit is reached and at least one connection is blocked by it.
+    pub(crate) fn is_contended(&self) -> bool {
         self.is_exhausted() && !self.waiting.lock().is_empty()
     }
 
-    /// What a connection holds has changed.
-    pub(crate) fn change(&self, before: usize, after: usize) {
+    /// Updates one connection's usage from `before` to `after` bytes, and wakes the waiting connections if usage drops
+    /// below the limit.
+    pub(crate) fn update_usage(&self, before: usize, after: usize) {
         if after >= before {
             self.used.fetch_add((after - before) as u64, Ordering::AcqRel);
             return;
@@ -57,49 +61,50 @@ impl RequestMemory {
         waiting.into_values().for_each(Waker::wake);
     }
 
-    /// Whether a connection may read; `inside` says that a frame of its is half there. Where it may not, it is woken when that may
-    /// have changed.
-    pub(crate) fn has_room(&self, connection_id: u64, inside: bool, cx: &Context<'_>) -> bool {
+    /// Returns whether a connection may read from its socket. `mid_frame` is true if it has read part of a frame. If
+    /// the result is false, the task is woken when it should check again.
+    pub(crate) fn may_read(&self, connection_id: u64, mid_frame: bool, cx: &Context<'_>) -> bool {
         if self.limit.is_none() {
             return true;
         }
-        if !inside {
-            self.step_aside(connection_id);
+        if !mid_frame {
+            self.release_slot(connection_id);
         }
-        if self.lets(connection_id, inside) {
+        if self.try_admit(connection_id, mid_frame) {
             return true;
         }
         self.waiting.lock().insert(connection_id, cx.waker().clone());
-        // What was given back before the waker was there woke nobody.
-        let has_room = self.lets(connection_id, inside);
-        if has_room {
+        // Check again, because memory released before the waker was registered did not wake this task.
+        let may_read = self.try_admit(connection_id, mid_frame);
+        if may_read {
             self.waiting.lock().remove(&connection_id);
         }
-        has_room
+        may_read
     }
 
-    fn lets(&self, connection_id: u64, inside: bool) -> bool {
+    fn try_admit(&self, connection_id: u64, mid_frame: bool) -> bool {
         if !self.is_exhausted() {
             return true;
         }
-        let turn = || self.finishing.compare_exchange(0, connection_id, Ordering::AcqRel, Ordering::Acquire);
-        inside && turn().map_or_else(|other| other == connection_id, |_| true)
+        let claim_slot = || self.finishing.compare_exchange(0, connection_id, Ordering::AcqRel, Ordering::Acquire);
+        mid_frame && claim_slot().map_or_else(|other| other == connection_id, |_| true)
     }
 
-    /// A connection's frame is whole, or does not go on for now: another's may.
-    pub(crate) fn step_aside(&self, connection_id: u64) {
-        let its_turn = self.finishing.load(Ordering::Relaxed) == connection_id
+    /// Releases the connection's exclusive right to read past the limit, if it has it. Called when its frame is
+    /// complete or it pauses reading.
+    pub(crate) fn release_slot(&self, connection_id: u64) {
+        let released = self.finishing.load(Ordering::Relaxed) == connection_id
             && self.finishing.compare_exchange(connection_id, 0, Ordering::AcqRel, Ordering::Acquire).is_ok();
-        if its_turn {
+        if released {
             self.wake_all();
         }
     }
 
-    /// A connection is gone, with all it held.
-    pub(crate) fn forget(&self, connection_id: u64, held: usize) {
+    /// Removes a closed connection and releases the `used_bytes` that it was using.
+    pub(crate) fn remove_connection(&self, connection_id: u64, used_bytes: usize) {
         self.waiting.lock().remove(&connection_id);
-        self.change(held, 0);
-        self.step_aside(connection_id);
+        self.update_usage(used_bytes, 0);
+        self.release_slot(connection_id);
     }
 }
 
@@ -112,69 +117,73 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Count(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Count {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     #[test]
-    fn who_finds_no_room_is_woken_when_there_is_some() {
+    fn blocked_connections_are_woken_when_memory_is_released() {
         let memory = RequestMemory::new(Some(100));
-        let count = Arc::new(Count::default());
+        let count = Arc::new(WakeCounter::default());
         let waker = Waker::from(count.clone());
         let cx = Context::from_waker(&waker);
-        assert!(memory.has_room(1, false, &cx));
-        memory.change(0, 150);
-        assert!(!memory.is_waited_for(), "by nobody yet");
-        assert!((0..2).all(|_| !memory.has_room(2, false, &cx)) && !memory.has_room(3, false, &cx));
-        memory.change(150, 100);
-        assert!(memory.is_waited_for());
-        assert_eq!(count.0.load(Ordering::Relaxed), 0, "still none");
-        memory.change(100, 99);
-        assert_eq!(count.0.load(Ordering::Relaxed), 2, "each once");
-        assert!(!memory.is_waited_for());
-        assert!(memory.has_room(2, false, &cx));
-        memory.forget(1, 99);
+        assert!(memory.may_read(1, false, &cx));
+        memory.update_usage(0, 150);
+        assert!(!memory.is_contended(), "no connection is waiting yet");
+        assert!((0..2).all(|_| !memory.may_read(2, false, &cx)) && !memory.may_read(3, false, &cx));
+        memory.update_usage(150, 100);
+        assert!(memory.is_contended());
+        assert_eq!(count.0.load(Ordering::Relaxed), 0, "usage is still at the limit, so no connection should be woken");
+        memory.update_usage(100, 99);
+        assert_eq!(count.0.load(Ordering::Relaxed), 2, "each waiting connection should be woken once");
+        assert!(!memory.is_contended());
+        assert!(memory.may_read(2, false, &cx));
+        memory.remove_connection(1, 99);
         assert_eq!(memory.used(), 0);
     }
 
     #[test]
-    fn of_half_frames_one_at_a_time_goes_on() {
+    fn partial_frames_are_completed_one_at_a_time() {
         let memory = RequestMemory::new(Some(100));
-        let count = Arc::new(Count::default());
+        let count = Arc::new(WakeCounter::default());
         let waker = Waker::from(count.clone());
         let cx = Context::from_waker(&waker);
-        memory.change(0, 100);
-        assert!(memory.has_room(1, true, &cx) && !memory.has_room(2, true, &cx) && memory.has_room(1, true, &cx));
-        assert!(!memory.has_room(1, false, &cx), "its frame is there: no other one of its");
-        assert_eq!(count.0.load(Ordering::Relaxed), 1, "the next one's turn");
-        assert!(memory.has_room(2, true, &cx));
-        memory.forget(2, 0);
-        assert!(memory.has_room(3, true, &cx));
+        memory.update_usage(0, 100);
+        assert!(memory.may_read(1, true, &cx) && !memory.may_read(2, true, &cx) && memory.may_read(1, true, &cx));
+        assert!(!memory.may_read(1, false, &cx), "a connection that completed its frame must not start another");
+        assert_eq!(count.0.load(Ordering::Relaxed), 1, "the next connection with a partial frame should be woken");
+        assert!(memory.may_read(2, true, &cx));
+        memory.remove_connection(2, 0);
+        assert!(memory.may_read(3, true, &cx));
     }
 
     #[test]
-    fn who_steps_aside_lets_the_next_one_go_on() {
+    fn releasing_the_slot_lets_the_next_connection_read() {
         let memory = RequestMemory::new(Some(100));
-        let count = Arc::new(Count::default());
+        let count = Arc::new(WakeCounter::default());
         let waker = Waker::from(count.clone());
         let cx = Context::from_waker(&waker);
-        memory.change(0, 100);
-        assert!(memory.has_room(1, true, &cx) && !memory.has_room(2, true, &cx));
-        memory.step_aside(3);
-        assert_eq!(count.0.load(Ordering::Relaxed), 0, "it was not its turn");
-        memory.step_aside(1);
+        memory.update_usage(0, 100);
+        assert!(memory.may_read(1, true, &cx) && !memory.may_read(2, true, &cx));
+        memory.release_slot(3);
+        assert_eq!(
+            count.0.load(Ordering::Relaxed),
+            0,
+            "connection 3 does not own the slot, so releasing it should wake no connection"
+        );
+        memory.release_slot(1);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        assert!(memory.has_room(2, true, &cx) && !memory.has_room(1, true, &cx));
+        assert!(memory.may_read(2, true, &cx) && !memory.may_read(1, true, &cx));
     }
 
     #[test]
-    fn without_a_bound_there_is_always_room() {
+    fn reads_are_never_blocked_without_a_limit() {
         let memory = RequestMemory::new(None);
-        memory.change(0, usize::MAX / 2);
-        assert!(memory.has_room(1, false, &Context::from_waker(Waker::noop())));
+        memory.update_usage(0, usize::MAX / 2);
+        assert!(memory.may_read(1, false, &Context::from_waker(Waker::noop())));
     }
 }

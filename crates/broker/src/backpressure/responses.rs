@@ -1,23 +1,25 @@
-//! Answers that wait in memory until their clients read them, over all connections.
+//! Broker-wide accounting of responses that are buffered until their clients read them.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tracing::warn;
 
-/// Bytes from which on a client gets its next answer begun only when it has read all of the last.
-const MUCH: usize = 64 * 1024 * 1024;
-/// Bytes from which on a client that reads nothing for a while loses its connection.
-const TOO_MUCH: usize = 512 * 1024 * 1024;
-/// Bytes of records that one fetch is answered with, at most and at least.
-const MOST: usize = 16 * 1024 * 1024;
-const LEAST: usize = 256 * 1024;
+/// The total of unsent response bytes at which a connection must send all its pending responses before it starts
+/// another request.
+const SOFT_LIMIT_BYTES: usize = 64 * 1024 * 1024;
+/// The total of unsent response bytes at which connections that have stopped reading their responses are closed.
+const HARD_LIMIT_BYTES: usize = 512 * 1024 * 1024;
+/// The upper bound on the record bytes allowed in one Fetch response. The allowance shrinks toward `MIN_FETCH_BUDGET`
+/// as unsent responses accumulate.
+const MAX_FETCH_BUDGET: usize = 16 * 1024 * 1024;
+const MIN_FETCH_BUDGET: usize = 256 * 1024;
 
 #[derive(Default)]
 pub(crate) struct ResponseMemory {
     bytes: AtomicUsize,
-    /// A file could not be read when its bytes were to be sent.
-    distrusts_files: AtomicBool,
+    /// Whether zero-copy fetches are disabled because a segment file could not be read while a response was being sent.
+    zero_copy_disabled: AtomicBool,
 }
 
 impl ResponseMemory {
@@ -33,60 +35,66 @@ impl ResponseMemory {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_much(&self) -> bool {
-        self.bytes() >= MUCH
+    pub(crate) fn exceeds_soft_limit(&self) -> bool {
+        self.bytes() >= SOFT_LIMIT_BYTES
     }
 
-    pub(crate) fn is_too_much(&self) -> bool {
-        self.bytes() >= TOO_MUCH
+    pub(crate) fn exceeds_hard_limit(&self) -> bool {
+        self.bytes() >= HARD_LIMIT_BYTES
     }
 
-    /// Whether records may be left in their file until they are sent.
-    pub(crate) fn trusts_files(&self) -> bool {
-        !self.distrusts_files.load(Ordering::Relaxed)
+    /// Returns whether Fetch responses may reference segment files instead of copying the records into memory.
+    pub(crate) fn is_zero_copy_enabled(&self) -> bool {
+        !self.zero_copy_disabled.load(Ordering::Relaxed)
     }
 
-    /// From now on all records are read before they are answered with, so that an error is told of the partition it is in.
-    pub(crate) fn distrust_files(&self, error: &io::Error) {
-        if !self.distrusts_files.swap(true, Ordering::Relaxed) {
-            warn!("records could not be read when they were to be sent; the next fetch tells where: {error}");
+    /// Disables zero-copy fetches until the broker restarts. Records are then read before the response is built, so a
+    /// read error is reported for the affected partition.
+    pub(crate) fn disable_zero_copy(&self, error: &io::Error) {
+        if !self.zero_copy_disabled.swap(true, Ordering::Relaxed) {
+            warn!(
+                "failed to read a segment file while sending a Fetch response; zero-copy fetches are disabled until \
+                 restart, so the next fetch of these records reports the affected partition: {error}"
+            );
         }
     }
 
-    /// Bytes of records that the next fetch may be answered with: a share of what is left, so that a few slow readers take little
-    /// from others and many take no more than there is.
-    pub(crate) fn room_for_fetch(&self) -> usize {
-        (MUCH.saturating_sub(self.bytes()) / 4).clamp(LEAST, MOST)
+    /// Returns the record bytes allowed in the next Fetch response: a quarter of the memory left below the soft limit,
+    /// clamped to between 256 KiB and 16 MiB. A few slow consumers therefore barely affect other clients, and many
+    /// cannot exhaust memory.
+    pub(crate) fn fetch_budget(&self) -> usize {
+        (SOFT_LIMIT_BYTES.saturating_sub(self.bytes()) / 4).clamp(MIN_FETCH_BUDGET, MAX_FETCH_BUDGET)
     }
 }
 
-/// Records that are being gathered for an answer, counted as unread meanwhile: others gather theirs in between.
-pub(crate) struct Gathered<'a> {
-    unread: &'a ResponseMemory,
+/// The memory reserved for a Fetch response that is still being built. It counts as unsent until dropped, because other
+/// fetches build their responses concurrently.
+pub(crate) struct FetchReservation<'a> {
+    memory: &'a ResponseMemory,
     pub(crate) bytes: usize,
     max_bytes: usize,
 }
 
-impl<'a> Gathered<'a> {
-    pub(crate) fn none(unread: &'a ResponseMemory, max_bytes: usize) -> Self {
-        Gathered { unread, bytes: 0, max_bytes }
+impl<'a> FetchReservation<'a> {
+    pub(crate) fn new(memory: &'a ResponseMemory, max_bytes: usize) -> Self {
+        FetchReservation { memory, bytes: 0, max_bytes }
     }
 
-    /// Bytes that may come to it, which others make fewer.
-    pub(crate) fn room(&mut self) -> usize {
-        self.max_bytes = self.max_bytes.min(self.bytes + self.unread.room_for_fetch());
+    /// Returns how many more bytes may be added to this response. The result shrinks as other responses use memory.
+    pub(crate) fn remaining(&mut self) -> usize {
+        self.max_bytes = self.max_bytes.min(self.bytes + self.memory.fetch_budget());
         self.max_bytes.saturating_sub(self.bytes)
     }
 
     pub(crate) fn add(&mut self, bytes: usize) {
-        self.unread.add(bytes);
+        self.memory.add(bytes);
         self.bytes += bytes;
     }
 }
 
-impl Drop for Gathered<'_> {
+impl Drop for FetchReservation<'_> {
     fn drop(&mut self) {
-        self.unread.remove(self.bytes);
+        self.memory.remove(self.bytes);
     }
 }
 
@@ -95,35 +103,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_readers_take_a_share_each_and_never_all() {
-        let unread = ResponseMemory::default();
-        assert_eq!(unread.room_for_fetch(), MOST);
-        unread.add(MOST);
-        assert!(unread.room_for_fetch() >= MOST / 2, "one slow reader leaves the others most of it");
+    fn slow_consumers_get_shrinking_fetch_budgets() {
+        let memory = ResponseMemory::default();
+        assert_eq!(memory.fetch_budget(), MAX_FETCH_BUDGET);
+        memory.add(MAX_FETCH_BUDGET);
+        assert!(
+            memory.fetch_budget() >= MAX_FETCH_BUDGET / 2,
+            "one slow consumer should reduce the fetch budget by at most half"
+        );
         for _ in 0..30 {
-            unread.add(unread.room_for_fetch());
+            memory.add(memory.fetch_budget());
         }
-        assert_eq!(unread.room_for_fetch(), LEAST);
-        assert!(unread.bytes() < MUCH + 30 * LEAST);
-        unread.remove(unread.bytes());
-        assert!(!unread.is_much() && !unread.is_too_much());
+        assert_eq!(memory.fetch_budget(), MIN_FETCH_BUDGET);
+        assert!(memory.bytes() < SOFT_LIMIT_BYTES + 30 * MIN_FETCH_BUDGET);
+        memory.remove(memory.bytes());
+        assert!(!memory.exceeds_soft_limit() && !memory.exceeds_hard_limit());
     }
 
     #[test]
-    fn many_who_gather_by_turns_take_no_more_than_there_is() {
-        fn gather(gathered: &mut Gathered<'_>) {
-            let batch = gathered.room().min(100_000);
-            gathered.add(batch);
+    fn interleaved_fetches_stay_within_the_memory_limit() {
+        fn add_batch(reservation: &mut FetchReservation<'_>) {
+            let batch = reservation.remaining().min(100_000);
+            reservation.add(batch);
         }
-        let unread = ResponseMemory::default();
-        let mut all: Vec<_> = (0..100).map(|_| Gathered::none(&unread, 2 * MOST)).collect();
-        assert!(all.iter_mut().all(|gathered| gathered.room() == MOST), "nobody has anything yet");
-        (0..1_000).for_each(|_| all.iter_mut().for_each(gather));
-        assert!(unread.bytes() < MUCH + 100 * LEAST, "{}", unread.bytes());
+        let memory = ResponseMemory::default();
+        let mut all: Vec<_> = (0..100).map(|_| FetchReservation::new(&memory, 2 * MAX_FETCH_BUDGET)).collect();
+        assert!(
+            all.iter_mut().all(|reservation| reservation.remaining() == MAX_FETCH_BUDGET),
+            "every fetch should have the full budget before any memory is reserved"
+        );
+        (0..1_000).for_each(|_| all.iter_mut().for_each(add_batch));
+        assert!(memory.bytes() < SOFT_LIMIT_BYTES + 100 * MIN_FETCH_BUDGET, "{}", memory.bytes());
         drop(all);
-        assert_eq!(unread.bytes(), 0);
-        let mut alone = Gathered::none(&unread, 2 * MOST);
-        (0..1_000).for_each(|_| gather(&mut alone));
-        assert_eq!(alone.bytes, MOST);
+        assert_eq!(memory.bytes(), 0);
+        let mut single = FetchReservation::new(&memory, 2 * MAX_FETCH_BUDGET);
+        (0..1_000).for_each(|_| add_batch(&mut single));
+        assert_eq!(single.bytes, MAX_FETCH_BUDGET);
     }
 }

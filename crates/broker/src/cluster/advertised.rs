@@ -1,4 +1,4 @@
-//! Where brokers are, as others should reach them.
+//! Resolves the broker addresses that are advertised to clients.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use chronik_protocol::types::BrokerId;
 use crate::origin::Origin;
 use crate::settings::LiveSettings;
 
-/// A broker as it is told to a client.
+/// A broker's address, rack and fencing state, as returned to a client.
 #[derive(Clone)]
 pub(crate) struct NodeEndpoint {
     pub(crate) id: BrokerId,
@@ -21,24 +21,26 @@ pub(crate) struct NodeEndpoint {
     pub(crate) is_fenced: bool,
 }
 
-pub(crate) struct Advertised {
+/// Resolver of the broker addresses for the listener that a client is connected to.
+pub(crate) struct AdvertisedEndpoints {
     env: Env,
     settings: Arc<LiveSettings>,
 }
 
-impl Advertised {
+impl AdvertisedEndpoints {
     pub(crate) fn new(env: Env, settings: Arc<LiveSettings>) -> Self {
-        Advertised { env, settings }
+        AdvertisedEndpoints { env, settings }
     }
 
-    /// The brokers that are up; see [`Advertised::registered`].
-    pub(crate) fn brokers(&self, image: &Image, origin: &Origin) -> Vec<NodeEndpoint> {
-        let mut brokers = self.registered(image, origin);
+    /// Returns the brokers from [`AdvertisedEndpoints::registered_brokers`] that are not fenced.
+    pub(crate) fn unfenced_brokers(&self, image: &Image, origin: &Origin) -> Vec<NodeEndpoint> {
+        let mut brokers = self.registered_brokers(image, origin);
         brokers.retain(|broker| !broker.is_fenced);
         brokers
     }
 
-    /// The rack of a broker that is up and has an address for this client.
+    /// Returns the rack of a broker, or `None` if the broker has no rack, is unknown or fenced, or has no endpoint on
+    /// the client's listener.
     pub(crate) fn rack<'a>(&self, image: &'a Image, origin: &Origin, id: BrokerId) -> Option<&'a str> {
         let config = self.settings.config();
         let listener = &config.listeners[origin.listener].name;
@@ -47,37 +49,40 @@ impl Advertised {
         broker.rack.as_deref().filter(|_| is_reachable)
     }
 
-    /// All brokers as this client should reach them: by the advertised address, else by the bound one, and where a wildcard is bound by
-    /// the address the client itself has reached.
-    pub(crate) fn registered(&self, image: &Image, origin: &Origin) -> Vec<NodeEndpoint> {
+    /// Returns all registered brokers that have an endpoint on the client's listener, including fenced ones.
+    ///
+    /// This broker is reported at its advertised address or, if it has none, at its bound address. If the bound address
+    /// is a wildcard, the local address of the client's connection is used.
+    pub(crate) fn registered_brokers(&self, image: &Image, origin: &Origin) -> Vec<NodeEndpoint> {
         let config = self.settings.config();
         let listener = &config.listeners[origin.listener];
-        let own = match &listener.advertised {
-            Some(advertised) => with_host(&self.env, advertised),
+        let own_address = match &listener.advertised {
+            Some(advertised) => with_default_host(&self.env, advertised),
             None if listener.address.is_unspecified() => {
-                HostPort { host: plain_ip(origin.local.ip()), port: origin.local.port() }
+                HostPort { host: canonical_ip(origin.local.ip()), port: origin.local.port() }
             }
             None => HostPort { host: listener.address.host.clone(), port: origin.local.port() },
         };
         let nodes = image.brokers().filter_map(|b| {
-            let at = |host, port| NodeEndpoint { id: b.id, host, port, rack: b.rack.clone(), is_fenced: b.fenced };
+            let to_endpoint =
+                |host, port| NodeEndpoint { id: b.id, host, port, rack: b.rack.clone(), is_fenced: b.fenced };
             if b.id == config.node_id {
-                return Some(at(own.host.clone(), own.port));
+                return Some(to_endpoint(own_address.host.clone(), own_address.port));
             }
             let endpoint = b.endpoints.iter().find(|e| e.listener == listener.name)?;
-            Some(at(endpoint.host.clone(), u16::try_from(endpoint.port).ok()?))
+            Some(to_endpoint(endpoint.host.clone(), u16::try_from(endpoint.port).ok()?))
         });
         nodes.collect()
     }
 }
 
-/// An advertised address, by this machine's name where none was given.
-pub(super) fn with_host(env: &Env, advertised: &HostPort) -> HostPort {
+/// Returns the advertised address, with an empty host replaced by this machine's host name.
+pub(super) fn with_default_host(env: &Env, advertised: &HostPort) -> HostPort {
     let host = if advertised.host.is_empty() { env.net.host_name() } else { advertised.host.clone() };
     HostPort { host, port: advertised.port }
 }
 
-/// An IPv4 client of an IPv6 socket gets an IPv4 address.
-fn plain_ip(ip: IpAddr) -> String {
+/// Formats an IP address. An IPv4-mapped IPv6 address is formatted as IPv4.
+fn canonical_ip(ip: IpAddr) -> String {
     ip.to_canonical().to_string()
 }

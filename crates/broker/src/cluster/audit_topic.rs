@@ -1,4 +1,5 @@
-//! Writes the events of this node to the topic `__audit`, whoever leads it: in their order, and at least once.
+//! Writes this node's audit events to the `__audit` topic, in order and at least once. The partition leader can be any
+//! broker.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_env::Env;
 use chronik_metadata::controller::{AUDIT_TOPIC, AUDIT_TOPIC_ID};
-use chronik_metadata::placement::{Placement, default_replication_factor};
+use chronik_metadata::placement::{ReplicaPlacer, default_replication_factor};
 use chronik_metadata::request::{AlterPartitionReassignments, CreateTopics, NewTopic, Reassignment};
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::builder::BatchBuilder;
@@ -28,18 +29,18 @@ use crate::partitions::{Partitions, produce_rules};
 use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
-/// It names topics by id.
+/// Produce API version. Version 13 identifies topics by ID.
 const PRODUCE_VERSION: i16 = 13;
 const BATCH_BYTES: usize = 256 * 1024;
-/// For one batch to be stored.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Between two tries.
-const PAUSE: Duration = Duration::from_millis(250);
-/// Fewer failures in a row are a change of leaders.
-const TOLD_AFTER_FAILURES: u64 = 20;
-/// How long new brokers go unnoticed while nothing is written.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Whatever the defaults of topics are: 90 days, or 4 GiB.
+/// Timeout for writing one batch of events.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Backoff after a failed write.
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// Number of consecutive failed writes at which a warning is logged. Fewer failures are normal during a leader change.
+const WARN_AFTER_FAILURES: u64 = 20;
+/// Interval at which the writer checks whether the topic needs more replicas while there are no events to write.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Configuration of the audit topic, independent of the broker's topic defaults. Retention is 90 days or 4 GiB.
 const CONFIGS: [(&str, &str); 5] = [
     ("cleanup.policy", "delete"),
     ("max.message.bytes", "1048588"),
@@ -48,10 +49,11 @@ const CONFIGS: [(&str, &str); 5] = [
     ("segment.bytes", "134217728"),
 ];
 
-/// All come to the same: it is tried again.
-type Failure = Box<dyn Error + Send + Sync>;
+/// Any error from writing a batch. All errors are handled the same way: the write is retried.
+type WriteError = Box<dyn Error + Send + Sync>;
 
-pub(crate) struct AuditTopic {
+/// Background task that writes queued audit events to the audit topic.
+pub(crate) struct AuditTopicWriter {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
@@ -60,7 +62,7 @@ pub(crate) struct AuditTopic {
     pub(crate) audit: Arc<Audit>,
 }
 
-impl AuditTopic {
+impl AuditTopicWriter {
     pub(crate) fn start(self, mut stop: Stop) {
         if !self.settings.config().has_audit_topic {
             return;
@@ -75,54 +77,64 @@ impl AuditTopic {
     }
 
     async fn run(&self) {
-        let (mut to_leader, mut failures) = (None, 0);
+        let (mut leader_connection, mut failures) = (None, 0);
         loop {
-            self.grow(&self.controller.image()).await;
-            let Ok(events) = timeout(LOOK_EVERY, self.audit.oldest(BATCH_BYTES)).await else {
-                to_leader = None;
+            self.maybe_add_replicas(&self.controller.image()).await;
+            let Ok(events) = timeout(IDLE_CHECK_INTERVAL, self.audit.peek_batch(BATCH_BYTES)).await else {
+                leader_connection = None;
                 continue;
             };
-            match timeout(PATIENCE, self.store(&events, &mut to_leader)).await.unwrap_or_else(|late| Err(late.into())) {
+            match timeout(WRITE_TIMEOUT, self.write_events(&events, &mut leader_connection))
+                .await
+                .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            {
                 Ok(()) => {
                     failures = 0;
-                    self.audit.stored(events.len());
+                    self.audit.mark_stored(events.len());
                 }
                 Err(failure) => {
                     failures += 1;
-                    if failures == TOLD_AFTER_FAILURES {
-                        warn!("events of the audit log wait, since {AUDIT_TOPIC} does not take them: {failure}");
+                    if failures == WARN_AFTER_FAILURES {
+                        warn!(
+                            "cannot write audit events to topic {AUDIT_TOPIC}; the events stay queued and the write \
+                             is retried: {failure}"
+                        );
                     }
-                    sleep(PAUSE).await;
+                    sleep(RETRY_BACKOFF).await;
                 }
             }
         }
     }
 
-    async fn store(&self, events: &[Bytes], to_leader: &mut Option<(BrokerId, Connection)>) -> Result<(), Failure> {
+    async fn write_events(
+        &self,
+        events: &[Bytes],
+        leader_connection: &mut Option<(BrokerId, Connection)>,
+    ) -> Result<(), WriteError> {
         if self.controller.image().topic_by_id(AUDIT_TOPIC_ID).is_none() {
             self.create(&self.controller.image()).await?;
         }
         let image = self.controller.image();
-        let topic = image.topic_by_id(AUDIT_TOPIC_ID).ok_or("it is not there yet")?;
-        let leader = topic.partition(0).ok_or("it has no partition")?.leader;
+        let topic = image.topic_by_id(AUDIT_TOPIC_ID).ok_or("the topic does not exist yet")?;
+        let leader = topic.partition(0).ok_or("the topic has no partition 0")?.leader;
         let (mut batch, now_ms) = (BatchBuilder::new(), self.env.clock.wall_ms());
         events.iter().for_each(|event| batch.push(now_ms, None, Some(event), &[]));
         let batch = batch.build()?;
         if leader == self.settings.node_id() {
             return self.append(topic, &batch, now_ms).await;
         }
-        // It is kept only after a success.
-        let mut connection = match to_leader.take() {
+        // The connection is cached again only if the request succeeds.
+        let mut connection = match leader_connection.take() {
             Some((to, connection)) if to == leader => connection,
             _ => self.peers.connect(leader).await?,
         };
         produce(&mut connection, batch).await?;
-        *to_leader = Some((leader, connection));
+        *leader_connection = Some((leader, connection));
         Ok(())
     }
 
-    async fn append(&self, topic: &Topic, batch: &Bytes, now_ms: i64) -> Result<(), Failure> {
-        let partition = self.partitions.leader(topic, 0).map_err(ErrorCode::name)?;
+    async fn append(&self, topic: &Topic, batch: &Bytes, now_ms: i64) -> Result<(), WriteError> {
+        let partition = self.partitions.get_leader(topic, 0).map_err(ErrorCode::name)?;
         let rules = produce_rules(&self.settings.config(), &partition.config(), PRODUCE_VERSION);
         let appended = partition.append(validate(batch, &rules, now_ms)?, Acks::All, now_ms)?;
         if let Some(ack) = appended.ack {
@@ -131,7 +143,7 @@ impl AuditTopic {
         Ok(())
     }
 
-    async fn create(&self, image: &Image) -> Result<(), Failure> {
+    async fn create(&self, image: &Image) -> Result<(), WriteError> {
         let topic = NewTopic {
             name: AUDIT_TOPIC.to_owned(),
             topic_id: Some(AUDIT_TOPIC_ID),
@@ -148,28 +160,35 @@ impl AuditTopic {
         Ok(())
     }
 
-    /// Its leader has it get replicas as the cluster gets brokers.
-    async fn grow(&self, image: &Image) {
-        let (wanted, own) = (default_replication_factor(image), self.settings.node_id());
-        let Some(known) = image.partition(AUDIT_TOPIC_ID, 0).filter(|known| known.leader == own) else { return };
-        if known.is_reassigned() || known.replicas().len() >= wanted {
+    /// Adds replicas to the audit partition as brokers join, up to the default replication factor. Does nothing unless
+    /// this broker leads the partition.
+    async fn maybe_add_replicas(&self, image: &Image) {
+        let (replication_factor, node_id) = (default_replication_factor(image), self.settings.node_id());
+        let Some(metadata) = image.partition(AUDIT_TOPIC_ID, 0).filter(|metadata| metadata.leader == node_id) else {
+            return;
+        };
+        if metadata.is_reassigning() || metadata.replicas().len() >= replication_factor {
             return;
         }
-        let Ok(replicas) = Placement::of(image, false).place(known.replicas(), wanted) else { return };
+        let Ok(replicas) = ReplicaPlacer::from_image(image, false).place(metadata.replicas(), replication_factor)
+        else {
+            return;
+        };
         let partitions = vec![Reassignment { topic: AUDIT_TOPIC.to_owned(), partition: 0, replicas: Some(replicas) }];
         let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
-        // What did not work now may work the next time.
+        // The error is ignored because the next call retries the reassignment.
         let _ = self.controller.alter_partition_reassignments(request).await;
     }
 }
 
-async fn produce(connection: &mut Connection, batch: Bytes) -> Result<(), Failure> {
+async fn produce(connection: &mut Connection, batch: Bytes) -> Result<(), WriteError> {
     let partition = PartitionProduceData::default().with_records(Some(batch));
     let topic = TopicProduceData::default().with_topic_id(AUDIT_TOPIC_ID).with_partition_data(vec![partition]);
-    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(PATIENCE.as_millis() as i32);
-    let response = connection.ask(&request.with_topic_data(vec![topic]), PRODUCE_VERSION, PATIENCE).await?;
-    let answer = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    match answer.and_then(|answer| ErrorCode::from_code(answer.error_code)) {
+    let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(WRITE_TIMEOUT.as_millis() as i32);
+    let response =
+        connection.send_request(&request.with_topic_data(vec![topic]), PRODUCE_VERSION, WRITE_TIMEOUT).await?;
+    let partition_response = response.responses.first().and_then(|topic| topic.partition_responses.first());
+    match partition_response.and_then(|partition_response| ErrorCode::from_code(partition_response.error_code)) {
         Some(ErrorCode::None) => Ok(()),
         error => Err(error.unwrap_or(ErrorCode::UnknownServerError).name().into()),
     }

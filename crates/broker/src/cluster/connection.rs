@@ -1,4 +1,4 @@
-//! A connection to another node's listener, as a client has it.
+//! A Kafka protocol client connection to another node's listener.
 
 use std::io;
 use std::time::Duration;
@@ -8,12 +8,13 @@ use chronik_env::net::Stream;
 use chronik_protocol::request::{self, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::dialer::within;
+use super::dialer::with_timeout;
 
-/// Of Fetch among nodes: topics by id, and a follower's epoch.
+/// Fetch API version used between nodes. It carries topic IDs (KIP-516) and the follower's broker epoch (KIP-903).
 pub(super) const FETCH_VERSION: i16 = 17;
-/// The longest answer, in bytes: the first batch comes whole, whatever its size.
-const MAX_BYTES: usize = 1 << 30;
+/// Maximum size of a response in bytes. The limit is high because a fetch returns its first batch in full, regardless
+/// of size.
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 pub(super) struct Connection {
     stream: Box<dyn Stream>,
@@ -26,45 +27,49 @@ impl Connection {
         Connection { stream, correlation_id: 0, input: BytesMut::new() }
     }
 
-    /// What is left of it once all is answered.
+    /// Returns the underlying stream. Call this only when no response is outstanding.
     pub(super) fn into_stream(self) -> Box<dyn Stream> {
         self.stream
     }
 
-    /// Asks and waits for the answer, of which something has to come within each `patience`. Where that is given up, so is the connection.
-    pub(super) async fn ask<R: Request>(
+    /// Sends a request and waits for its response. `io_timeout` applies to each read and write, not to the whole
+    /// exchange. If the call fails or is canceled, the connection must not be reused.
+    pub(super) async fn send_request<R: Request>(
         &mut self,
         request: &R,
         version: i16,
-        patience: Duration,
+        io_timeout: Duration,
     ) -> io::Result<R::Response> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = request::encode(request, version, self.correlation_id, "replica-fetcher");
-        within(patience, self.stream.write_all(&frame.map_err(io::Error::other)?)).await?;
-        within(patience, self.stream.flush()).await?;
+        with_timeout(io_timeout, self.stream.write_all(&frame.map_err(io::Error::other)?)).await?;
+        with_timeout(io_timeout, self.stream.flush()).await?;
         let length = loop {
             if let Some(length) = self.input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
                 break length;
             }
-            self.read(patience).await?;
+            self.read(io_timeout).await?;
         };
-        if length > MAX_BYTES {
-            return Err(io::Error::other(format!("another node answers with {length} bytes")));
+        if length > MAX_RESPONSE_BYTES {
+            return Err(io::Error::other(format!(
+                "the remote node sent a response of {length} bytes, which exceeds the limit of {MAX_RESPONSE_BYTES} \
+                 bytes"
+            )));
         }
         self.input.advance(4);
         while self.input.len() < length {
-            self.read(patience).await?;
+            self.read(io_timeout).await?;
         }
-        let answer = self.input.split_to(length).freeze();
-        let (id, response) = request::decode_response::<R>(answer, version).map_err(io::Error::other)?;
+        let response_bytes = self.input.split_to(length).freeze();
+        let (id, response) = request::decode_response::<R>(response_bytes, version).map_err(io::Error::other)?;
         match id == self.correlation_id {
             true => Ok(response),
-            false => Err(io::Error::other("another node answers another request")),
+            false => Err(io::Error::other("the remote node sent a response with an unexpected correlation ID")),
         }
     }
 
-    async fn read(&mut self, patience: Duration) -> io::Result<()> {
-        match within(patience, self.stream.read_buf(&mut self.input)).await? {
+    async fn read(&mut self, io_timeout: Duration) -> io::Result<()> {
+        match with_timeout(io_timeout, self.stream.read_buf(&mut self.input)).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }

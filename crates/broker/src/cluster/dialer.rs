@@ -1,11 +1,12 @@
-//! The way to other nodes, by a listener that they have for each other, as it is set here. They are taken to have the same.
+//! Opens authenticated connections to other nodes. The TLS and SASL settings come from this node's inter-node listener,
+//! and the other nodes are assumed to use the same settings.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use chronik_config::{BrokerConfig, ClientAuth, HostPort, Listener, NodeListener, NodeLogin};
+use chronik_config::{BrokerConfig, ClientAuth, HostPort, Listener, NodeCredentials, NodeListener};
 use chronik_env::Env;
 use chronik_env::net::Stream;
 use chronik_protocol::StrBytes;
@@ -19,68 +20,86 @@ use tokio::time::timeout;
 use super::connection::Connection;
 use crate::error::StartError;
 
-/// How long a connection may take to be made.
-const CONNECT: Duration = Duration::from_secs(1);
-/// How long it may take after that until both sides know each other.
-const INTRODUCE: Duration = Duration::from_secs(5);
-/// All nodes know these.
+/// Timeout for resolving the address and establishing the TCP connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the TLS handshake and SASL authentication together.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// SaslHandshake API version. Every Chronik node supports this version and `AUTHENTICATE_VERSION`, so neither is
+/// negotiated.
 const HANDSHAKE_VERSION: i16 = 1;
 const AUTHENTICATE_VERSION: i16 = 1;
 
+/// Factory for outgoing connections to one inter-node listener.
 pub(crate) struct Dialer {
     env: Env,
     listener: NodeListener,
-    /// There where that speaks TLS.
+    /// TLS connector, or `None` if the listener does not use TLS.
     tls: Option<Arc<ArcSwap<Connector>>>,
 }
 
 impl Dialer {
+    /// Creates a dialer for an inter-node listener.
+    ///
     /// # Errors
-    /// The keystore or truststore cannot be used, or the other nodes would have this one for a client.
-    pub(super) fn new(env: &Env, config: &BrokerConfig, by: &NodeListener) -> Result<Arc<Self>, StartError> {
-        let listener = &config.listeners[by.index];
+    ///
+    /// Fails if the keystore or truststore cannot be loaded, or if other nodes would authorize this node only as an
+    /// ordinary client.
+    pub(super) fn new(env: &Env, config: &BrokerConfig, node_listener: &NodeListener) -> Result<Arc<Self>, StartError> {
+        let listener = &config.listeners[node_listener.index];
         let tls = connector(env, listener);
         let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
-        let dialer =
-            Dialer { env: env.clone(), listener: by.clone(), tls: tls.map(|tls| Arc::new(ArcSwap::from_pointee(tls))) };
-        dialer.check_rights(config, listener)?;
+        let dialer = Dialer {
+            env: env.clone(),
+            listener: node_listener.clone(),
+            tls: tls.map(|tls| Arc::new(ArcSwap::from_pointee(tls))),
+        };
+        dialer.check_node_is_authorized(config, listener)?;
         Ok(Arc::new(dialer))
     }
 
-    /// Whom other nodes take this one for.
+    /// Returns the principal that other nodes authenticate this node as.
     ///
     /// # Errors
-    /// No rule makes a name of its certificate.
+    ///
+    /// Fails if no rule in `ssl.principal.mapping.rules` matches the subject of this node's certificate.
     pub(super) fn principal(&self, listener: &Listener) -> Result<Principal, StartError> {
         let tls = listener.tls.as_ref().filter(|tls| tls.client_auth != ClientAuth::None).zip(self.tls.as_ref());
         match (&self.listener.login, tls) {
             (Some(login), _) => Ok(Principal::user(login.user.clone())),
             (None, Some((tls, connector))) => {
                 let subject = connector.load().subject().to_owned();
-                tls.principals.user(&subject).map(Principal::user).ok_or(StartError::UnmappedNode { subject })
+                tls.principals
+                    .map_subject(&subject)
+                    .map(Principal::user)
+                    .ok_or(StartError::UnmappedNodeCertificate { subject })
             }
             (None, None) => Ok(Principal::anonymous()),
         }
     }
 
-    /// Refuses settings with which other nodes would have this one for a client.
-    fn check_rights(&self, config: &BrokerConfig, listener: &Listener) -> Result<(), StartError> {
+    /// Checks that other nodes will authorize this node for inter-node requests. If an authorizer denies access by
+    /// default, this node's principal must be in `super.users`.
+    fn check_node_is_authorized(&self, config: &BrokerConfig, listener: &Listener) -> Result<(), StartError> {
         let rules = config.authorizer.as_ref().filter(|_| !config.quorum.peers.is_empty());
         let Some(rules) = rules.filter(|rules| !rules.allow_everyone_if_no_acl_found) else { return Ok(()) };
         let principal = self.principal(listener)?;
         let name = listener.name.clone();
         match rules.super_users.contains(&principal) {
             true => Ok(()),
-            false if principal == Principal::anonymous() => Err(StartError::AnonymousNodes { listener: name }),
-            false => Err(StartError::OrdinaryNode { listener: name, principal: principal.to_string() }),
+            false if principal == Principal::anonymous() => {
+                Err(StartError::UnauthenticatedNodeListener { listener: name })
+            }
+            false => Err(StartError::NodeNotSuperUser { listener: name, principal: principal.to_string() }),
         }
     }
 
-    /// Shows the certificate that `config` has now on connections to come, and ends those to nodes that it trusts no more.
+    /// Reloads the keystore and truststore from `config`. New connections present the new certificate, and connections
+    /// to nodes that are no longer trusted are closed.
     ///
     /// # Errors
-    /// It cannot be used; the one before stays in use.
-    pub(super) fn renew(&self, config: &BrokerConfig) -> Result<(), TlsError> {
+    ///
+    /// Fails if the stores cannot be loaded. The previous certificate stays in use.
+    pub(super) fn reload_tls(&self, config: &BrokerConfig) -> Result<(), TlsError> {
         let tls = connector(&self.env, &config.listeners[self.listener.index])?;
         if let Some((current, renewed)) = self.tls.as_ref().zip(tls) {
             current.store(Arc::new(renewed));
@@ -88,16 +107,19 @@ impl Dialer {
         Ok(())
     }
 
-    /// Looks the address up at each time: a host may have moved.
+    /// Connects to a node and authenticates. The host name is resolved on every call because its address may have
+    /// changed.
     ///
     /// # Errors
-    /// Of the kind `ConnectionRefused` where the port is closed.
+    ///
+    /// Returns an error of kind `ConnectionRefused` if the port is closed, and other I/O errors for timeouts and for
+    /// TLS or SASL failures.
     pub(super) async fn connect(&self, address: &HostPort) -> io::Result<Box<dyn Stream>> {
-        let stream = within(CONNECT, reach(&self.env, address)).await?;
-        within(INTRODUCE, self.introduce(stream, &address.host)).await
+        let stream = with_timeout(CONNECT_TIMEOUT, connect_to_host(&self.env, address)).await?;
+        with_timeout(HANDSHAKE_TIMEOUT, self.establish_session(stream, &address.host)).await
     }
 
-    async fn introduce(&self, stream: Box<dyn Stream>, host: &str) -> io::Result<Box<dyn Stream>> {
+    async fn establish_session(&self, stream: Box<dyn Stream>, host: &str) -> io::Result<Box<dyn Stream>> {
         let stream = match self.tls.clone() {
             Some(tls) => {
                 let clock = self.env.clock.clone();
@@ -106,28 +128,30 @@ impl Dialer {
             None => stream,
         };
         match &self.listener.login {
-            Some(login) => self.log_in(Connection::new(stream), login).await,
+            Some(login) => self.authenticate(Connection::new(stream), login).await,
             None => Ok(stream),
         }
     }
 
-    async fn log_in(&self, mut connection: Connection, login: &NodeLogin) -> io::Result<Box<dyn Stream>> {
-        let NodeLogin { mechanism, user, password } = login;
+    async fn authenticate(&self, mut connection: Connection, login: &NodeCredentials) -> io::Result<Box<dyn Stream>> {
+        let NodeCredentials { mechanism, user, password } = login;
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
-        let answer = connection.ask(&handshake, HANDSHAKE_VERSION, INTRODUCE).await?;
-        if answer.error_code != ErrorCode::None.code() {
-            return Err(io::Error::other(format!("another node does not take {mechanism}")));
+        let response = connection.send_request(&handshake, HANDSHAKE_VERSION, HANDSHAKE_TIMEOUT).await?;
+        if response.error_code != ErrorCode::None.code() {
+            return Err(io::Error::other(format!("the remote node does not accept SASL mechanism {mechanism}")));
         }
         let nonce = self.env.random.uuid().simple().to_string();
         let (mut token, mut exchange) = ClientExchange::begin(*mechanism, user, password.reveal(), &nonce);
         loop {
             let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
-            let answer = connection.ask(&request, AUTHENTICATE_VERSION, INTRODUCE).await?;
-            if answer.error_code != ErrorCode::None.code() {
-                let reason = answer.error_message.as_deref().unwrap_or("no reason given");
-                return Err(io::Error::other(format!("another node does not let {user} in: {reason}")));
+            let response = connection.send_request(&request, AUTHENTICATE_VERSION, HANDSHAKE_TIMEOUT).await?;
+            if response.error_code != ErrorCode::None.code() {
+                let reason = response.error_message.as_deref().unwrap_or("no reason given");
+                return Err(io::Error::other(format!(
+                    "the remote node rejected SASL authentication as user {user}: {reason}"
+                )));
             }
-            match exchange.answer(&answer.auth_bytes).map_err(io::Error::other)? {
+            match exchange.respond(&response.auth_bytes).map_err(io::Error::other)? {
                 Some(next) => token = next,
                 None => return Ok(connection.into_stream()),
             }
@@ -135,22 +159,22 @@ impl Dialer {
     }
 }
 
-/// A connection to the first address of a host that takes one.
-pub(crate) async fn reach(env: &Env, address: &HostPort) -> io::Result<Box<dyn Stream>> {
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+/// Resolves the host and connects to the first of its addresses that accepts the connection.
+pub(crate) async fn connect_to_host(env: &Env, address: &HostPort) -> io::Result<Box<dyn Stream>> {
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in env.net.resolve(&address.host, address.port).await? {
         match env.net.connect(address).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn connector(env: &Env, listener: &Listener) -> Result<Option<Connector>, TlsError> {
     listener.tls.as_ref().map(|tls| Connector::for_nodes(tls, &*env.disk)).transpose()
 }
 
-pub(super) async fn within<T>(patience: Duration, done: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(patience, done).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+pub(super) async fn with_timeout<T>(limit: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, operation).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

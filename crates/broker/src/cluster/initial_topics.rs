@@ -1,4 +1,4 @@
-//! Topics that the configuration asks for: made before the broker is ready, where they are missing.
+//! Creates the topics listed in `KAFKA_CREATE_TOPICS` before the broker reports that it is ready.
 
 use std::time::Duration;
 
@@ -12,18 +12,19 @@ use tokio::time::{Instant, sleep};
 use crate::error::StartError;
 use crate::settings::LiveSettings;
 
-/// Between two tries.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+/// Backoff between attempts to create the initial topics or users.
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A topic that is there is left as it is, whatever its partitions and settings. Those that need more brokers than there are wait for them,
-/// at most for `patience`.
+/// Creates the configured topics that do not exist. An existing topic is left unchanged, even if its partition count or
+/// configuration differs. Retries for up to `max_wait` while the controller is unavailable or there are too few brokers
+/// for a topic.
 pub(crate) async fn create_initial_topics(
     controller: &ControllerHandle,
     topics: &[InitialTopic],
     settings: &LiveSettings,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<(), StartError> {
-    let give_up_at = Instant::now() + patience;
+    let deadline = Instant::now() + max_wait;
     loop {
         let image = controller.image();
         let missing: Vec<NewTopic> =
@@ -33,22 +34,26 @@ pub(crate) async fn create_initial_topics(
         let request = CreateTopics { topics: missing, validate_only: false, defaults };
         let results = match controller.create_topics(request).await {
             Ok(results) => results,
-            Err(e) if e.may_be_tried_again() && Instant::now() < give_up_at => Vec::new(),
+            Err(e) if e.is_retriable() && Instant::now() < deadline => Vec::new(),
             Err(e) => return Err(StartError::InitialTopic { name: first, reason: e.to_string() }),
         };
-        for one in results {
-            match one.result {
+        for topic_result in results {
+            match topic_result.result {
                 Ok(created) => {
-                    tracing::info!(topic = one.name, partitions = created.num_partitions, "created at start")
+                    tracing::info!(
+                        topic = topic_result.name,
+                        partitions = created.num_partitions,
+                        "created initial topic"
+                    )
                 }
-                // Another node was faster.
+                // Another node created the topic first.
                 Err(CreateTopicError::Exists(_)) => {}
-                Err(CreateTopicError::Placement(PlacementError::TooFewBrokers { .. }))
-                    if Instant::now() < give_up_at => {}
-                Err(e) => return Err(StartError::InitialTopic { name: one.name, reason: e.to_string() }),
+                Err(CreateTopicError::Placement(PlacementError::TooFewBrokers { .. })) if Instant::now() < deadline => {
+                }
+                Err(e) => return Err(StartError::InitialTopic { name: topic_result.name, reason: e.to_string() }),
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_BACKOFF).await;
     }
 }
 

@@ -1,5 +1,5 @@
-//! How this node comes to share the metadata log with others: as a member that it was before, admitted by those who are, or as the
-//! first one.
+//! Determines at startup how this node takes part in the metadata quorum: it resumes an existing membership, joins an
+//! existing cluster, or bootstraps a new one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum};
 use chronik_protocol::Uuid;
 use chronik_quorum::OpenedLog;
-use chronik_quorum::formation::{self, Greeting, Next};
+use chronik_quorum::formation::{self, DiscoveryInfo, FormationAction};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -20,77 +20,84 @@ use super::peers::Peers;
 use crate::directory::DataDir;
 use crate::error::StartError;
 
-/// Between two looks at who is there.
-const PAUSE: Duration = Duration::from_millis(50);
-/// When it is said for the first time what is waited for.
-const SOON: Duration = Duration::from_secs(1);
-/// How often it is said after that.
-const REMIND: Duration = Duration::from_secs(10);
+/// Interval between rounds of discovery requests while this node waits to join or form a cluster.
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(50);
+/// Delay before the first warning that this node is still waiting for other nodes.
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(1);
+/// Interval between repeated warnings that this node is still waiting for other nodes.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// This node, as the quorum is to know it.
-pub(crate) struct Applicant {
-    /// -1 until the cluster has given it one.
+/// The identity and local state that this node presents to the metadata quorum.
+pub(crate) struct JoiningNode {
+    /// Node ID, or -1 until the cluster has assigned one.
     pub(crate) node_id: i32,
-    /// Of its data directory.
+    /// ID of the node's data directory.
     pub(crate) directory_id: Uuid,
-    /// Random, of this process.
+    /// Random ID of this process.
     pub(crate) incarnation_id: Uuid,
-    /// `broker.session.timeout.ms`
+    /// Value of `broker.session.timeout.ms`.
     pub(crate) session_timeout: Duration,
-    /// The cluster that it must belong to, if that is said.
+    /// Configured ID of the cluster that this node must join. `None` accepts any cluster.
     pub(crate) cluster_id: Option<String>,
-    /// Where the others reach it.
+    /// Address at which other nodes reach this node.
     pub(crate) address: HostPort,
-    /// Those that it was told of.
-    pub(crate) others: Vec<HostPort>,
-    /// How many nodes the cluster has at least, once all have joined that answered when this one did. 0 where it was a member before.
-    pub(crate) expected: usize,
-    /// The cluster whose metadata this node had, where they are gone from its disk: it has them from the others, or not at all.
-    pub(crate) lost_cluster: Option<String>,
-    /// Whether an earlier process has served with the metadata that are there.
+    /// Addresses of the nodes to contact, from `--join` or the quorum settings.
+    pub(crate) seeds: Vec<HostPort>,
+    /// Number of nodes, including this one, that responded to discovery when this node joined. Startup waits for the
+    /// cluster to reach this size. 0 if the node was already a member or is standalone.
+    pub(crate) expected_nodes: usize,
+    /// ID of this node's cluster if its local metadata log is missing or was discarded as corrupt. Such a node must
+    /// fetch the metadata from the other members and must not bootstrap a new cluster.
+    pub(crate) lost_log_cluster_id: Option<String>,
+    /// Whether an earlier process ran as a broker on this data directory.
     pub(crate) has_served: bool,
-    /// Whether it has logs of partitions, whatever has become of its metadata.
+    /// Whether the data directory contains partition logs, regardless of the state of the metadata log.
     pub(crate) has_records: bool,
 }
 
-/// Why a node must not go on that was removed, where its own metadata say so.
-const REMOVED: &str = "the cluster has given this node up: by its own metadata it was removed";
+/// Reason for stopping when the local metadata records that this node was removed from the cluster.
+const REMOVED_REASON: &str = "this node was removed from the cluster, according to its own copy of the metadata";
 
-impl Applicant {
-    fn request(&self, has_log: bool) -> JoinQuorum {
+impl JoiningNode {
+    fn join_request(&self, has_log: bool) -> JoinQuorum {
         let HostPort { host, port } = self.address.clone();
         let (node_id, directory_id) = (self.node_id, self.directory_id);
         let is_empty = !self.has_served && !self.has_records;
         JoinQuorum { node_id, directory_id, host, port, has_log, is_empty }
     }
 
-    /// What this node says of itself, which belongs to this cluster or has no metadata.
-    pub(crate) fn greeting(&self, cluster_id: Option<&str>) -> Greeting {
-        Greeting {
+    /// Builds the information that this node reports during discovery. `cluster_id` is `None` if the node has no
+    /// metadata yet.
+    pub(crate) fn discovery_info(&self, cluster_id: Option<&str>) -> DiscoveryInfo {
+        DiscoveryInfo {
             node_id: self.node_id,
             directory_id: self.directory_id,
             incarnation_id: self.incarnation_id,
             address: (self.address.host.clone(), self.address.port),
             cluster_id: cluster_id.map(str::to_owned),
             controller: None,
-            sees: BTreeSet::new(),
+            visible_nodes: BTreeSet::new(),
             quorum: None,
         }
     }
 
-    /// Asks all members: see [`formation::is_cut_off`].
+    /// Sends a discovery request to every quorum member and returns whether this node is isolated: it cannot reach a
+    /// majority of the members, or another member knows of an active controller. The caller must not know of one.
     ///
     /// # Errors
-    /// Why this node must not go on as a member, if those who keep the metadata with it have gone on without it.
-    pub(crate) async fn is_cut_off(&self, image: &Image, peers: &Peers) -> Result<bool, String> {
-        let Some(own) = self.member(image) else { return Ok(false) };
-        let answers = peers.greet(&addresses(image)).await;
-        formation::given_up(own.member_id, image, &answers).map_or(Ok(formation::is_cut_off(image, &answers)), Err)
+    ///
+    /// Returns the reason why this node must stop if another member has newer metadata in which this node is no longer
+    /// a member.
+    pub(crate) async fn is_isolated(&self, image: &Image, peers: &Peers) -> Result<bool, String> {
+        let Some(own_member) = self.member(image) else { return Ok(false) };
+        let responses = peers.discover(&member_addresses(image)).await;
+        formation::detect_removal(own_member.member_id, image, &responses)
+            .map_or(Ok(formation::is_isolated(image, &responses)), Err)
     }
 
-    /// Why this node must not go on as a member, if its own metadata say that it is none any more.
-    pub(crate) fn removed(&self, image: &Image) -> Option<String> {
-        image.has_removed(self.directory_id).then(|| REMOVED.to_owned())
+    /// Returns the reason why this node must stop if the metadata image records its removal from the cluster.
+    pub(crate) fn removal_reason(&self, image: &Image) -> Option<String> {
+        image.is_removed_from_quorum(self.directory_id).then(|| REMOVED_REASON.to_owned())
     }
 
     pub(crate) fn is_member(&self, image: &Image) -> bool {
@@ -101,195 +108,225 @@ impl Applicant {
         image.quorum().find(|member| member.directory_id.uuid() == self.directory_id)
     }
 
-    /// What to ask the controller for, if anything: a vote, or to be known under another address.
-    pub(crate) fn wish(&self, image: &Image) -> Option<JoinQuorum> {
-        let own = self.member(image)?;
-        let is_elsewhere = (own.host.as_str(), own.port) != (&*self.address.host, self.address.port.into());
-        (is_elsewhere || image.wants_vote_of(own)).then(|| self.request(true))
+    /// Returns the `JoinQuorum` request to send if this member should be promoted to voter or its address has changed,
+    /// otherwise `None`.
+    pub(crate) fn membership_update(&self, image: &Image) -> Option<JoinQuorum> {
+        let own_member = self.member(image)?;
+        let address_changed =
+            (own_member.host.as_str(), own_member.port) != (&*self.address.host, self.address.port.into());
+        (address_changed || image.should_promote(own_member)).then(|| self.join_request(true))
     }
 }
 
-/// Where all members are, as the metadata has it.
-fn addresses(image: &Image) -> Vec<HostPort> {
+/// Returns the addresses of all quorum members, as recorded in the metadata image.
+fn member_addresses(image: &Image) -> Vec<HostPort> {
     let address =
         |member: &QuorumMember| Some(HostPort { host: member.host.clone(), port: member.port.try_into().ok()? });
     image.quorum().filter_map(address).collect()
 }
 
-/// What this node is to the metadata log.
-pub(crate) enum Place {
-    /// It has the log to itself, until others come.
-    Alone,
-    /// `known` are other members, of whom its image may not tell yet.
-    Member { member_id: u64, known: Vec<QuorumMember> },
+/// This node's membership in the metadata quorum.
+pub(crate) enum Membership {
+    /// The node is the only owner of its metadata log until other nodes join it.
+    Standalone,
+    /// The node is a quorum member. `known_members` lists members that its local metadata image may not contain yet.
+    Member { member_id: u64, known_members: Vec<QuorumMember> },
 }
 
-/// Finds out who shares the metadata log with this node: nobody, where no others are named, or else those who answer. May take as long as
-/// they are not there.
-pub(crate) async fn find_place(
-    applicant: &mut Applicant,
+/// Determines whether this node runs standalone or as a quorum member, and joins the cluster if necessary. A node that
+/// is not a member yet waits without a timeout until enough of its seed nodes respond.
+pub(crate) async fn resolve_membership(
+    node: &mut JoiningNode,
     opened: &OpenedLog,
     dir: &DataDir,
     peers: &Arc<Peers>,
-) -> Result<Place, StartError> {
-    if let Some(member) = applicant.member(opened.image()) {
+) -> Result<Membership, StartError> {
+    if let Some(member) = node.member(opened.image()) {
         let member_id = member.member_id;
-        introduce(applicant, member_id, opened.image(), peers).await?;
-        return Ok(Place::Member { member_id, known: Vec::new() });
+        announce_member(node, member_id, opened.image(), peers).await?;
+        return Ok(Membership::Member { member_id, known_members: Vec::new() });
     }
-    // One that was admitted and crashed before it had all until then joins again.
-    if let Some(reason) = applicant.removed(opened.image()).filter(|_| applicant.has_served) {
-        return Err(StartError::GivenUp(reason));
+    // A node that has never served may have crashed after it was admitted and before it caught up, so an old removal
+    // record does not stop it from joining again.
+    if let Some(reason) = node.removal_reason(opened.image()).filter(|_| node.has_served) {
+        return Err(StartError::RemovedFromCluster(reason));
     }
-    if applicant.others.is_empty() && !opened.had_quorum() {
-        return begin(applicant, dir, &[]);
+    if node.seeds.is_empty() && !opened.had_quorum() {
+        return bootstrap_cluster(node, dir, &[]);
     }
-    if applicant.others.is_empty() {
+    if node.seeds.is_empty() {
         return Err(StartError::Cluster(
-            "by the metadata that it has, this node is no member of its cluster: start it with --join and the address of another node"
+            "this node has belonged to a multi-node cluster, but its local metadata does not list it as a member, so \
+             it cannot start standalone. Start it with --join and the address of another node of that cluster"
                 .to_owned(),
         ));
     }
-    wait_for_others(applicant, opened, dir, peers).await
+    discover_and_join(node, opened, dir, peers).await
 }
 
-/// The first node of a cluster, which these others will join. It takes the lowest id that none of them has.
-fn begin(applicant: &mut Applicant, dir: &DataDir, others: &[Greeting]) -> Result<Place, StartError> {
-    if applicant.node_id == -1 {
-        let taken = |id: &i32| others.iter().any(|other| other.node_id == *id);
-        applicant.node_id = (1..).find(|id| !taken(id)).unwrap_or(1);
-        dir.join_cluster(&dir.identity().cluster_id, applicant.node_id)?;
+/// Makes this node the first node of a new cluster. If it has no node ID, it takes the lowest ID that none of
+/// `discovered` uses.
+fn bootstrap_cluster(
+    node: &mut JoiningNode,
+    dir: &DataDir,
+    discovered: &[DiscoveryInfo],
+) -> Result<Membership, StartError> {
+    if node.node_id == -1 {
+        let is_taken = |id: &i32| discovered.iter().any(|other| other.node_id == *id);
+        node.node_id = (1..).find(|id| !is_taken(id)).unwrap_or(1);
+        dir.join_cluster(&dir.identity().cluster_id, node.node_id)?;
     }
-    Ok(Place::Alone)
+    Ok(Membership::Standalone)
 }
 
-/// What helps a member that is told to join another cluster.
-const FOREIGN: &str = ": name nodes of its own cluster, or none; with an empty data directory it joins the other one";
+/// Remedy appended to the error when a member is configured to join a different cluster.
+const WRONG_CLUSTER_HINT: &str = ". List only nodes of this node's own cluster in --join, or omit --join. To join the other cluster instead, \
+     start with an empty data directory";
 
-/// Tells the others where this member is now, and learns where they are. Each may have moved while it was away.
-async fn introduce(applicant: &Applicant, member_id: u64, image: &Image, peers: &Arc<Peers>) -> Result<(), StartError> {
-    let own = applicant.greeting(image.cluster_id());
-    peers.greet_as(own.clone());
-    // Also where it was itself: who answers there with the same directory is the one that this is a copy of.
-    let known = addresses(image);
-    let all: BTreeSet<_> = known.iter().chain(&applicant.others).cloned().collect();
+/// Announces this member's current address to the other members and learns theirs. Any address may have changed while
+/// this node was offline. Fails if another process runs on a copy of this data directory, if this node was removed, or
+/// if its seed nodes belong to a different cluster.
+async fn announce_member(
+    node: &JoiningNode,
+    member_id: u64,
+    image: &Image,
+    peers: &Arc<Peers>,
+) -> Result<(), StartError> {
+    let own_info = node.discovery_info(image.cluster_id());
+    peers.set_discovery_info(own_info.clone());
+    // The list includes this node's previous address. If a process responds there with the same directory ID, this data
+    // directory is a copy of that node's.
+    let recorded_addresses = member_addresses(image);
+    let all: BTreeSet<_> = recorded_addresses.iter().chain(&node.seeds).cloned().collect();
     let all: Vec<_> = all.into_iter().collect();
-    let answers = peers.greet(&all).await;
-    if let Some(reason) = formation::copied(&own, &answers) {
+    let responses = peers.discover(&all).await;
+    if let Some(reason) = formation::detect_copied_directory(&own_info, &responses) {
         return Err(StartError::Cluster(reason));
     }
-    if let Some(reason) = formation::given_up(member_id, image, &answers) {
-        return Err(StartError::GivenUp(reason));
+    if let Some(reason) = formation::detect_removal(member_id, image, &responses) {
+        return Err(StartError::RemovedFromCluster(reason));
     }
     let is_in = |all: &[HostPort], address: &str| all.iter().any(|one| one.to_string() == address);
-    let named: Vec<_> = answers.into_iter().filter(|(address, _)| is_in(&applicant.others, address)).collect();
-    match formation::foreign(&own, &named, |address| is_in(&known, address)) {
-        Some(foreign) if foreign.is_all => return Err(StartError::Cluster(foreign.reason + FOREIGN)),
-        Some(foreign) => error!("{}: it is passed over", foreign.reason),
+    let seed_responses: Vec<_> = responses.into_iter().filter(|(address, _)| is_in(&node.seeds, address)).collect();
+    match formation::detect_cluster_mismatch(&own_info, &seed_responses, |address| is_in(&recorded_addresses, address))
+    {
+        Some(foreign) if foreign.affects_all_peers => {
+            return Err(StartError::Cluster(foreign.reason + WRONG_CLUSTER_HINT));
+        }
+        Some(foreign) => error!("{}; ignoring that address", foreign.reason),
         None => {}
     }
-    peers.introduce(&all).await;
+    peers.announce(&all).await;
     Ok(())
 }
 
-async fn wait_for_others(
-    applicant: &mut Applicant,
+async fn discover_and_join(
+    node: &mut JoiningNode,
     opened: &OpenedLog,
     dir: &DataDir,
     peers: &Arc<Peers>,
-) -> Result<Place, StartError> {
-    let had_quorum = opened.had_quorum() || applicant.lost_cluster.is_some();
-    let mut own = applicant.greeting(opened.image().cluster_id().or(applicant.lost_cluster.as_deref()));
-    // The others wait for it, and this node for theirs.
-    peers.greet_as(own.clone());
-    let mut remind_at = Instant::now() + SOON;
-    // An earlier process of this node is forgotten by then.
-    let patience = || Instant::now() + applicant.session_timeout + REMIND;
-    let mut duplicate_until = None;
+) -> Result<Membership, StartError> {
+    let had_quorum = opened.had_quorum() || node.lost_log_cluster_id.is_some();
+    let mut own_info = node.discovery_info(opened.image().cluster_id().or(node.lost_log_cluster_id.as_deref()));
+    // Other nodes' discovery requests block until this information is set. It is set first so that two starting nodes
+    // do not wait for each other.
+    peers.set_discovery_info(own_info.clone());
+    let mut warn_at = Instant::now() + FIRST_WARNING_DELAY;
+    // By this deadline, the session of an earlier process with the same node ID has expired.
+    let new_deadline = || Instant::now() + node.session_timeout + WARNING_INTERVAL;
+    let mut duplicate_id_deadline = None;
     loop {
-        // One of the names may be this node's own.
-        let answers = peers.greet(&applicant.others).await;
-        let present = || answers.iter().filter_map(|(_, answer)| answer.as_ref());
-        let directories = present().map(|answer| answer.directory_id).chain([applicant.directory_id]);
-        applicant.expected = directories.collect::<BTreeSet<_>>().len();
-        let seen = present().filter(|answer| answer.cluster_id.is_none()).map(|answer| answer.directory_id);
-        own.sees = seen.chain([applicant.directory_id]).collect();
-        if answers.iter().any(|(_, answer)| answer.is_none()) {
-            // Who is silent may have the metadata: nobody begins while another one waits for it.
-            own.sees.clear();
+        // The seed list may include this node's own address.
+        let responses = peers.discover(&node.seeds).await;
+        let responders = || responses.iter().filter_map(|(_, response)| response.as_ref());
+        let directories = responders().map(|response| response.directory_id).chain([node.directory_id]);
+        node.expected_nodes = directories.collect::<BTreeSet<_>>().len();
+        let seen = responders().filter(|response| response.cluster_id.is_none()).map(|response| response.directory_id);
+        own_info.visible_nodes = seen.chain([node.directory_id]).collect();
+        if responses.iter().any(|(_, response)| response.is_none()) {
+            // A node that does not respond may have the cluster's metadata. Reporting an empty set prevents every other
+            // node from bootstrapping a new cluster while this node is still waiting.
+            own_info.visible_nodes.clear();
         }
-        peers.greet_as(own.clone());
-        let reason = match formation::decide(&own, had_quorum, &answers) {
-            Next::Begin => {
-                info!(cluster = dir.identity().cluster_id, "this node is the first of its cluster");
-                let others: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer).collect();
-                return begin(applicant, dir, &others);
+        peers.set_discovery_info(own_info.clone());
+        let reason = match formation::decide(&own_info, had_quorum, &responses) {
+            FormationAction::Bootstrap => {
+                info!(
+                    cluster = dir.identity().cluster_id,
+                    "bootstrapping the cluster with this node as its first member"
+                );
+                let discovered: Vec<_> = responses.into_iter().filter_map(|(_, response)| response).collect();
+                return bootstrap_cluster(node, dir, &discovered);
             }
-            Next::Refuse(reason) => return Err(StartError::Cluster(reason)),
-            Next::Wait(reason) => reason,
-            Next::Join(cluster_id) => {
-                if let Some(wanted) = applicant.cluster_id.as_ref().filter(|wanted| **wanted != cluster_id) {
+            FormationAction::Refuse(reason) => return Err(StartError::Cluster(reason)),
+            FormationAction::Wait(reason) => reason,
+            FormationAction::Join(cluster_id) => {
+                if let Some(configured_id) =
+                    node.cluster_id.as_ref().filter(|configured_id| **configured_id != cluster_id)
+                {
                     return Err(StartError::Cluster(format!(
-                        "the others belong to cluster {cluster_id}, not to {wanted}"
+                        "the contacted nodes belong to cluster {cluster_id}, but this node is configured for cluster \
+                         {configured_id}; correct the configured cluster ID or the addresses to join"
                     )));
                 }
-                let known = answers.into_iter().filter_map(|(_, answer)| answer);
+                let discovered = responses.into_iter().filter_map(|(_, response)| response);
                 let controllers =
-                    known.filter_map(|answer| answer.controller).map(|(host, port)| HostPort { host, port });
-                match admit(applicant, &cluster_id, controllers.collect(), peers).await {
+                    discovered.filter_map(|response| response.controller).map(|(host, port)| HostPort { host, port });
+                match send_join_request(node, &cluster_id, controllers.collect(), peers).await {
                     Ok(JoinedQuorum { cluster_id, node_id, member_id, members }) => {
-                        // First: with the id of the cluster alone it would begin another one of that id after a crash.
-                        opened.remember_quorum().await?;
+                        // Membership is persisted before the cluster ID. Otherwise a crash between the two writes would
+                        // let this node bootstrap a second cluster with the same ID.
+                        opened.persist_quorum_state().await?;
                         dir.join_cluster(&cluster_id, node_id)?;
-                        applicant.node_id = node_id;
-                        info!(cluster = cluster_id, node_id, member_id, "admitted to the cluster");
-                        return Ok(Place::Member { member_id, known: members });
+                        node.node_id = node_id;
+                        info!(cluster = cluster_id, node_id, member_id, "joined the cluster");
+                        return Ok(Membership::Member { member_id, known_members: members });
                     }
-                    Err(Unadmitted::Duplicate(reason))
-                        if Instant::now() >= *duplicate_until.get_or_insert(patience()) =>
+                    Err(JoinFailure::DuplicateNodeId(reason))
+                        if Instant::now() >= *duplicate_id_deadline.get_or_insert(new_deadline()) =>
                     {
                         return Err(StartError::Cluster(reason));
                     }
-                    Err(Unadmitted::Duplicate(reason) | Unadmitted::NotNow(reason)) => reason,
+                    Err(JoinFailure::DuplicateNodeId(reason) | JoinFailure::Retriable(reason)) => reason,
                 }
             }
         };
-        if Instant::now() >= remind_at {
-            remind_at = Instant::now() + REMIND;
-            warn!("waiting for the other nodes of the cluster: {reason}");
+        if Instant::now() >= warn_at {
+            warn_at = Instant::now() + WARNING_INTERVAL;
+            warn!("waiting to join or form a cluster: {reason}");
         }
-        sleep(PAUSE).await;
+        sleep(DISCOVERY_INTERVAL).await;
     }
 }
 
-/// Why none of those that others take for the controller has admitted this node.
-enum Unadmitted {
-    /// A node of this id is there.
-    Duplicate(String),
-    NotNow(String),
+/// The reason why no controller accepted this node's request to join the quorum.
+enum JoinFailure {
+    /// The node ID is in use by another node.
+    DuplicateNodeId(String),
+    Retriable(String),
 }
 
-async fn admit(
-    applicant: &Applicant,
+async fn send_join_request(
+    node: &JoiningNode,
     cluster_id: &str,
     mut controllers: Vec<HostPort>,
     peers: &Arc<Peers>,
-) -> Result<JoinedQuorum, Unadmitted> {
+) -> Result<JoinedQuorum, JoinFailure> {
     controllers.sort();
     controllers.dedup();
-    let mut reason = format!("cluster {cluster_id} has no controller that is known");
+    let mut reason = format!("no contacted node of cluster {cluster_id} knows of an active controller");
     for controller in controllers {
-        let request = formation::encode_join(applicant.request(false));
-        let answer = peers.ask_controller(cluster_id.to_owned(), controller.clone(), request).await;
-        reason = match answer.map(|answer| formation::decode_joined(&answer)) {
+        let request = formation::encode_join(node.join_request(false));
+        let response = peers.send_to_controller(cluster_id.to_owned(), controller.clone(), request).await;
+        reason = match response.map(|response| formation::decode_join_response(&response)) {
             Ok(Some(Ok(Ok(joined)))) => return Ok(joined),
             Ok(Some(Ok(Err(error @ JoinQuorumError::Duplicate(_))))) => {
-                return Err(Unadmitted::Duplicate(format!("{controller}: {error}")));
+                return Err(JoinFailure::DuplicateNodeId(format!("{controller}: {error}")));
             }
             Ok(Some(Ok(Err(error)))) => format!("{controller}: {error}"),
             Ok(Some(Err(error))) | Err(error) => format!("{controller}: {error}"),
-            Ok(None) => format!("{controller} gives an answer that cannot be read"),
+            Ok(None) => format!("cannot decode the join response from {controller}"),
         };
     }
-    Err(Unadmitted::NotNow(reason))
+    Err(JoinFailure::Retriable(reason))
 }

@@ -1,5 +1,7 @@
-//! The `min.insync.replicas` that a node is started with. Which replicas are eligible follows from it (KIP-966), and the controller goes by the
-//! metadata alone: so it is written there, as Kafka's controller does.
+//! Publishes this node's static `min.insync.replicas` as the cluster-wide default.
+//!
+//! Eligible leader replicas (KIP-966) depend on this setting, and the controller reads only the metadata log. The value
+//! is therefore written to the metadata log, as Kafka's controller does.
 
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
 use chronik_metadata::request::{ConfigResource, ResourceChanges, SetConfigs};
@@ -7,27 +9,39 @@ use chronik_protocol::types::BrokerId;
 use chronik_quorum::ControllerHandle;
 use tracing::warn;
 
-/// Where none is set for all brokers yet. Until it is, leaders ask for more than the controller counts on, which loses nothing. `own`: what the
-/// settings of the start say, if anything.
-pub(crate) async fn share_min_insync_replicas(controller: &ControllerHandle, node_id: BrokerId, own: Option<usize>) {
+/// Writes `static_value` as the cluster-wide `min.insync.replicas` unless a cluster-wide value exists, and warns about
+/// values that have no effect. `static_value` is `None` if the startup configuration does not set the key.
+///
+/// Until the write is committed, leaders require more in-sync replicas than the controller assumes, which cannot lose
+/// data.
+pub(crate) async fn publish_min_insync_replicas(
+    controller: &ControllerHandle,
+    node_id: BrokerId,
+    static_value: Option<usize>,
+) {
     let image = controller.image();
-    if let Some(of_one) = image.broker_configs(Some(node_id)).get(MIN_INSYNC_REPLICAS) {
+    if let Some(broker_value) = image.broker_configs(Some(node_id)).get(MIN_INSYNC_REPLICAS) {
         warn!(
-            "{MIN_INSYNC_REPLICAS}={of_one} of this broker alone has no effect: set it for all brokers, or for topics"
+            "ignoring the per-broker override {MIN_INSYNC_REPLICAS}={broker_value}; set it as a cluster-wide default \
+             or on individual topics"
         );
     }
-    let Some(own) = own else { return };
+    let Some(static_value) = static_value else { return };
     match image.broker_configs(None).get(MIN_INSYNC_REPLICAS) {
-        None if own == 1 => {}
-        Some(of_all) if of_all.trim().parse() == Ok(own) => {}
-        Some(of_all) => warn!(
-            "{MIN_INSYNC_REPLICAS}={own} has no effect: it is {of_all} for all brokers, which `chronik config set --all-brokers` changes"
+        None if static_value == 1 => {}
+        Some(cluster_value) if cluster_value.trim().parse() == Ok(static_value) => {}
+        Some(cluster_value) => warn!(
+            "ignoring the static setting {MIN_INSYNC_REPLICAS}={static_value} because the cluster-wide default is \
+             {cluster_value}; change the default with `chronik config set --all-brokers`"
         ),
         None => {
-            let changes = vec![(MIN_INSYNC_REPLICAS.to_owned(), Some(own.to_string()))];
+            let changes = vec![(MIN_INSYNC_REPLICAS.to_owned(), Some(static_value.to_string()))];
             let resources = vec![ResourceChanges { resource: ConfigResource::Broker(None), changes, replace: false }];
             if let Err(e) = controller.set_configs(SetConfigs { resources, validate_only: false }).await {
-                warn!("{MIN_INSYNC_REPLICAS}={own} may hold for this node alone until the next start: {e}");
+                warn!(
+                    "cannot publish {MIN_INSYNC_REPLICAS}={static_value} as the cluster-wide default, so it may \
+                     apply only to this broker; the next start retries: {e}"
+                );
             }
         }
     }

@@ -1,7 +1,9 @@
-//! What this broker does when the world changes. One task compares the metadata it has acted upon with the newest, and acts:
-//! partitions are led, followed, deleted, log starts move, settings change, groups are taken up and given up. Whoever wants a
-//! change submits it to the controller, and waits here until it has taken effect. Nothing else makes a change take effect, so it
-//! does on every broker alike, whoever asked for it.
+//! Applies metadata changes to this broker.
+//!
+//! A single task compares the last applied metadata image with the latest one. It changes partition roles, deletes
+//! partitions, advances log start offsets, updates settings, and loads and unloads groups. A request handler submits a
+//! change to the controller and then waits for the reconciler to apply it. No other code applies changes, so a change
+//! takes effect in the same way on every broker, regardless of which broker received the request.
 
 use std::sync::Arc;
 
@@ -18,14 +20,15 @@ use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
+/// The task that applies each new metadata image to this broker's partitions, groups, replica fetchers and settings.
 pub(crate) struct Reconciler {
     controller: ControllerHandle,
     settings: Arc<LiveSettings>,
     partitions: Arc<Partitions>,
     groups: Arc<Groups>,
     fetchers: ReplicaFetchers,
-    /// The offset of the image that was acted upon last.
-    acted_upon: watch::Sender<Offset>,
+    /// Offset of the last applied metadata image: -1 before the first, and `Offset::MAX` after shutdown.
+    applied_offset: watch::Sender<Offset>,
 }
 
 impl Reconciler {
@@ -36,34 +39,45 @@ impl Reconciler {
         groups: Arc<Groups>,
         fetchers: ReplicaFetchers,
     ) -> Arc<Self> {
-        Arc::new(Reconciler { controller, settings, partitions, groups, fetchers, acted_upon: watch::Sender::new(-1) })
+        Arc::new(Reconciler {
+            controller,
+            settings,
+            partitions,
+            groups,
+            fetchers,
+            applied_offset: watch::Sender::new(-1),
+        })
     }
 
-    /// Begins to act upon what comes after `image`, whose settings are in force, until the broker stops.
+    /// Spawns the task that applies metadata images newer than `image` until the broker stops. The settings in `image`
+    /// must already be in effect.
     pub(crate) fn start(self: &Arc<Self>, tasks: &Arc<dyn Tasks>, image: Arc<Image>, stop: Stop) {
         let reconciler = self.clone();
         let shared = tasks.clone();
         tasks.spawn_control(Box::pin(async move { reconciler.run(&*shared, image, stop).await }));
     }
 
-    async fn run(self: Arc<Self>, tasks: &dyn Tasks, mut before: Arc<Image>, mut stop: Stop) {
+    async fn run(self: Arc<Self>, tasks: &dyn Tasks, mut old_image: Arc<Image>, mut stop: Stop) {
         let mut images = self.controller.subscribe();
-        self.groups.follow(&before).await;
-        self.fetchers.follow(&before);
+        self.groups.apply_image(&old_image).await;
+        self.fetchers.apply_image(&old_image);
         loop {
-            let now = images.borrow_and_update().clone();
-            if !now.shares_brokers(&before) {
-                self.groups.follow(&now).await;
+            let new_image = images.borrow_and_update().clone();
+            if !new_image.shares_brokers(&old_image) {
+                self.groups.apply_image(&new_image).await;
             }
-            if concerns_partitions(&before, &now) {
-                let (reconciler, before, now) = (self.clone(), before, now.clone());
-                // It waits for logs that are being opened, written to or closed.
-                if blocking(tasks, move || reconciler.act(&before, &now)).await.is_none() {
-                    error!("a change of the metadata may not have taken effect; the next start does it");
+            if affects_partitions(&old_image, &new_image) {
+                let (reconciler, old_image, new_image) = (self.clone(), old_image, new_image.clone());
+                // Applying the image blocks while logs are being opened, written or closed.
+                if blocking(tasks, move || reconciler.apply_changes(&old_image, &new_image)).await.is_none() {
+                    error!(
+                        "applying a metadata change was aborted, so the change may not be in effect on this broker; \
+                         restart the broker to apply it"
+                    );
                 }
             }
-            self.acted_upon.send_replace(now.offset());
-            before = now;
+            self.applied_offset.send_replace(new_image.offset());
+            old_image = new_image;
             tokio::select! {
                 biased;
                 () = stop.wait() => break,
@@ -71,49 +85,54 @@ impl Reconciler {
             }
         }
         self.fetchers.stop();
-        // Nobody waits for a broker that is gone.
-        self.acted_upon.send_replace(Offset::MAX);
+        // This releases all callers of `wait_until_caught_up`, because no further image will be applied.
+        self.applied_offset.send_replace(Offset::MAX);
     }
 
-    /// The offset of the image that has taken effect here.
-    pub(crate) fn acted_upon(&self) -> Offset {
-        *self.acted_upon.borrow()
+    /// Returns the offset of the last metadata image that this broker has applied.
+    pub(crate) fn applied_offset(&self) -> Offset {
+        *self.applied_offset.borrow()
     }
 
-    /// Waits until everything that is committed now has taken effect here.
-    pub(crate) async fn caught_up(&self) {
+    /// Waits until this broker has applied the latest metadata image that it has at the time of the call.
+    pub(crate) async fn wait_until_caught_up(&self) {
         let committed = self.controller.image().offset();
-        let mut acted_upon = self.acted_upon.subscribe();
-        // The sender is this value's own: it is there as long as anybody can wait.
-        let _ = acted_upon.wait_for(|offset| *offset >= committed).await;
+        let mut applied_offset = self.applied_offset.subscribe();
+        // The wait cannot fail because `self` owns the sender.
+        let _ = applied_offset.wait_for(|offset| *offset >= committed).await;
     }
 
-    fn act(&self, before: &Image, now: &Image) {
-        if !now.shares_configs(before) {
-            let of_all = self.settings.configs_of(before) != self.settings.configs_of(now);
-            if of_all {
-                self.settings.refresh(now);
+    fn apply_changes(&self, old_image: &Image, new_image: &Image) {
+        if !new_image.shares_configs(old_image) {
+            let broker_config_changed =
+                self.settings.dynamic_configs(old_image) != self.settings.dynamic_configs(new_image);
+            if broker_config_changed {
+                self.settings.refresh(new_image);
             }
-            self.partitions.reconfigure(before, now, of_all);
+            self.partitions.reconfigure(old_image, new_image, broker_config_changed);
         }
-        if now.partitions_version() > before.offset() {
-            self.partitions.follow(before, now);
+        if new_image.partitions_version() > old_image.offset() {
+            self.partitions.apply_image(old_image, new_image);
         }
-        if has_replicas(before, now) {
-            self.fetchers.follow(now);
+        if affects_fetchers(old_image, new_image) {
+            self.fetchers.apply_image(new_image);
         }
     }
 }
 
-/// Whether there may be something to do; commits of offsets, by far the most changes, ask for nothing.
-fn concerns_partitions(before: &Image, now: &Image) -> bool {
-    now.partitions_version() > before.offset() || !now.shares_configs(before) || has_replicas(before, now)
+/// Returns whether the change between two images may affect partitions or settings. Offset commits, by far the most
+/// frequent change, do not.
+fn affects_partitions(old_image: &Image, new_image: &Image) -> bool {
+    new_image.partitions_version() > old_image.offset()
+        || !new_image.shares_configs(old_image)
+        || affects_fetchers(old_image, new_image)
 }
 
-/// Whether there may be other partitions to follow. New ones are opened on first use where they are led, but followed from the start.
-fn has_replicas(before: &Image, now: &Image) -> bool {
-    let changed = now.partitions_version().max(now.topics_version()) > before.offset();
-    changed && now.brokers().nth(1).is_some()
+/// Returns whether the set of partitions that this broker follows may have changed. New topics count, because followers
+/// start fetching immediately, whereas a leader opens its log on first use.
+fn affects_fetchers(old_image: &Image, new_image: &Image) -> bool {
+    let changed = new_image.partitions_version().max(new_image.topics_version()) > old_image.offset();
+    changed && new_image.brokers().nth(1).is_some()
 }
 
 #[cfg(test)]

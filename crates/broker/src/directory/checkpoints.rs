@@ -1,170 +1,185 @@
-//! The directory-wide checkpoint files: how far each log is known to be durable, where it starts, and how much of it was committed.
+//! The data directory's checkpoint files, which record each log's recovery point, log start offset, high watermark and
+//! compaction progress.
 //!
-//! They are keyed by name, as Kafka's are, so an entry must be gone from the disk before its directory may stand for another topic.
+//! As in Kafka, entries are keyed by topic name and partition, not by topic ID. An entry must therefore be removed from
+//! disk before another topic with the same name uses the partition directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use chronik_env::fs::is_shortage;
+use chronik_env::fs::is_resource_exhausted;
 use chronik_protocol::types::{Offset, PartitionId};
-use chronik_storage::Checkpointed;
+use chronik_storage::CheckpointedOffsets;
 use chronik_storage::checkpoint::{self, CheckpointError};
 use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::directory::DataDir;
 
-type ByPartition = BTreeMap<(String, PartitionId), Offset>;
+type OffsetsByPartition = BTreeMap<(String, PartitionId), Offset>;
 
+/// In-memory copy of the checkpoint files. Updates reach the disk with [`Checkpoints::write`].
 pub(crate) struct Checkpoints {
     dir: Arc<DataDir>,
     entries: Mutex<Entries>,
-    /// Held while files are written, so that an older state never replaces a newer one.
-    writing: Mutex<()>,
+    /// Lock held while the files are written, so that an older state never overwrites a newer one.
+    write_lock: Mutex<()>,
 }
 
 #[derive(Clone, Default)]
 struct Entries {
-    recovery_point: ByPartition,
-    log_start: ByPartition,
-    high_watermark: ByPartition,
-    compacted: ByPartition,
-    lost_before: ByPartition,
-    /// Those that are lowered here by [`Checkpoints::cut`], and may not be in the files: there was no room for that.
-    unwritten_cuts: BTreeSet<(String, PartitionId)>,
-    /// Whether this is not what the files say.
-    changed: bool,
+    recovery_point: OffsetsByPartition,
+    log_start: OffsetsByPartition,
+    high_watermark: OffsetsByPartition,
+    first_dirty: OffsetsByPartition,
+    lost_before: OffsetsByPartition,
+    /// Partitions whose offsets [`Checkpoints::truncate`] has lowered in memory but has not yet written successfully,
+    /// for example because the disk was full.
+    unwritten_truncations: BTreeSet<(String, PartitionId)>,
+    /// Whether the entries differ from the files on disk.
+    is_dirty: bool,
 }
 
 impl Checkpoints {
-    /// Reads the files of a data directory.
+    /// Reads the checkpoint files of a data directory. A malformed high watermark checkpoint is ignored.
     pub(crate) fn open(dir: Arc<DataDir>) -> Result<Self, CheckpointError> {
         let read = |name| checkpoint::read_offsets(&**dir.disk(), &dir.path().join(name));
         let high_watermark = match read(checkpoint::HIGH_WATERMARK) {
             Err(e @ CheckpointError::Malformed { .. }) => {
-                // The in-sync replicas tell what is committed, only later.
-                warn!("high watermarks begin at the log starts: {e}");
+                // Ignoring the file is safe, because replication establishes the high watermarks again.
+                warn!(
+                    "ignoring the malformed high watermark checkpoint; each high watermark restarts at the log start \
+                     offset: {e}"
+                );
                 None
             }
             read => Some(read?),
         };
         let entries = Entries {
-            unwritten_cuts: BTreeSet::new(),
+            unwritten_truncations: BTreeSet::new(),
             recovery_point: read(checkpoint::RECOVERY_POINT)?,
             log_start: read(checkpoint::LOG_START)?,
-            changed: high_watermark.is_none(),
+            is_dirty: high_watermark.is_none(),
             high_watermark: high_watermark.unwrap_or_default(),
-            compacted: read(checkpoint::CLEANER)?,
+            first_dirty: read(checkpoint::CLEANER)?,
             lost_before: read(checkpoint::LOST_START)?,
         };
-        Ok(Checkpoints { entries: Mutex::new(entries), writing: Mutex::new(()), dir })
+        Ok(Checkpoints { entries: Mutex::new(entries), write_lock: Mutex::new(()), dir })
     }
 
-    /// What is known of a partition; zeros when nothing is.
-    pub(crate) fn get(&self, topic: &str, index: PartitionId) -> Checkpointed {
+    /// Returns the checkpointed log start offset and recovery point of a partition. Each is 0 if there is no entry.
+    pub(crate) fn get(&self, topic: &str, index: PartitionId) -> CheckpointedOffsets {
         let name = (topic.to_owned(), index);
         let entries = self.entries.lock();
-        let of = |offsets: &ByPartition| offsets.get(&name).copied().unwrap_or(0);
-        Checkpointed { log_start_offset: of(&entries.log_start), recovery_point: of(&entries.recovery_point) }
+        let offset_in = |offsets: &OffsetsByPartition| offsets.get(&name).copied().unwrap_or(0);
+        CheckpointedOffsets {
+            log_start_offset: offset_in(&entries.log_start),
+            recovery_point: offset_in(&entries.recovery_point),
+        }
     }
 
-    /// Notes what is durable now; on disk with the next [`Checkpoints::write`].
-    pub(crate) fn note(&self, topic: &str, index: PartitionId, recovery_point: Offset, log_start: Offset) {
+    /// Sets a partition's recovery point and log start offset. The next [`Checkpoints::write`] persists them.
+    pub(crate) fn set_offsets(&self, topic: &str, index: PartitionId, recovery_point: Offset, log_start: Offset) {
         let name = (topic.to_owned(), index);
         let mut entries = self.entries.lock();
-        let before = entries.recovery_point.insert(name.clone(), recovery_point);
-        entries.changed |= before != Some(recovery_point);
-        let before = entries.log_start.insert(name, log_start);
-        entries.changed |= before != Some(log_start);
+        let previous = entries.recovery_point.insert(name.clone(), recovery_point);
+        entries.is_dirty |= previous != Some(recovery_point);
+        let previous = entries.log_start.insert(name, log_start);
+        entries.is_dirty |= previous != Some(log_start);
     }
 
-    /// The high watermark that a partition had, which its log may not reach any more; 0 when none is known.
+    /// Returns the checkpointed high watermark of a partition, or 0 if there is no entry. After a crash it can exceed
+    /// the log end offset.
     pub(crate) fn high_watermark(&self, topic: &str, index: PartitionId) -> Offset {
         self.entries.lock().high_watermark.get(&(topic.to_owned(), index)).copied().unwrap_or(0)
     }
 
-    /// Notes the high watermark of a partition; on disk with the next [`Checkpoints::write`].
-    pub(crate) fn note_high_watermark(&self, topic: &str, index: PartitionId, high_watermark: Offset) {
+    /// Sets a partition's high watermark. The next [`Checkpoints::write`] persists it.
+    pub(crate) fn set_high_watermark(&self, topic: &str, index: PartitionId, high_watermark: Offset) {
         let mut entries = self.entries.lock();
-        let before = entries.high_watermark.insert((topic.to_owned(), index), high_watermark);
-        entries.changed |= before != Some(high_watermark);
+        let previous = entries.high_watermark.insert((topic.to_owned(), index), high_watermark);
+        entries.is_dirty |= previous != Some(high_watermark);
     }
 
-    /// Where the compaction of a partition goes on; 0 where nothing is compacted.
+    /// Returns the offset at which compaction of a partition resumes, or 0 if it has never been compacted.
     pub(crate) fn first_dirty_offset(&self, topic: &str, index: PartitionId) -> Offset {
-        self.entries.lock().compacted.get(&(topic.to_owned(), index)).copied().unwrap_or(0)
+        self.entries.lock().first_dirty.get(&(topic.to_owned(), index)).copied().unwrap_or(0)
     }
 
-    /// Notes how far a partition is compacted; on disk with the next [`Checkpoints::write`].
-    pub(crate) fn note_compacted(&self, topic: &str, index: PartitionId, first_dirty_offset: Offset) {
+    /// Sets the offset at which compaction of a partition resumes. The next [`Checkpoints::write`] persists it.
+    pub(crate) fn set_first_dirty_offset(&self, topic: &str, index: PartitionId, first_dirty_offset: Offset) {
         let mut entries = self.entries.lock();
-        let before = entries.compacted.insert((topic.to_owned(), index), first_dirty_offset);
-        entries.changed |= before != Some(first_dirty_offset);
+        let previous = entries.first_dirty.insert((topic.to_owned(), index), first_dirty_offset);
+        entries.is_dirty |= previous != Some(first_dirty_offset);
     }
 
-    /// Where the log of a partition started when files were gone with which it began; -1 where none were.
+    /// Returns the offset below which a partition lost records because its first segment files went missing, or -1 if
+    /// it lost none.
     pub(crate) fn lost_before(&self, topic: &str, index: PartitionId) -> Offset {
         self.entries.lock().lost_before.get(&(topic.to_owned(), index)).copied().unwrap_or(-1)
     }
 
-    /// Notes that files are gone with which a log began, which starts at `log_start` now; on disk with the next [`Checkpoints::write`].
-    pub(crate) fn note_lost(&self, topic: &str, index: PartitionId, log_start: Offset) {
+    /// Records that a log's first segment files are missing and that it starts at `log_start` as a result. The next
+    /// [`Checkpoints::write`] persists this.
+    pub(crate) fn set_lost_before(&self, topic: &str, index: PartitionId, log_start: Offset) {
         let mut entries = self.entries.lock();
-        let before = entries.lost_before.insert((topic.to_owned(), index), log_start);
-        entries.changed |= before != Some(log_start);
+        let previous = entries.lost_before.insert((topic.to_owned(), index), log_start);
+        entries.is_dirty |= previous != Some(log_start);
     }
 
-    /// Durably notes that a log is about to end at `end`: nothing of it is above that any more.
-    pub(crate) fn cut(&self, topic: &str, index: PartitionId, end: Offset) -> io::Result<()> {
+    /// Lowers all of a partition's checkpointed offsets to at most `end` and writes the change durably. Call this
+    /// before truncating the log to `end`.
+    pub(crate) fn truncate(&self, topic: &str, index: PartitionId, end: Offset) -> io::Result<()> {
         let name = (topic.to_owned(), index);
         let is_unwritten = {
             let mut entries = self.entries.lock();
-            let Entries { recovery_point, log_start, high_watermark, compacted, .. } = &mut *entries;
-            let mut is_cut = false;
-            for offset in [recovery_point, log_start, high_watermark, compacted].map(|all| all.get_mut(&name)) {
+            let Entries { recovery_point, log_start, high_watermark, first_dirty, .. } = &mut *entries;
+            let mut is_lowered = false;
+            for offset in [recovery_point, log_start, high_watermark, first_dirty].map(|all| all.get_mut(&name)) {
                 if let Some(offset) = offset.filter(|offset| **offset > end) {
-                    (*offset, is_cut) = (end, true);
+                    (*offset, is_lowered) = (end, true);
                 }
             }
-            // It begins anew, and has again what was lost, or has others in its place.
+            // The log is truncated to below the lost range and will fetch those offsets again, so the loss marker no
+            // longer applies.
             if entries.lost_before.get(&name).is_some_and(|lost_before| *lost_before > end) {
-                is_cut = entries.lost_before.remove(&name).is_some();
+                is_lowered = entries.lost_before.remove(&name).is_some();
             }
-            if is_cut {
-                entries.changed = true;
-                entries.unwritten_cuts.insert(name.clone());
+            if is_lowered {
+                entries.is_dirty = true;
+                entries.unwritten_truncations.insert(name.clone());
             }
-            entries.unwritten_cuts.contains(&name)
+            entries.unwritten_truncations.contains(&name)
         };
         if is_unwritten {
             self.write()?;
-            self.entries.lock().unwritten_cuts.remove(&name);
+            self.entries.lock().unwritten_truncations.remove(&name);
         }
         Ok(())
     }
 
-    /// Forgets a partition; on disk with the next [`Checkpoints::write`].
-    pub(crate) fn forget(&self, topic: &str, index: PartitionId) {
+    /// Removes all entries of a partition. The next [`Checkpoints::write`] persists the removal.
+    pub(crate) fn remove(&self, topic: &str, index: PartitionId) {
         let name = (topic.to_owned(), index);
         let mut entries = self.entries.lock();
-        let Entries { recovery_point, log_start, high_watermark, compacted, lost_before, .. } = &mut *entries;
-        let known = [recovery_point, log_start, high_watermark, compacted, lost_before]
+        let Entries { recovery_point, log_start, high_watermark, first_dirty, lost_before, .. } = &mut *entries;
+        let removed = [recovery_point, log_start, high_watermark, first_dirty, lost_before]
             .map(|offsets| offsets.remove(&name).is_some());
-        entries.changed |= known.contains(&true);
-        entries.unwritten_cuts.remove(&name);
+        entries.is_dirty |= removed.contains(&true);
+        entries.unwritten_truncations.remove(&name);
     }
 
-    /// Writes the files, durably, unless they are as they should be. Where that fails for more than a
-    /// [shortage](is_shortage), the directory has failed.
+    /// Writes the checkpoint files durably if any entry has changed. Any error other than a lack of disk space or file
+    /// descriptors marks the data directory as failed.
     pub(crate) fn write(&self) -> io::Result<()> {
-        let _writing = self.writing.lock();
+        let _writing = self.write_lock.lock();
         let entries = {
             let mut entries = self.entries.lock();
-            if !entries.changed {
+            if !entries.is_dirty {
                 return Ok(());
             }
-            entries.changed = false;
+            entries.is_dirty = false;
             entries.clone()
         };
         let written = match self.dir.check_in_place() {
@@ -172,9 +187,9 @@ impl Checkpoints {
             false => Err(io::Error::other("the data directory has failed")),
         };
         if let Err(e) = &written {
-            self.entries.lock().changed = true;
-            if !is_shortage(e) {
-                self.dir.fail(&format!("the checkpoints: {e}"));
+            self.entries.lock().is_dirty = true;
+            if !is_resource_exhausted(e) {
+                self.dir.fail(&format!("cannot write the checkpoint files: {e}"));
             }
         }
         written
@@ -186,7 +201,7 @@ impl Checkpoints {
         write(checkpoint::LOG_START, &entries.log_start)?;
         write(checkpoint::HIGH_WATERMARK, &entries.high_watermark)?;
         for (name, offsets) in
-            [(checkpoint::CLEANER, &entries.compacted), (checkpoint::LOST_START, &entries.lost_before)]
+            [(checkpoint::CLEANER, &entries.first_dirty), (checkpoint::LOST_START, &entries.lost_before)]
         {
             if !offsets.is_empty() || self.dir.disk().exists(&self.dir.path().join(name))? {
                 write(name, offsets)?;
@@ -211,49 +226,51 @@ pub(crate) mod tests {
 
     pub(crate) fn data_dir(disk: &SimDisk) -> Arc<DataDir> {
         let options = real::Options { workers: 1, blocking_threads: 1, sync_threads: 1 };
-        let (mut env, _) = real::env(&options).expect("starts");
+        let (mut env, _) = real::env(&options).expect("the environment starts");
         (env.random, env.disk) = (Random::from_seed(1), Arc::new(disk.clone()));
-        Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("a data directory"))
+        Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"))
     }
 
     fn high_watermarks(disk: &SimDisk) -> String {
         let path = Path::new(DIR).join("replication-offset-checkpoint");
-        let text = read_file(disk, &path, 1000).expect("readable").expect("there");
-        String::from_utf8(text).expect("text")
+        let text = read_file(disk, &path, 1000).expect("the file is readable").expect("the file exists");
+        String::from_utf8(text).expect("the file is UTF-8")
     }
 
     #[test]
-    fn high_watermarks_are_kept_in_kafkas_file() {
+    fn high_watermarks_use_kafka_checkpoint_format() {
         let disk = SimDisk::new(1);
         let dir = data_dir(&disk);
-        // As Apache Kafka leaves it.
-        let kafkas = b"0\n3\n__consumer_offsets 49 0\nevents 0 1042\nevents 1 7\n";
-        replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), kafkas).expect("writes");
-        let checkpoints = Checkpoints::open(dir.clone()).expect("reads");
+        // The contents are in the format that Apache Kafka writes.
+        let kafka_checkpoint = b"0\n3\n__consumer_offsets 49 0\nevents 0 1042\nevents 1 7\n";
+        replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), kafka_checkpoint)
+            .expect("the file is written");
+        let checkpoints = Checkpoints::open(dir.clone()).expect("the checkpoints load");
         assert_eq!([0, 1, 2].map(|index| checkpoints.high_watermark("events", index)), [1042, 7, 0]);
 
-        checkpoints.note_high_watermark("events", 1, 8);
-        checkpoints.forget("events", 0);
-        checkpoints.write().expect("writes");
+        checkpoints.set_high_watermark("events", 1, 8);
+        checkpoints.remove("events", 0);
+        checkpoints.write().expect("the checkpoints are written");
         assert_eq!(high_watermarks(&disk), "0\n2\n__consumer_offsets 49 0\nevents 1 8\n");
-        let again = Checkpoints::open(dir).expect("reads");
-        assert_eq!([0, 1].map(|index| again.high_watermark("events", index)), [0, 8]);
+        let reopened = Checkpoints::open(dir).expect("the checkpoints load");
+        assert_eq!([0, 1].map(|index| reopened.high_watermark("events", index)), [0, 8]);
     }
 
     #[test]
-    fn without_a_file_that_makes_sense_no_high_watermark_is_known() {
-        let whole = b"0\n2\nevents 0 1042\nevents 1 7\n";
-        let damaged: [&[u8]; 5] = [b"", b"\0\0\0\0", b"0\n3\nevents 0 1042\nevents 1 7\n", &whole[..28], &[0xff; 40]];
-        for contents in damaged {
+    fn malformed_high_watermark_checkpoint_is_ignored() {
+        let valid = b"0\n2\nevents 0 1042\nevents 1 7\n";
+        let malformed: [&[u8]; 5] = [b"", b"\0\0\0\0", b"0\n3\nevents 0 1042\nevents 1 7\n", &valid[..28], &[0xff; 40]];
+        for contents in malformed {
             let disk = SimDisk::new(1);
             let dir = data_dir(&disk);
-            let open = || Checkpoints::open(dir.clone()).expect("opens");
-            assert_eq!(open().high_watermark("events", 0), 0, "there is no file");
-            replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), contents).expect("writes");
+            let open = || Checkpoints::open(dir.clone()).expect("the checkpoints load");
+            assert_eq!(open().high_watermark("events", 0), 0, "a missing file means high watermark 0");
+            replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), contents)
+                .expect("the file is written");
             let checkpoints = open();
             assert_eq!(checkpoints.high_watermark("events", 0), 0, "{contents:?}");
-            checkpoints.write().expect("writes");
-            assert_eq!(high_watermarks(&disk), "0\n0\n", "the next start finds a whole one");
+            checkpoints.write().expect("the checkpoints are written");
+            assert_eq!(high_watermarks(&disk), "0\n0\n", "the malformed file must be replaced by a valid one");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The data directory: its stamp, its lock, its health, and the marker of a clean stop.
+//! The data directory's identity (`meta.properties`), lock, health and clean shutdown marker.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,98 +11,162 @@ use chronik_env::fs::{self, DirLock, Disk};
 use chronik_env::task::Job;
 use chronik_metadata::request::DiskState;
 use chronik_protocol::Uuid;
-use chronik_storage::Start;
+use chronik_storage::LastShutdown;
 use chronik_storage::partition_metadata::{decode_id, encode_id};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::directory::room::Room;
-use crate::directory::unclean::Unclean;
+use crate::directory::disk_space::DiskSpace;
+use crate::directory::unclean::UncleanTracker;
 
 const META_PROPERTIES: &str = "meta.properties";
 const LOCK: &str = ".lock";
-/// What a new directory may hold: what is made with a file system, what keeps an empty folder in a repository, and what a node was given
-/// to join a cluster with.
-const IN_NEW_DIRECTORIES: [&str; 6] = [".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found", "secure"];
-/// Kafka's own name for the marker: written last at a clean stop, removed first at a start.
+/// Names that may exist in a directory that is otherwise new: file system artifacts, version control placeholders, and
+/// `secure`, which holds the credentials for joining a cluster.
+const ALLOWED_IN_NEW_DIRECTORY: [&str; 6] = [".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found", "secure"];
+/// Name of the clean shutdown marker, the same as Kafka's. It is written as the last step of a clean shutdown and
+/// removed at startup.
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// The version of this directory's layout that this program writes. A higher one is refused. A lower one is taken, and has
-/// this one from then on: 1 had a metadata log without entries, which `quorum` reads.
+/// Version of the data directory layout that this build writes. A directory with a higher version is refused, and one
+/// with a lower version is upgraded. Version 1 has an older metadata log format, which the `quorum` crate can still
+/// read.
 const FORMAT: u32 = 2;
 const MAX_META_BYTES: u64 = 64 * 1024;
 const MAX_CLUSTER_ID_BYTES: usize = 255;
 
-/// Why a data directory cannot be used. Each text is one line for the operator.
+/// The reason why a data directory cannot be used. Each message is a single line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    #[error("data directory {dir} is in use by another process; --data-dir names another")]
-    Locked { dir: String },
+    /// Another process holds the directory's lock.
     #[error(
-        "data directory {dir} was written by a newer program: chronik.format={found}, this one knows up to {FORMAT}"
+        "data directory {dir} is in use by another process; stop that process, or choose a different directory with \
+         --data-dir"
     )]
-    Newer { dir: String, found: u32 },
+    Locked {
+        /// Path of the data directory.
+        dir: String,
+    },
+    /// A newer version of Chronik wrote the directory.
+    #[error(
+        "data directory {dir} was written by a newer version of Chronik: it has chronik.format={found}, but this \
+         version supports up to {FORMAT}. Start it with the newer version"
+    )]
+    UnsupportedFormat {
+        /// Path of the data directory.
+        dir: String,
+        /// The `chronik.format` value in `meta.properties`.
+        found: u32,
+    },
+    /// `meta.properties` is corrupt or was not written by Chronik.
     #[error("{file}: {problem}")]
-    Damaged { file: String, problem: String },
+    InvalidMetaProperties {
+        /// Path of `meta.properties`.
+        file: String,
+        /// Description of the defect in the file.
+        problem: String,
+    },
+    /// The directory has no `meta.properties` and cannot be initialized because it contains other files.
     #[error(
-        "{dir} is not a data directory of this program: it has no {META_PROPERTIES} but holds {name}; name an empty or new directory"
+        "{dir} is not a Chronik data directory: it has no {META_PROPERTIES} but contains {name}. Specify an existing \
+         data directory, or an empty or new directory"
     )]
-    NotEmpty { dir: String, name: String },
-    #[error("{dir} is no data directory of this program: it has no {META_PROPERTIES}")]
-    Missing { dir: String },
-    #[error("{dir} belongs to cluster {found}, not to cluster {wanted}")]
-    OtherCluster { dir: String, found: String, wanted: String },
+    NotEmpty {
+        /// Path of the directory.
+        dir: String,
+        /// Name of the first unexpected entry.
+        name: String,
+    },
+    /// The operation needs an existing data directory, but there is no `meta.properties`.
+    #[error("{dir} is not a Chronik data directory: it has no {META_PROPERTIES}")]
+    Missing {
+        /// Path of the directory.
+        dir: String,
+    },
+    /// The directory belongs to a different cluster than the configured one.
     #[error(
-        "CLUSTER_ID: {0:?} is not a cluster id: one line of text without backslashes, of at most {MAX_CLUSTER_ID_BYTES} bytes"
+        "data directory {dir} belongs to cluster {found}, but cluster ID {configured} is configured; correct the \
+         cluster ID or use a different directory"
     )]
-    NotAClusterId(String),
-    #[error("data directory {dir} belongs to node.id={found}, but node.id={wanted} is configured")]
-    OtherNode { dir: String, found: i32, wanted: i32 },
+    ClusterIdMismatch {
+        /// Path of the data directory.
+        dir: String,
+        /// The cluster ID in `meta.properties`.
+        found: String,
+        /// The configured cluster ID.
+        configured: String,
+    },
+    /// The configured cluster ID cannot be stored in `meta.properties`.
+    #[error(
+        "CLUSTER_ID: {0:?} is not a valid cluster ID: it must be 1 to {MAX_CLUSTER_ID_BYTES} bytes long, without \
+         backslashes, control characters, or leading or trailing whitespace"
+    )]
+    InvalidClusterId(String),
+    /// The directory belongs to a different node than the configured one.
+    #[error(
+        "data directory {dir} belongs to node.id={found}, but node.id={configured} is configured; correct node.id or \
+         use a different directory"
+    )]
+    NodeIdMismatch {
+        /// Path of the data directory.
+        dir: String,
+        /// The node ID in `meta.properties`.
+        found: i32,
+        /// The configured `node.id`.
+        configured: i32,
+    },
+    /// A file system operation failed.
     #[error("data directory {dir}: {source}")]
-    Io { dir: String, source: io::Error },
+    Io {
+        /// Path of the data directory.
+        dir: String,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
 }
 
-/// What `meta.properties` says.
+/// The IDs stored in a data directory's `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
+    /// ID of the cluster that the directory belongs to.
     pub cluster_id: String,
-    /// -1 until the cluster has given it one.
+    /// Node ID, or -1 until the cluster has assigned one.
     pub node_id: i32,
-    /// Tells this directory from any other one with the same node id (KIP-858).
+    /// Random ID that distinguishes this directory from any other with the same node ID (KIP-858).
     pub directory_id: Uuid,
 }
 
-/// Why no records are taken.
+/// The reason why the data directory rejects produced records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unwritable {
     Failed,
     LowSpace,
 }
 
-/// One data directory in use.
+/// An open, locked data directory.
 pub(crate) struct DataDir {
     env: Env,
     path: PathBuf,
     identity: ArcSwap<Identity>,
-    /// The version of its layout when it was taken.
+    /// The layout version that the directory had when it was opened.
     format: u32,
-    /// The last process stopped cleanly.
+    /// Whether the previous process shut down cleanly.
     was_clean: bool,
-    unclean: Unclean,
+    unclean: UncleanTracker,
     failed: AtomicBool,
     low_space: AtomicBool,
-    /// As of the last look at the free space, or a failure.
+    /// The disk state as of the last free space check or failure.
     state: watch::Sender<DiskState>,
-    room: Room,
+    disk_space: DiskSpace,
     lock: Box<dyn DirLock>,
 }
 
 impl DataDir {
-    /// Takes the directory, creating and stamping it when it is new. Another one must have this `cluster_id`, and this `node_id` where
-    /// that is `set` by the user.
+    /// Opens and locks the directory, creating and initializing it if it is new. An existing directory must match
+    /// `cluster_id` if that is given, and `node_id` if the user configured it (`is_configured`).
     pub(crate) fn open(
         env: Env,
         path: &Path,
-        (node_id, set): (i32, bool),
+        (node_id, is_configured): (i32, bool),
         cluster_id: Option<&str>,
     ) -> Result<Self, DataDirError> {
         let dir = path.display().to_string();
@@ -113,25 +177,29 @@ impl DataDir {
         let lock = env.disk.lock(path, LOCK).map_err(io)?.ok_or_else(|| DataDirError::Locked { dir: dir.clone() })?;
         let (identity, format) = match read_identity(&*env.disk, path)? {
             Some((found, format)) => {
-                if let Some(wanted) = cluster_id.filter(|wanted| *wanted != found.cluster_id) {
-                    return Err(DataDirError::OtherCluster { dir, found: found.cluster_id, wanted: wanted.to_owned() });
+                if let Some(configured) = cluster_id.filter(|configured| *configured != found.cluster_id) {
+                    return Err(DataDirError::ClusterIdMismatch {
+                        dir,
+                        found: found.cluster_id,
+                        configured: configured.to_owned(),
+                    });
                 }
                 match found.node_id {
-                    -1 if set => {
+                    -1 if is_configured => {
                         let identity = Identity { node_id, ..found };
                         write_identity(&*env.disk, path, &identity).map_err(io)?;
                         (identity, format)
                     }
-                    other if set && other != node_id => {
-                        return Err(DataDirError::OtherNode { dir, found: other, wanted: node_id });
+                    other if is_configured && other != node_id => {
+                        return Err(DataDirError::NodeIdMismatch { dir, found: other, configured: node_id });
                     }
                     _ => (found, format),
                 }
             }
             None => {
-                let identity = stamp(&env, path, node_id, cluster_id).inspect_err(|e| {
+                let identity = initialize(&env, path, node_id, cluster_id).inspect_err(|e| {
                     if matches!(e, DataDirError::NotEmpty { .. }) && !was_locked {
-                        // Nothing of ours stays in a directory of others.
+                        // The lock file is removed so that Chronik leaves nothing in a directory that it does not own.
                         _ = env.disk.remove_file(&lock_file);
                     }
                 })?;
@@ -139,7 +207,7 @@ impl DataDir {
             }
         };
         let was_clean = take_clean_marker(&*env.disk, path).map_err(io)?;
-        let unclean = Unclean::open(env.disk.clone(), path.to_owned(), was_clean).map_err(io)?;
+        let unclean = UncleanTracker::open(env.disk.clone(), path.to_owned(), was_clean).map_err(io)?;
         Ok(DataDir {
             env,
             path: path.to_owned(),
@@ -150,27 +218,28 @@ impl DataDir {
             failed: AtomicBool::new(false),
             low_space: AtomicBool::new(false),
             state: watch::Sender::default(),
-            room: Room::default(),
+            disk_space: DiskSpace::default(),
             lock,
         })
     }
 
-    /// Takes a directory that is there, whichever node it belongs to.
-    pub(crate) fn open_known(env: Env, path: &Path) -> Result<Self, DataDirError> {
+    /// Opens an existing data directory, regardless of its node ID and cluster ID.
+    pub(crate) fn open_existing(env: Env, path: &Path) -> Result<Self, DataDirError> {
         match read_identity(&*env.disk, path)? {
             Some(_) => DataDir::open(env, path, (-1, false), None),
             None => Err(DataDirError::Missing { dir: path.display().to_string() }),
         }
     }
 
-    /// Has the next start trust the ends of all logs, where this process might. Only for one that has opened none, or closed it.
-    pub(crate) fn leave_as_found(&self) -> io::Result<()> {
+    /// Restores the clean shutdown marker if it existed when the directory was opened. Every log that this process
+    /// opened must be closed first.
+    pub(crate) fn restore_clean_marker(&self) -> io::Result<()> {
         if self.was_clean { self.mark_clean() } else { Ok(()) }
     }
 
-    /// Has an older program refuse the directory from now on. To be called before anything is written that such a one does not know, and
-    /// after all is found to be in order.
-    pub(crate) fn stamp_format(&self) -> Result<(), DataDirError> {
+    /// Upgrades `chronik.format` in `meta.properties`, so that older versions of Chronik refuse the directory. Call
+    /// this after the directory has been validated and before writing anything that an older version cannot read.
+    pub(crate) fn upgrade_format(&self) -> Result<(), DataDirError> {
         if self.format >= FORMAT {
             return Ok(());
         }
@@ -178,7 +247,7 @@ impl DataDir {
         write_identity(&*self.env.disk, &self.path, &self.identity()).map_err(io)
     }
 
-    /// Has a directory without metadata belong to a cluster, as this node of it.
+    /// Writes the cluster ID and node ID to `meta.properties` when this node joins or bootstraps a cluster.
     pub(crate) fn join_cluster(&self, cluster_id: &str, node_id: i32) -> Result<(), DataDirError> {
         let identity = Identity { cluster_id: cluster_id.to_owned(), node_id, ..Identity::clone(&self.identity()) };
         let io = |source| DataDirError::Io { dir: self.path.display().to_string(), source };
@@ -199,17 +268,17 @@ impl DataDir {
         self.identity.load_full()
     }
 
-    /// The partitions that may not be as closing leaves them.
-    pub(crate) fn unclean(&self) -> &Unclean {
+    /// Returns the tracker of the partitions that need recovery after a crash.
+    pub(crate) fn unclean(&self) -> &UncleanTracker {
         &self.unclean
     }
 
-    /// How the last process that had this directory stopped.
-    pub(crate) fn last_stop(&self) -> Start {
-        if self.was_clean { Start::Clean } else { Start::Unclean }
+    /// Returns whether the previous process shut down cleanly or uncleanly.
+    pub(crate) fn last_shutdown(&self) -> LastShutdown {
+        if self.was_clean { LastShutdown::Clean } else { LastShutdown::Unclean }
     }
 
-    /// Runs a sync on the threads kept for them.
+    /// Runs a job on the dedicated fsync threads.
     pub(crate) fn run_sync(&self, job: Job) {
         self.env.tasks.run_sync(job);
     }
@@ -222,26 +291,28 @@ impl DataDir {
         self.low_space.load(Ordering::Acquire)
     }
 
-    /// A write or a sync failed: from now on nothing is acknowledged from this directory. Only a restart, with recovery, ends it.
+    /// Marks the directory as failed after a write or fsync error. No further write is acknowledged until the broker
+    /// restarts and recovers its logs.
     pub(crate) fn fail(&self, reason: &str) {
         if !self.failed.swap(true, Ordering::AcqRel) {
-            error!(dir = %self.path.display(), "data directory failed and takes no more writes; restart after mending the disk: {reason}");
+            error!(dir = %self.path.display(), "the data directory has failed and rejects all further writes; fix the disk, then restart the broker \
+                 to recover its logs. Cause: {reason}");
             self.publish_state();
         }
     }
 
-    /// Whether the directory is where it was taken. Where not, what is written by its path goes elsewhere, and what is written to its
-    /// open files may go nowhere: it has failed.
+    /// Returns whether the path still refers to the directory that was locked, and marks the directory as failed if
+    /// not. Writes by path would go to a different directory, and writes to open files could be lost.
     pub(crate) fn check_in_place(&self) -> bool {
-        // Where that cannot be told now, the next write by a path tells.
-        let is_elsewhere = matches!(self.lock.is_in_place(), Ok(false));
-        if is_elsewhere {
-            self.fail("its path does not lead to it any more: it was removed, unmounted or replaced");
+        // An error from the check is ignored, because the next write by path reports the problem.
+        let has_moved = matches!(self.lock.is_in_place(), Ok(false));
+        if has_moved {
+            self.fail("the directory was removed, unmounted or replaced while the broker was running");
         }
-        !is_elsewhere
+        !has_moved
     }
 
-    /// Refuses produce while the directory has failed or is short of space.
+    /// Returns an error if the directory has failed or its free space is below `log.dirs.min.free.bytes`.
     pub(crate) fn check_writable(&self) -> Result<(), Unwritable> {
         if self.has_failed() {
             Err(Unwritable::Failed)
@@ -252,66 +323,73 @@ impl DataDir {
         }
     }
 
-    /// A write has just failed for want of something. Blocks.
-    pub(crate) fn refused(&self, error: &io::Error) {
-        self.room.refused(error, || self.env.disk.space(&self.path).map_or(0, |space| space.free_bytes));
+    /// Records that a write failed for lack of disk space or file descriptors. Blocks.
+    pub(crate) fn record_write_error(&self, error: &io::Error) {
+        self.disk_space
+            .record_write_error(error, || self.env.disk.space(&self.path).map_or(0, |space| space.free_bytes));
     }
 
-    /// What writes found that were tried.
-    pub(crate) fn room(&self) -> &Room {
-        &self.room
+    /// Returns the tracker of disk-full errors.
+    pub(crate) fn disk_space(&self) -> &DiskSpace {
+        &self.disk_space
     }
 
-    /// Why writes are refused; `None` while they are taken.
-    pub(crate) fn refusal(&self) -> Option<&'static str> {
+    /// Returns the reason why writes are being rejected, or `None` if they are accepted.
+    pub(crate) fn unwritable_reason(&self) -> Option<&'static str> {
         match self.check_writable() {
             Err(Unwritable::Failed) => Some("the data directory has failed"),
             Err(_) => Some("free disk space is below log.dirs.min.free.bytes"),
-            Ok(()) => self.room.is_full().then_some("the disk is full"),
+            Ok(()) => self.disk_space.is_full().then_some("the disk is full"),
         }
     }
 
-    /// Looks at the free space; produce is refused below the mark and taken again above it. Nor are replicas copied that are not in sync.
+    /// Polls the free disk space and publishes the disk state. Below `min_free_bytes`, produce requests are rejected
+    /// and out-of-sync replicas stop fetching.
     pub(crate) fn check_space(&self, min_free_bytes: u64) {
         match self.env.disk.space(&self.path) {
             Ok(space) => {
-                self.room.look(space.free_bytes, self.env.clock.monotonic_ms());
+                self.disk_space.poll(space.free_bytes, self.env.clock.monotonic_ms());
                 let low = space.free_bytes < min_free_bytes;
                 if low != self.low_space.swap(low, Ordering::AcqRel) {
                     if low {
                         warn!(
                             free_bytes = space.free_bytes,
                             min_free_bytes,
-                            "free disk space is low: produce is refused, and replicas that are not in sync wait, until there is more"
+                            "free disk space is below log.dirs.min.free.bytes: rejecting produce requests and \
+                             pausing out-of-sync replicas until space is freed"
                         );
                     } else {
-                        info!(free_bytes = space.free_bytes, "free disk space is sufficient: produce is accepted");
+                        info!(
+                            free_bytes = space.free_bytes,
+                            "free disk space has reached log.dirs.min.free.bytes again: accepting produce requests"
+                        );
                     }
                 }
             }
-            Err(e) => warn!(dir = %self.path.display(), "cannot tell the free space: {e}"),
+            Err(e) => warn!(dir = %self.path.display(), "cannot determine the free disk space: {e}"),
         }
         self.publish_state();
     }
 
-    /// What it takes, now and from now on.
+    /// Returns a receiver for the current disk state and its changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<DiskState> {
         self.state.subscribe()
     }
 
     fn publish_state(&self) {
         self.state.send_if_modified(|state| {
-            let now = match self.check_writable() {
+            let new_state = match self.check_writable() {
                 Err(Unwritable::Failed) => DiskState::Failed,
-                _ if self.room.is_full() => DiskState::Full,
+                _ if self.disk_space.is_full() => DiskState::Full,
                 Err(_) => DiskState::Low,
                 Ok(()) => DiskState::Writable,
             };
-            std::mem::replace(state, now) != now
+            std::mem::replace(state, new_state) != new_state
         });
     }
 
-    /// Leaves the marker that lets the next start trust the ends of all logs. Call last.
+    /// Writes the clean shutdown marker, which lets the next start skip log recovery. This must be the last write to
+    /// the directory.
     pub(crate) fn mark_clean(&self) -> io::Result<()> {
         fs::replace_file(&*self.env.disk, &self.path.join(CLEAN_SHUTDOWN), b"{\"version\":0,\"brokerEpoch\":-1}")
     }
@@ -327,28 +405,28 @@ fn take_clean_marker(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     Ok(was_clean)
 }
 
-/// Kafka takes any text. A line of `meta.properties` has to hold it, where a backslash begins an escape.
-fn is_cluster_id(text: &str) -> bool {
+/// Returns whether `text` can be stored as a cluster ID. Kafka accepts any string, but it must fit on one line of
+/// `meta.properties`, in which a backslash starts an escape sequence.
+fn is_valid_cluster_id(text: &str) -> bool {
     (1..=MAX_CLUSTER_ID_BYTES).contains(&text.len())
         && text == text.trim()
         && !text.contains(|c: char| c == '\\' || c.is_control())
 }
 
-fn stamp(env: &Env, path: &Path, node_id: i32, cluster_id: Option<&str>) -> Result<Identity, DataDirError> {
+fn initialize(env: &Env, path: &Path, node_id: i32, cluster_id: Option<&str>) -> Result<Identity, DataDirError> {
     let dir = path.display().to_string();
     let io = |source| DataDirError::Io { dir: dir.clone(), source };
-    // What is not ours is not touched: a mistyped directory, or another program's data.
-    let mut foreign = env
-        .disk
-        .names(path)
-        .map_err(io)?
-        .into_iter()
-        .filter(|name| name != LOCK && !IN_NEW_DIRECTORIES.contains(&name.as_str()) && !name.ends_with(".tmp"));
+    // A directory with unknown entries is refused, because the path may be mistyped or may contain another
+    // application's data.
+    let mut foreign =
+        env.disk.names(path).map_err(io)?.into_iter().filter(|name| {
+            name != LOCK && !ALLOWED_IN_NEW_DIRECTORY.contains(&name.as_str()) && !name.ends_with(".tmp")
+        });
     if let Some(name) = foreign.next() {
         return Err(DataDirError::NotEmpty { dir, name });
     }
     let cluster_id = match cluster_id {
-        Some(id) if !is_cluster_id(id) => return Err(DataDirError::NotAClusterId(id.to_owned())),
+        Some(id) if !is_valid_cluster_id(id) => return Err(DataDirError::InvalidClusterId(id.to_owned())),
         Some(id) => id.to_owned(),
         None => encode_id(env.random.uuid()),
     };
@@ -369,36 +447,42 @@ fn write_identity(disk: &dyn Disk, path: &Path, identity: &Identity) -> io::Resu
     fs::replace_file(disk, &path.join(META_PROPERTIES), text.as_bytes())
 }
 
-/// What the directory is stamped with, and its format.
+/// Reads the identity and layout version from `meta.properties`. Returns `None` if the file does not exist.
 fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<(Identity, u32)>, DataDirError> {
     let file = path.join(META_PROPERTIES);
-    let damaged =
-        |problem: &str| DataDirError::Damaged { file: file.display().to_string(), problem: problem.to_owned() };
+    let invalid = |problem: &str| DataDirError::InvalidMetaProperties {
+        file: file.display().to_string(),
+        problem: problem.to_owned(),
+    };
     let bytes = match fs::read_file(disk, &file, MAX_META_BYTES) {
         Ok(Some(bytes)) => bytes,
         Ok(None) => return Ok(None),
         Err(source) => return Err(DataDirError::Io { dir: path.display().to_string(), source }),
     };
-    let text = std::str::from_utf8(&bytes).map_err(|_| damaged("not UTF-8"))?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| invalid("the file is not valid UTF-8"))?;
     let value = |key: &str| {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         lines.filter_map(|line| line.split_once('=')).find(|(k, _)| k.trim() == key).map(|(_, v)| v.trim())
     };
-    let format =
-        value("chronik.format").ok_or_else(|| damaged("has no chronik.format: it was written by another program"))?;
-    let found = format.parse().map_err(|_| damaged("chronik.format is not a number"))?;
+    let format = value("chronik.format")
+        .ok_or_else(|| invalid("chronik.format is missing, so the file was not written by Chronik"))?;
+    let found = format.parse().map_err(|_| invalid("chronik.format is not a number"))?;
     if found > FORMAT {
-        return Err(DataDirError::Newer { dir: path.display().to_string(), found });
+        return Err(DataDirError::UnsupportedFormat { dir: path.display().to_string(), found });
     }
     match value("version") {
         Some("1") => {}
-        Some(other) => return Err(damaged(&format!("version={other} is not known"))),
-        None => return Err(damaged("has no version")),
+        Some(other) => return Err(invalid(&format!("version={other} is not supported (expected version=1)"))),
+        None => return Err(invalid("version is missing")),
     }
     let identity = Identity {
-        cluster_id: value("cluster.id").ok_or_else(|| damaged("has no cluster.id"))?.to_owned(),
-        node_id: value("node.id").and_then(|v| v.parse().ok()).ok_or_else(|| damaged("has no valid node.id"))?,
-        directory_id: value("directory.id").and_then(decode_id).ok_or_else(|| damaged("has no valid directory.id"))?,
+        cluster_id: value("cluster.id").ok_or_else(|| invalid("cluster.id is missing"))?.to_owned(),
+        node_id: value("node.id")
+            .and_then(|v| v.parse().ok())
+            .ok_or_else(|| invalid("node.id is missing or invalid"))?,
+        directory_id: value("directory.id")
+            .and_then(decode_id)
+            .ok_or_else(|| invalid("directory.id is missing or invalid"))?,
     };
     Ok(Some((identity, found)))
 }

@@ -1,4 +1,4 @@
-//! The directories of partitions: their names, which of them belong to nothing any more, and how they go.
+//! Names, lists and deletes the partition directories inside the data directory.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,14 +15,15 @@ use tracing::error;
 
 use crate::directory::DataDir;
 
-/// A directory on its way out ends so. No partition's directory does: those end in a number.
-const DELETED: &str = "-delete";
+/// Suffix of a directory that is pending deletion. It cannot collide with a partition directory, whose name ends in a
+/// number.
+const DELETE_SUFFIX: &str = "-delete";
 
 #[derive(Clone)]
 pub(crate) struct LogDirs {
     env: Env,
     dir: Arc<DataDir>,
-    /// Directories on their way out. The first is being removed.
+    /// Queue of directories to delete. The first entry is being deleted.
     removals: Arc<Mutex<VecDeque<PathBuf>>>,
 }
 
@@ -35,22 +36,23 @@ impl LogDirs {
         self.dir.path().join(format!("{topic}-{index}"))
     }
 
-    /// The partitions that have a directory, by its name.
-    pub(crate) fn names(&self) -> io::Result<Vec<(TopicName, PartitionId)>> {
+    /// Lists the partitions that have a directory, excluding the metadata log.
+    pub(crate) fn list_partitions(&self) -> io::Result<Vec<(TopicName, PartitionId)>> {
         let names = self.dir.disk().names(self.dir.path())?;
         Ok(names
             .iter()
-            .filter_map(|name| split_name(name))
+            .filter_map(|name| parse_dir_name(name))
             .filter(|(topic, _)| topic.as_str() != crate::topics::META)
             .collect())
     }
 
-    /// The topic id that a partition's directory is stamped with.
-    pub(crate) fn stamp(&self, topic: &str, index: PartitionId) -> Option<TopicId> {
+    /// Returns the topic ID from a partition's `partition.metadata` file, or `None` if the file is missing or
+    /// unreadable.
+    pub(crate) fn read_topic_id(&self, topic: &str, index: PartitionId) -> Option<TopicId> {
         partition_metadata::read(&**self.dir.disk(), &self.path_of(topic, index)).ok().flatten()
     }
 
-    /// Bytes of a partition's log files; 0 where it has no directory (any more).
+    /// Returns the total size in bytes of a partition's `.log` files, or 0 if it has no directory.
     pub(crate) fn log_bytes(&self, topic: &str, index: PartitionId) -> io::Result<u64> {
         match self.dir.disk().list(&self.path_of(topic, index)) {
             Ok(entries) => Ok(entries.iter().filter(|entry| entry.name.ends_with(".log")).map(|entry| entry.len).sum()),
@@ -59,13 +61,14 @@ impl LogDirs {
         }
     }
 
-    /// Moves the directory of a partition that is gone from here out of the way and removes it soon. The caller has made sure that it is
-    /// of that topic, and that no checkpoint speaks of it.
+    /// Renames a partition's directory and deletes it in the background. The caller must have verified that the
+    /// directory belongs to `topic_id` and that no checkpoint refers to it.
     pub(crate) fn remove(&self, topic: &str, index: PartitionId, topic_id: TopicId) {
         let from = self.path_of(topic, index);
-        let to = self.dir.path().join(format!("{}-{index}{DELETED}", encode_id(topic_id)));
+        let to = self.dir.path().join(format!("{}-{index}{DELETE_SUFFIX}", encode_id(topic_id)));
         let renamed = self.dir.disk().rename(&from, &to).or_else(|e| match e.kind() {
-            // It was here before, went, came back and goes again, all within the time that its removal takes.
+            // The replica was removed, assigned to this broker again, and removed again before the first deletion
+            // finished.
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists => {
                 self.dir.disk().remove_dir_all(&to)?;
                 self.dir.disk().rename(&from, &to)
@@ -76,13 +79,13 @@ impl LogDirs {
             Ok(()) => self.remove_later(to),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => {
-                error!(dir = %from.display(), "cannot remove the directory of a partition that is gone from here: {e}")
+                error!(dir = %from.display(), "cannot rename the directory of a removed partition for deletion; its files remain on disk: {e}")
             }
         }
     }
 
-    /// Removes the logs in the directory of a deleted topic's partition, for the room they take. The stamp stays: while a
-    /// checkpoint speaks of the directory, it says whose it is.
+    /// Deletes the `.log` files of a removed partition to free disk space. `partition.metadata` is kept, because it
+    /// must identify the directory's topic for as long as a checkpoint refers to the directory.
     pub(crate) fn remove_logs(&self, topic: &str, index: PartitionId) -> io::Result<()> {
         let dir = self.path_of(topic, index);
         let names = match self.dir.disk().names(&dir) {
@@ -95,24 +98,26 @@ impl LogDirs {
             .try_for_each(|name| self.dir.disk().remove_file(&dir.join(name)))
     }
 
-    /// Goes on with removals that were cut short, by a stop or a lack of open files, unless others are under way.
-    pub(crate) fn finish_removals(&self) -> io::Result<()> {
+    /// Resumes directory deletions that were interrupted by a shutdown or a lack of file descriptors. Does nothing
+    /// while other deletions are queued.
+    pub(crate) fn resume_removals(&self) -> io::Result<()> {
         if !self.removals.lock().is_empty() {
             return Ok(());
         }
         for name in self.dir.disk().names(self.dir.path())? {
-            if is_deleted(&name) {
+            if is_pending_deletion(&name) {
                 self.remove_later(self.dir.path().join(name));
             }
         }
         Ok(())
     }
 
-    /// Removes a directory that nobody looks for any more, in the background.
+    /// Queues a directory that is no longer in use for deletion in the background.
     pub(crate) fn remove_later(&self, path: PathBuf) {
         let mut removals = self.removals.lock();
         removals.push_back(path);
-        // One at a time, each behind what has come meanwhile: a large topic holds nobody up.
+        // Each directory is deleted by a separate job, one at a time, so that deleting a large topic does not starve
+        // other blocking jobs.
         if removals.len() == 1 {
             remove_first(self.env.tasks.clone(), self.dir.disk().clone(), self.removals.clone());
         }
@@ -123,37 +128,37 @@ impl LogDirs {
     }
 }
 
-/// Removes the first of the directories, and then goes on with the next.
+/// Schedules a job that deletes the first directory in the queue and then schedules the next one.
 fn remove_first(tasks: Arc<dyn Tasks>, disk: Arc<dyn Disk>, removals: Arc<Mutex<VecDeque<PathBuf>>>) {
     tasks.clone().run_blocking(Box::new(move || {
         let Some(path) = removals.lock().front().cloned() else { return };
         if let Err(e) = disk.remove_dir_all(&path)
             && e.kind() != io::ErrorKind::NotFound
         {
-            error!(dir = %path.display(), "cannot remove: {e}");
+            error!(dir = %path.display(), "cannot delete the directory: {e}");
         }
-        let is_over = {
+        let is_done = {
             let mut removals = removals.lock();
             removals.pop_front();
             removals.is_empty()
         };
-        if !is_over {
+        if !is_done {
             remove_first(tasks, disk, removals);
         }
     }));
 }
 
-/// `<topic>-<partition>`; `None` for any other name.
-pub(crate) fn split_name(name: &str) -> Option<(TopicName, PartitionId)> {
+/// Parses a directory name of the form `<topic>-<partition>`. Returns `None` for any other name.
+pub(crate) fn parse_dir_name(name: &str) -> Option<(TopicName, PartitionId)> {
     let (topic, index) = name.rsplit_once('-')?;
-    let plain =
+    let is_canonical =
         !index.is_empty() && index.bytes().all(|b| b.is_ascii_digit()) && (index == "0" || !index.starts_with('0'));
-    Some((TopicName::new(topic).ok()?, index.parse().ok().filter(|_| plain)?))
+    Some((TopicName::new(topic).ok()?, index.parse().ok().filter(|_| is_canonical)?))
 }
 
-/// `<topic id>-<partition>-delete`.
-fn is_deleted(name: &str) -> bool {
-    let parts = name.strip_suffix(DELETED).and_then(|rest| rest.rsplit_once('-'));
+/// Returns whether a directory name has the form `<topic id>-<partition>-delete`.
+fn is_pending_deletion(name: &str) -> bool {
+    let parts = name.strip_suffix(DELETE_SUFFIX).and_then(|rest| rest.rsplit_once('-'));
     parts.is_some_and(|(id, index)| decode_id(id).is_some() && index.parse::<PartitionId>().is_ok())
 }
 
@@ -163,7 +168,7 @@ mod tests {
 
     #[test]
     fn directory_names_are_split_at_the_last_dash() {
-        let split = |name| split_name(name).map(|(t, i)| (t.as_str().to_owned(), i));
+        let split = |name| parse_dir_name(name).map(|(t, i)| (t.as_str().to_owned(), i));
         assert_eq!(split("a-b-3"), Some(("a-b".into(), 3)));
         assert_eq!(split("t-0"), Some(("t".into(), 0)));
         assert_eq!(split("x-delete-0"), Some(("x-delete".into(), 0)));
@@ -183,11 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn only_our_own_leftovers_are_removed() {
-        assert!(is_deleted("AAAAAAAAAAAAAAAAAAAAAQ-0-delete"));
+    fn only_chronik_delete_names_are_pending_deletion() {
+        assert!(is_pending_deletion("AAAAAAAAAAAAAAAAAAAAAQ-0-delete"));
         for other in ["deleted-0", "x-delete", "x-0-delete", "my-files-delete", "AAAAAAAAAAAAAAAAAAAAAQ-delete", "t-0"]
         {
-            assert!(!is_deleted(other), "{other}");
+            assert!(!is_pending_deletion(other), "{other}");
         }
     }
 }

@@ -1,9 +1,10 @@
-//! The data directory: its stamp, its lock, its health, and what it says of the logs in it beside these.
+//! The data directory: its identity, lock and health, and the directory-wide state about partition logs (checkpoints,
+//! stray partitions and unclean partitions).
 
 mod checkpoints;
 mod data_dir;
+mod disk_space;
 mod log_dirs;
-mod room;
 mod strays;
 mod unclean;
 

@@ -1,11 +1,12 @@
-//! Stray partitions: directories whose topic the metadata does not know, though nobody is known to have deleted it. As in Kafka
-//! they are set aside and kept, for it may be the metadata that is lost, cut short or older than they are. One goes back where it
-//! was once the metadata knows its topic (again).
+//! Stray partitions: directories of partitions that the metadata neither assigns to this broker nor records as deleted.
+//!
+//! They are moved aside instead of being deleted, because the metadata may be lost, truncated or older than the data. A
+//! stray partition is restored when the metadata assigns it to this broker again.
 //!
 //! ```text
-//! stray/<topic id>/<topic>-<partition>/                       as they were
-//!                  recovery-point-offset-checkpoint,          what the checkpoints of the data directory said of them
-//!                  log-start-offset-checkpoint,
+//! stray/<topic id>/<topic>-<partition>/                the unchanged partition directories
+//!                  recovery-point-offset-checkpoint    their entries from the data directory's checkpoint files
+//!                  log-start-offset-checkpoint
 //!                  replication-offset-checkpoint
 //! ```
 
@@ -17,101 +18,108 @@ use std::sync::Arc;
 use chronik_protocol::types::{Offset, PartitionId, TopicId, TopicName};
 use chronik_storage::checkpoint::{self, Offsets};
 use chronik_storage::partition_metadata::{decode_id, encode_id};
-use chronik_storage::{Checkpointed, OpenError};
+use chronik_storage::{CheckpointedOffsets, OpenError};
 use parking_lot::Mutex;
 use tracing::warn;
 
 use crate::directory::DataDir;
-use crate::directory::log_dirs::split_name;
+use crate::directory::log_dirs::parse_dir_name;
 use chronik_protocol::types::PartitionKey;
 
-const STRAY: &str = "stray";
+const STRAY_DIR: &str = "stray";
 
-/// What is written down beside strays.
+/// Names of the checkpoint files that are kept next to a topic's stray partitions.
 const CHECKPOINTS: [&str; 3] = [checkpoint::RECOVERY_POINT, checkpoint::LOG_START, checkpoint::HIGH_WATERMARK];
 
-/// As a config of a topic that is created: it is the one of this id, of which there are stray partitions. Empty where only one topic
-/// of the name has any.
+/// Config key in a CreateTopics request that restores a topic from its stray partitions. The value is the topic ID. It
+/// may be empty if only one topic with that name has stray partitions.
 pub(crate) const STRAY_TOPIC_ID: &str = "stray.topic.id";
 
 #[derive(Clone)]
 pub(crate) struct Stray {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
-    /// How far its log was durable, and where it began.
-    pub(crate) checkpointed: Checkpointed,
-    /// How much of it was committed.
+    /// The log's recovery point and log start offset when it was moved aside.
+    pub(crate) checkpointed: CheckpointedOffsets,
+    /// The log's checkpointed high watermark when it was moved aside.
     pub(crate) high_watermark: Offset,
 }
 
-/// Changed only by who holds the lock under which partitions are opened.
+/// The stray partitions in the data directory. Callers must hold the `Partitions::opening` lock to change them.
 pub(crate) struct Strays {
     dir: Arc<DataDir>,
-    known: Mutex<BTreeMap<PartitionKey, Stray>>,
+    partitions: Mutex<BTreeMap<PartitionKey, Stray>>,
 }
 
 impl Strays {
     pub(crate) fn new(dir: Arc<DataDir>) -> Self {
-        Strays { dir, known: Mutex::default() }
+        Strays { dir, partitions: Mutex::default() }
     }
 
     fn root(&self) -> PathBuf {
-        self.dir.path().join(STRAY)
+        self.dir.path().join(STRAY_DIR)
     }
 
     fn dir_of(&self, topic_id: TopicId) -> PathBuf {
         self.root().join(encode_id(topic_id))
     }
 
-    /// Finds what earlier processes set aside.
-    pub(crate) fn find(&self) -> io::Result<()> {
+    /// Loads the stray partitions that earlier processes moved aside.
+    pub(crate) fn load(&self) -> io::Result<()> {
         let disk = self.dir.disk();
         let mut found = BTreeMap::new();
         if disk.exists(&self.root())? {
             for id in disk.names(&self.root())? {
                 let Some(topic_id) = decode_id(&id) else { continue };
                 let dir = self.root().join(id);
-                let [recovery_points, log_starts, high_watermarks] = self.offsets(&dir);
-                for (topic, index) in disk.names(&dir)?.iter().filter_map(|name| split_name(name)) {
-                    let of = |offsets: &Offsets| offsets.get(&(topic.as_str().to_owned(), index)).copied().unwrap_or(0);
-                    let checkpointed =
-                        Checkpointed { log_start_offset: of(&log_starts), recovery_point: of(&recovery_points) };
+                let [recovery_points, log_starts, high_watermarks] = self.read_checkpoints(&dir);
+                for (topic, index) in disk.names(&dir)?.iter().filter_map(|name| parse_dir_name(name)) {
+                    let offset_in =
+                        |offsets: &Offsets| offsets.get(&(topic.as_str().to_owned(), index)).copied().unwrap_or(0);
+                    let checkpointed = CheckpointedOffsets {
+                        log_start_offset: offset_in(&log_starts),
+                        recovery_point: offset_in(&recovery_points),
+                    };
                     let key = PartitionKey { topic_id, index };
-                    let high_watermark = of(&high_watermarks);
+                    let high_watermark = offset_in(&high_watermarks);
                     found.insert(key, Stray { key, topic, checkpointed, high_watermark });
                 }
             }
         }
-        *self.known.lock() = found;
+        *self.partitions.lock() = found;
         Ok(())
     }
 
-    /// What the checkpoints beside strays say. Without them a log is read whole when it is taken back.
-    fn offsets(&self, dir: &Path) -> [Offsets; 3] {
+    /// Reads the checkpoint files of a stray topic. An unreadable file is treated as empty. A log without a recovery
+    /// point is scanned in full when it is restored.
+    fn read_checkpoints(&self, dir: &Path) -> [Offsets; 3] {
         CHECKPOINTS.map(|name| {
             let read = checkpoint::read_offsets(&**self.dir.disk(), &dir.join(name));
-            read.inspect_err(|e| warn!("passed over: {e}")).unwrap_or_default()
+            read.inspect_err(|e| warn!("ignoring an unreadable checkpoint file of a stray topic: {e}"))
+                .unwrap_or_default()
         })
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.known.lock().len()
+        self.partitions.lock().len()
     }
 
     pub(crate) fn all(&self) -> Vec<Stray> {
-        self.known.lock().values().cloned().collect()
+        self.partitions.lock().values().cloned().collect()
     }
 
-    /// Whether there are stray partitions of a topic of this name.
+    /// Returns whether a topic with this name has stray partitions.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
-        self.known.lock().values().any(|stray| stray.topic.as_str() == name)
+        self.partitions.lock().values().any(|stray| stray.topic.as_str() == name)
     }
 
-    /// The topic of this name whose stray partitions are to be taken back, and how many partitions it is to have: as many as it had,
-    /// or more if `num_partitions` says so. `id` is a value of [`STRAY_TOPIC_ID`].
+    /// Selects the stray topic to restore and returns its ID and partition count. `id` is the value of
+    /// [`STRAY_TOPIC_ID`]. If `num_partitions` is -1, the count is the highest stray partition index plus one.
     ///
     /// # Errors
-    /// Says which there are.
+    ///
+    /// Returns a message for the client if no stray topic matches, if `id` is empty and several match, or if
+    /// `num_partitions` is too small to include all stray partitions.
     pub(crate) fn find_topic(
         &self,
         name: &str,
@@ -119,77 +127,83 @@ impl Strays {
         num_partitions: i32,
     ) -> Result<(TopicId, PartitionId), String> {
         let mut topics = BTreeMap::new();
-        for (key, _) in self.known.lock().iter().filter(|(_, stray)| stray.topic.as_str() == name) {
-            // In order of their numbers: the last one counts.
+        for (key, _) in self.partitions.lock().iter().filter(|(_, stray)| stray.topic.as_str() == name) {
+            // Keys are sorted by partition index, so the highest index is inserted last.
             topics.insert(key.topic_id, key.index.saturating_add(1));
         }
         let ids = topics.keys().copied().map(encode_id).collect::<Vec<_>>().join(", ");
         let found = match (id, topics.len()) {
-            (_, 0) => return Err(format!("there are no stray partitions of a topic '{name}'")),
+            (_, 0) => return Err(format!("there are no stray partitions of topic '{name}' on this broker")),
             ("", 1) => topics.pop_first(),
             ("", _) => {
                 return Err(format!(
-                    "several topics '{name}' have stray partitions; {STRAY_TOPIC_ID} chooses one: {ids}"
+                    "several topics named '{name}' have stray partitions; set {STRAY_TOPIC_ID} to one of these topic \
+                     IDs: {ids}"
                 ));
             }
             (id, _) => decode_id(id).and_then(|id| topics.remove_entry(&id)),
         };
-        let (topic_id, had) = found
-            .ok_or_else(|| format!("no topic '{name}' with stray partitions has the id {id}; there are: {ids}"))?;
+        let (topic_id, min_partitions) = found
+            .ok_or_else(|| format!("no stray topic named '{name}' has the ID {id}; available topic IDs: {ids}"))?;
         match num_partitions {
-            -1 => Ok((topic_id, had)),
-            fewer if fewer < had => Err(format!("the topic '{name}' had {had} partitions or more, not {fewer}")),
+            -1 => Ok((topic_id, min_partitions)),
+            fewer if fewer < min_partitions => {
+                Err(format!("cannot restore topic '{name}' with {fewer} partitions: it had at least {min_partitions}"))
+            }
             more => Ok((topic_id, more)),
         }
     }
 
-    /// Makes the places for strays, and writes down there what the checkpoints say of them.
+    /// Creates the target directory for each stray topic and writes the partitions' checkpoint entries there.
     pub(crate) fn prepare(&self, strays: &[Stray]) -> io::Result<()> {
         let disk = self.dir.disk();
-        for of_topic in strays.chunk_by(|a, b| a.key.topic_id == b.key.topic_id) {
-            let dir = self.dir_of(of_topic[0].key.topic_id);
+        for topic_strays in strays.chunk_by(|a, b| a.key.topic_id == b.key.topic_id) {
+            let dir = self.dir_of(topic_strays[0].key.topic_id);
             disk.create_dir_all(&dir)?;
-            let mut offsets = self.offsets(&dir);
-            for Stray { key, topic, checkpointed, high_watermark } in of_topic {
+            let mut offsets = self.read_checkpoints(&dir);
+            for Stray { key, topic, checkpointed, high_watermark } in topic_strays {
                 let name = (topic.as_str().to_owned(), key.index);
-                let known = [checkpointed.recovery_point, checkpointed.log_start_offset, *high_watermark];
-                for (offsets, known) in offsets.iter_mut().zip(known) {
-                    offsets.insert(name.clone(), known);
+                let values = [checkpointed.recovery_point, checkpointed.log_start_offset, *high_watermark];
+                for (offsets, value) in offsets.iter_mut().zip(values) {
+                    offsets.insert(name.clone(), value);
                 }
             }
             for (file, offsets) in CHECKPOINTS.iter().zip(&offsets) {
                 checkpoint::write_offsets(&**disk, &dir.join(file), offsets)?;
             }
         }
-        // A power cut must not find the partitions in a directory that has no name.
+        // The new directories must be durable before partitions are moved into them, or a power loss could make the
+        // partitions unreachable.
         disk.sync_dir(&self.root())?;
         disk.sync_dir(self.dir.path())
     }
 
-    /// Moves the directories of partitions to the places prepared. What cannot be moved stays where it is, and is returned with the
-    /// reason.
+    /// Moves partition directories into the directories created by [`Strays::prepare`]. Returns the partitions that
+    /// could not be moved, each with its error.
     pub(crate) fn set_aside<'a>(&self, strays: &'a [Stray]) -> Vec<(&'a Stray, io::Error)> {
         let disk = self.dir.disk();
-        let mut left = Vec::new();
+        let mut failed = Vec::new();
         for stray in strays {
             let name = format!("{}-{}", stray.topic, stray.key.index);
             match disk.rename(&self.dir.path().join(&name), &self.dir_of(stray.key.topic_id).join(&name)) {
-                Ok(()) => drop(self.known.lock().insert(stray.key, stray.clone())),
-                Err(e) => left.push((stray, e)),
+                Ok(()) => drop(self.partitions.lock().insert(stray.key, stray.clone())),
+                Err(e) => failed.push((stray, e)),
             }
         }
-        left
+        failed
     }
 
-    /// Moves the directory of a partition back to `path`, where nothing is, if it was set aside. Before that `recover` makes of its log
-    /// one that was closed cleanly: a crash in between finds it stray, or recovered.
-    pub(crate) fn take_back(
+    /// Moves a stray partition back to `path`. Does nothing if the partition is not stray or `path` exists.
+    ///
+    /// `recover` runs first and must leave the log cleanly closed, so that after a crash the partition is either still
+    /// stray or fully recovered.
+    pub(crate) fn restore(
         &self,
         key: PartitionKey,
         path: &Path,
         recover: impl FnOnce(&Path, &Stray) -> Result<(), OpenError>,
     ) -> Result<(), OpenError> {
-        let (stray, disk) = (self.known.lock().get(&key).cloned(), self.dir.disk());
+        let (stray, disk) = (self.partitions.lock().get(&key).cloned(), self.dir.disk());
         let Some(stray) = stray else { return Ok(()) };
         let io = |error| OpenError::Io { path: path.to_owned(), error };
         if disk.exists(path).map_err(io)? {
@@ -199,22 +213,23 @@ impl Strays {
         let from = dir.join(format!("{}-{}", stray.topic, key.index));
         recover(&from, &stray)?;
         disk.rename(&from, path).map_err(io)?;
-        let mut known = self.known.lock();
-        known.remove(&key);
-        if !known.keys().any(|other| other.topic_id == key.topic_id)
+        let mut partitions = self.partitions.lock();
+        partitions.remove(&key);
+        if !partitions.keys().any(|other| other.topic_id == key.topic_id)
             && let Err(e) = disk.remove_dir_all(&dir)
         {
-            warn!(dir = %dir.display(), "cannot remove what is left of a stray topic: {e}");
+            warn!(dir = %dir.display(), "cannot delete the topic's stray directory after restoring its last partition: {e}");
         }
         Ok(())
     }
 
-    /// Forgets the partitions of a topic that is deleted. Returned is their directory, to be removed.
+    /// Stops tracking the stray partitions of a deleted topic. Returns their directory for the caller to delete, or
+    /// `None` if the topic has none.
     pub(crate) fn forget(&self, topic_id: TopicId) -> Option<PathBuf> {
-        let mut known = self.known.lock();
-        let before = known.len();
-        known.retain(|key, _| key.topic_id != topic_id);
-        (known.len() < before).then(|| self.dir_of(topic_id))
+        let mut partitions = self.partitions.lock();
+        let before = partitions.len();
+        partitions.retain(|key, _| key.topic_id != topic_id);
+        (partitions.len() < before).then(|| self.dir_of(topic_id))
     }
 }
 
@@ -227,21 +242,21 @@ mod tests {
     use crate::directory::checkpoints::tests::data_dir;
 
     #[test]
-    fn what_the_checkpoints_say_goes_with_a_stray() {
+    fn stray_partition_keeps_its_checkpointed_offsets() {
         let disk = SimDisk::new(1);
         let dir = data_dir(&disk);
         let strays = Strays::new(dir.clone());
         let key = PartitionKey { topic_id: TopicId::from_u128(7), index: 3 };
-        let topic = TopicName::new("events").expect("a name");
-        let checkpointed = Checkpointed { log_start_offset: 5, recovery_point: 9 };
-        disk.create_dir(&dir.path().join("events-3")).expect("a healthy disk");
+        let topic = TopicName::new("events").expect("the topic name is valid");
+        let checkpointed = CheckpointedOffsets { log_start_offset: 5, recovery_point: 9 };
+        disk.create_dir(&dir.path().join("events-3")).expect("the directory is created");
         let stray = [Stray { key, topic, checkpointed, high_watermark: 8 }];
-        strays.prepare(&stray).expect("a healthy disk");
+        strays.prepare(&stray).expect("the stray directory is prepared");
         assert!(strays.set_aside(&stray).is_empty());
 
         let found = Strays::new(dir);
-        found.find().expect("a healthy disk");
-        let known = found.all().iter().map(|stray| (stray.checkpointed, stray.high_watermark)).collect::<Vec<_>>();
-        assert_eq!(known, [(checkpointed, 8)]);
+        found.load().expect("the stray partitions load");
+        let loaded = found.all().iter().map(|stray| (stray.checkpointed, stray.high_watermark)).collect::<Vec<_>>();
+        assert_eq!(loaded, [(checkpointed, 8)]);
     }
 }

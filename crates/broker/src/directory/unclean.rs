@@ -1,81 +1,82 @@
-//! Which partitions may not be as closing leaves a log: those the last process was writing to when it ended, and those
-//! this one writes to.
+//! Tracks unclean partitions, whose logs need recovery after a crash: those that the previous process was writing to
+//! when it exited, and those that this process is writing to.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use chronik_env::fs::Disk;
-use chronik_storage::Start;
+use chronik_storage::LastShutdown;
 use chronik_storage::unclean::{Partitions, UncleanPartitions};
 use parking_lot::Mutex;
 
 use chronik_protocol::types::PartitionKey;
 
-pub(crate) struct Unclean {
+pub(crate) struct UncleanTracker {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// What the last process left behind; `None` for any partition.
-    found: Option<Partitions>,
-    /// Set once what was left behind is recovered.
-    settled: OnceLock<Settled>,
+    /// Partitions that the previous process left unclean. `None` means that this is unknown, so every partition counts
+    /// as unclean.
+    left_unclean: Option<Partitions>,
+    /// State that is set when startup recovery has finished.
+    recovered: OnceLock<RecoveredState>,
 }
 
-struct Settled {
-    /// What could not be recovered and has to be when it is opened.
+struct RecoveredState {
+    /// Partitions that startup could not recover. Their recovery is retried when they are opened.
     unrecovered: Partitions,
     marks: Mutex<UncleanPartitions>,
 }
 
-impl Unclean {
-    /// Reads what the last process left in a data directory.
+impl UncleanTracker {
+    /// Reads the list of unclean partitions that the previous process left. The list is ignored after a clean shutdown.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: PathBuf, was_clean: bool) -> io::Result<Self> {
-        let found = if was_clean { Some(Partitions::new()) } else { UncleanPartitions::read(&*disk, &dir)? };
-        Ok(Unclean { disk, dir, found, settled: OnceLock::new() })
+        let left_unclean = if was_clean { Some(Partitions::new()) } else { UncleanPartitions::read(&*disk, &dir)? };
+        Ok(UncleanTracker { disk, dir, left_unclean, recovered: OnceLock::new() })
     }
 
-    /// How the log of a partition was left.
-    pub(crate) fn start_of(&self, key: PartitionKey) -> Start {
+    /// Returns whether a partition's log must be opened as clean or as unclean.
+    pub(crate) fn start_mode(&self, key: PartitionKey) -> LastShutdown {
         let name = (key.topic_id, key.index);
-        let unclean = match (self.settled.get(), &self.found) {
-            (Some(settled), _) => settled.unrecovered.contains(&name),
-            (None, Some(found)) => found.contains(&name),
+        let unclean = match (self.recovered.get(), &self.left_unclean) {
+            (Some(recovered), _) => recovered.unrecovered.contains(&name),
+            (None, Some(left_unclean)) => left_unclean.contains(&name),
             (None, None) => true,
         };
-        if unclean { Start::Unclean } else { Start::Clean }
+        if unclean { LastShutdown::Unclean } else { LastShutdown::Clean }
     }
 
-    /// All that was left behind is recovered and durable, but for `unrecovered`. To be called once.
-    pub(crate) fn settle(&self, unrecovered: Partitions) -> io::Result<()> {
+    /// Records that all unclean partitions except `unrecovered` are recovered and durable. Call this only once.
+    pub(crate) fn finish_recovery(&self, unrecovered: Partitions) -> io::Result<()> {
         let marks = UncleanPartitions::create(self.disk.clone(), &self.dir, unrecovered.clone())?;
-        self.settled
-            .set(Settled { unrecovered, marks: Mutex::new(marks) })
-            .map_err(|_| io::Error::other("the unclean partitions were settled before"))
+        self.recovered
+            .set(RecoveredState { unrecovered, marks: Mutex::new(marks) })
+            .map_err(|_| io::Error::other("startup recovery was already marked as finished"))
     }
 
-    /// Whether recovery is over.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.settled.get().is_some()
+    /// Returns whether startup recovery has finished.
+    pub(crate) fn is_recovery_finished(&self) -> bool {
+        self.recovered.get().is_some()
     }
 
-    fn settled(&self) -> io::Result<&Settled> {
-        self.settled.get().ok_or_else(|| io::Error::other("recovery is not over"))
+    fn recovered_state(&self) -> io::Result<&RecoveredState> {
+        self.recovered.get().ok_or_else(|| io::Error::other("startup recovery has not finished"))
     }
 
-    /// Marks a partition before its log is first written to. Blocks for a sync, but only the first time. Errors are
-    /// those of [`UncleanPartitions::mark`].
+    /// Marks a partition as unclean before the first write to its log. The first call for a partition blocks on an
+    /// fsync. Returns the errors of [`UncleanPartitions::mark`].
     pub(crate) fn mark(&self, key: PartitionKey) -> io::Result<()> {
-        self.settled()?.marks.lock().mark(key.topic_id, key.index)
+        self.recovered_state()?.marks.lock().mark(key.topic_id, key.index)
     }
 
-    /// Unmarks all but those that `keep` names, which is asked while nothing can be marked. Errors are those of
-    /// [`UncleanPartitions::retain`].
+    /// Clears the marks of all partitions except unrecovered ones and those for which `keep` returns true. No partition
+    /// can be marked while `keep` runs. Returns the errors of [`UncleanPartitions::retain`].
     pub(crate) fn retain(&self, keep: impl Fn(PartitionKey) -> bool) -> io::Result<()> {
-        let settled = self.settled()?;
+        let recovered = self.recovered_state()?;
         let keep = |topic_id, index| {
-            keep(PartitionKey { topic_id, index }) || settled.unrecovered.contains(&(topic_id, index))
+            keep(PartitionKey { topic_id, index }) || recovered.unrecovered.contains(&(topic_id, index))
         };
-        settled.marks.lock().retain(keep)
+        recovered.marks.lock().retain(keep)
     }
 }
 
@@ -84,7 +85,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::Path;
 
-    use chronik_env::sim_disk::{Cut, SimDisk};
+    use chronik_env::sim_disk::{CrashMode, SimDisk};
     use chronik_protocol::types::TopicId;
 
     use super::*;
@@ -101,45 +102,57 @@ mod tests {
 
     fn disk() -> SimDisk {
         let disk = SimDisk::new(1);
-        disk.create_dir_all(Path::new(DIR)).and_then(|()| disk.sync_dir(Path::new("/"))).expect("a healthy disk");
+        disk.create_dir_all(Path::new(DIR))
+            .and_then(|()| disk.sync_dir(Path::new("/")))
+            .expect("the directory is created");
         disk
     }
 
-    fn open(disk: &SimDisk, was_clean: bool) -> Unclean {
-        Unclean::open(Arc::new(disk.clone()), DIR.into(), was_clean).expect("a healthy disk")
+    fn open(disk: &SimDisk, was_clean: bool) -> UncleanTracker {
+        UncleanTracker::open(Arc::new(disk.clone()), DIR.into(), was_clean).expect("the unclean partition list loads")
     }
 
-    fn starts(unclean: &Unclean) -> [Start; 3] {
-        [0, 1, 2].map(|index| unclean.start_of(key(index)))
+    fn start_modes(unclean: &UncleanTracker) -> [LastShutdown; 3] {
+        [0, 1, 2].map(|index| unclean.start_mode(key(index)))
     }
 
     #[test]
-    fn a_crash_leaves_what_was_marked_and_not_yet_closed() {
+    fn crash_leaves_only_marked_partitions_unclean() {
         let disk = disk();
         let first = open(&disk, false);
-        assert_eq!(starts(&first), [Start::Unclean; 3], "nothing is known");
-        assert!(first.mark(key(0)).is_err(), "recovery is not over");
-        first.settle(BTreeSet::new()).expect("a healthy disk");
-        [0, 1].into_iter().for_each(|index| first.mark(key(index)).expect("a healthy disk"));
+        assert_eq!(start_modes(&first), [LastShutdown::Unclean; 3], "without a list, every partition is unclean");
+        assert!(first.mark(key(0)).is_err(), "marking must fail before recovery finishes");
+        first.finish_recovery(BTreeSet::new()).expect("recovery finishes");
+        [0, 1].into_iter().for_each(|index| first.mark(key(index)).expect("the partition is marked"));
         assert_eq!(
-            starts(&first),
-            [Start::Clean; 3],
-            "what this process writes to is closed by it before it opens again"
+            start_modes(&first),
+            [LastShutdown::Clean; 3],
+            "marks set by this process do not require recovery within the same process"
         );
-        first.retain(|known| known == key(1)).expect("a healthy disk");
+        first.retain(|marked| marked == key(1)).expect("the marks are updated");
 
-        let crashed = disk.image(Cut::Nothing, 1);
-        assert_eq!(starts(&open(&crashed, false)), [Start::Clean, Start::Unclean, Start::Clean]);
-        assert_eq!(starts(&open(&crashed, true)), [Start::Clean; 3], "the marker of a clean stop outweighs it");
+        let crashed = disk.image(CrashMode::KeepNone, 1);
+        assert_eq!(
+            start_modes(&open(&crashed, false)),
+            [LastShutdown::Clean, LastShutdown::Unclean, LastShutdown::Clean]
+        );
+        assert_eq!(
+            start_modes(&open(&crashed, true)),
+            [LastShutdown::Clean; 3],
+            "the clean shutdown marker overrides the list"
+        );
     }
 
     #[test]
-    fn what_cannot_be_recovered_stays_unclean() {
+    fn unrecovered_partition_stays_unclean() {
         let disk = disk();
         let first = open(&disk, false);
-        first.settle(BTreeSet::from([name(2)])).expect("a healthy disk");
-        first.mark(key(0)).and_then(|()| first.retain(|_| false)).expect("a healthy disk");
-        assert_eq!(starts(&first), [Start::Clean, Start::Clean, Start::Unclean]);
-        assert_eq!(starts(&open(&disk.image(Cut::Nothing, 1), false)), [Start::Clean, Start::Clean, Start::Unclean]);
+        first.finish_recovery(BTreeSet::from([name(2)])).expect("recovery finishes");
+        first.mark(key(0)).and_then(|()| first.retain(|_| false)).expect("the marks are updated");
+        assert_eq!(start_modes(&first), [LastShutdown::Clean, LastShutdown::Clean, LastShutdown::Unclean]);
+        assert_eq!(
+            start_modes(&open(&disk.image(CrashMode::KeepNone, 1), false)),
+            [LastShutdown::Clean, LastShutdown::Clean, LastShutdown::Unclean]
+        );
     }
 }

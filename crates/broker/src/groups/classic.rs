@@ -1,100 +1,107 @@
-//! What clients of the classic protocol ask of their groups.
+//! Group operations of the classic rebalance protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups.
 
 use std::sync::Arc;
 
-use chronik_coordinator::{Answer, ClassicGroup, Effects, Join, Joined, Leaver, Settings, State, Sync, Synced};
+use chronik_coordinator::{
+    ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, LeavingMember,
+    SyncRequest, SyncResponse,
+};
 use chronik_protocol::error::ErrorCode;
 use tokio::sync::oneshot;
 
-use super::{Absent, AnyGroup, Groups, LiveState};
+use super::{AnyGroup, Groups, LoadGroupError, LoadedGroupState};
 
-/// Why a group is not described.
+/// The reason why a group cannot be described.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Undescribed {
-    NotThere,
-    /// It is a group of the other protocol.
-    OtherProtocol,
-    /// Another broker coordinates it.
-    Elsewhere,
+pub(crate) enum DescribeGroupError {
+    NotFound,
+    /// The group exists, but its type (classic or consumer) does not match the describe API that was used.
+    WrongGroupType,
+    /// This broker is not the group's coordinator.
+    NotCoordinator,
 }
 
-impl From<Absent> for Undescribed {
-    fn from(absent: Absent) -> Self {
-        match absent {
-            Absent::Elsewhere => Undescribed::Elsewhere,
-            Absent::NotThere => Undescribed::NotThere,
+impl From<LoadGroupError> for DescribeGroupError {
+    fn from(load_error: LoadGroupError) -> Self {
+        match load_error {
+            LoadGroupError::NotCoordinator => DescribeGroupError::NotCoordinator,
+            LoadGroupError::NotFound => DescribeGroupError::NotFound,
         }
     }
 }
 
-/// A group as others may see it.
-pub(crate) struct Description {
-    pub(crate) state: State,
+/// A classic group as reported by DescribeGroups.
+pub(crate) struct GroupDescription {
+    pub(crate) state: ClassicState,
     pub(crate) protocol_type: String,
-    /// Empty unless the group is stable, as in Kafka.
+    /// The selected protocol (assignor) name. Empty unless the group is `Stable`, as in Kafka.
     pub(crate) protocol: String,
     pub(crate) members: Vec<chronik_coordinator::MemberSummary>,
 }
 
-/// An answer that is there and may be given once the group is durable, or one that has to be waited for.
-enum Step<T> {
-    Durable(T, Option<oneshot::Receiver<Result<(), ErrorCode>>>),
-    Waits(oneshot::Receiver<Answer>),
+/// A JoinGroup or SyncGroup response that cannot be sent yet.
+enum PendingResponse<T> {
+    /// The response is known and is sent as soon as the group's state is durable.
+    AwaitingDurability(T, Option<oneshot::Receiver<Result<(), ErrorCode>>>),
+    /// The classic group produces the response, possibly only when the rebalance advances.
+    AwaitingRebalance(oneshot::Receiver<ClassicResponse>),
 }
 
 impl Groups {
-    /// Joins; waits for the generation to begin.
-    pub(crate) async fn join(self: &Arc<Self>, group_id: &str, join: Join) -> Joined {
+    /// Handles JoinGroup. In a classic group, waits until the join phase of the rebalance completes.
+    pub(crate) async fn join(self: &Arc<Self>, group_id: &str, join: JoinRequest) -> JoinResponse {
         let member_id = join.member_id.clone();
-        // As Kafka: a member that says it is known makes no group.
-        let make = member_id.is_empty();
-        let named = join.instance_id.as_deref().unwrap_or(&join.client_id);
-        let new_member_id = format!("{named}-{}", self.env.random.uuid());
+        // As in Kafka, a request that already has a member ID does not create the group.
+        let create = member_id.is_empty();
+        let id_prefix = join.instance_id.as_deref().unwrap_or(&join.client_id);
+        let new_member_id = format!("{id_prefix}-{}", self.env.random.uuid());
         let settings = self.classic_settings();
-        let step = self.step(group_id, make, |state, now_ms, out| {
+        let pending = self.with_group(group_id, create, |state, now_ms, out| {
             if state.is_empty_consumer_group() {
-                if !make {
+                if !create {
                     return Err(ErrorCode::UnknownMemberId);
                 }
                 state.become_classic(settings, out);
             }
             if let AnyGroup::Consumer(group) = &mut state.group {
-                let scene = self.scene(group_id);
-                let joined = group.join_classic(&scene.view(), join, new_member_id)?;
-                state.downgrade_if_due(group_id, &scene.view(), settings, false, out);
-                return Ok(Step::Durable(joined, state.durable(out)));
+                let snapshot = self.snapshot(group_id);
+                let joined = group.join_classic(&snapshot.view(), join, new_member_id)?;
+                state.maybe_downgrade(group_id, &snapshot.view(), settings, false, out);
+                return Ok(PendingResponse::AwaitingDurability(joined, state.durable_receiver(out)));
             }
-            let (waiter, answer) = state.wait();
+            let (waiter, receiver) = state.register_waiter();
             state.classic()?.join(now_ms, join, new_member_id, waiter, out);
-            Ok(Step::Waits(answer))
+            Ok(PendingResponse::AwaitingRebalance(receiver))
         });
-        let not_there = if make { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownMemberId };
-        let outcome = match step.unwrap_or_else(|absent| Err(absent.error(not_there))) {
-            Ok(Step::Durable(joined, durable)) => settled(durable).await.map(|()| joined),
-            Ok(Step::Waits(waiting)) => match waiting.await {
-                Ok(Answer::Join(joined)) => Ok(joined),
+        let not_found = if create { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownMemberId };
+        let result = match pending.unwrap_or_else(|load_error| Err(load_error.error(not_found))) {
+            Ok(PendingResponse::AwaitingDurability(joined, durable)) => {
+                wait_until_durable(durable).await.map(|()| joined)
+            }
+            Ok(PendingResponse::AwaitingRebalance(receiver)) => match receiver.await {
+                Ok(ClassicResponse::Join(joined)) => Ok(joined),
                 _ => Err(ErrorCode::NotCoordinator),
             },
             Err(error) => Err(error),
         };
-        outcome.unwrap_or_else(|error| Joined::refused(member_id, error))
+        result.unwrap_or_else(|error| JoinResponse::rejected(member_id, error))
     }
 
-    /// Syncs; waits for the leader's assignment.
-    pub(crate) async fn sync(self: &Arc<Self>, group_id: &str, sync: Sync) -> Result<Synced, ErrorCode> {
-        let step = self.step(group_id, false, |state, now_ms, out| {
+    /// Handles SyncGroup. In a classic group, waits for the leader's assignment.
+    pub(crate) async fn sync(self: &Arc<Self>, group_id: &str, sync: SyncRequest) -> Result<SyncResponse, ErrorCode> {
+        let pending = self.with_group(group_id, false, |state, now_ms, out| {
             if let AnyGroup::Consumer(group) = &mut state.group {
-                let synced = group.sync_classic(&self.scene(group_id).view(), &sync)?;
-                return Ok(Step::Durable(synced, state.durable(out)));
+                let synced = group.sync_classic(&self.snapshot(group_id).view(), &sync)?;
+                return Ok(PendingResponse::AwaitingDurability(synced, state.durable_receiver(out)));
             }
-            let (waiter, answer) = state.wait();
+            let (waiter, receiver) = state.register_waiter();
             state.classic()?.sync(now_ms, sync, waiter, out);
-            Ok(Step::Waits(answer))
+            Ok(PendingResponse::AwaitingRebalance(receiver))
         });
-        match step.map_err(|absent| absent.error(ErrorCode::UnknownMemberId))?? {
-            Step::Durable(synced, durable) => settled(durable).await.map(|()| synced),
-            Step::Waits(waiting) => match waiting.await {
-                Ok(Answer::Sync(synced)) => synced,
+        match pending.map_err(|load_error| load_error.error(ErrorCode::UnknownMemberId))?? {
+            PendingResponse::AwaitingDurability(synced, durable) => wait_until_durable(durable).await.map(|()| synced),
+            PendingResponse::AwaitingRebalance(receiver) => match receiver.await {
+                Ok(ClassicResponse::Sync(synced)) => synced,
                 _ => Err(ErrorCode::NotCoordinator),
             },
         }
@@ -107,62 +114,70 @@ impl Groups {
         instance_id: Option<&str>,
         generation: i32,
     ) -> Result<(), ErrorCode> {
-        let step = self.step(group_id, false, |state, now_ms, out| match &mut state.group {
+        let checked = self.with_group(group_id, false, |state, now_ms, out| match &mut state.group {
             AnyGroup::Classic(group) => (group.heartbeat(now_ms, member_id, instance_id, generation), None),
             AnyGroup::Consumer(group) => {
-                let view = self.scene(group_id);
-                let outcome = group.heartbeat_classic(&view.view(), member_id, instance_id, generation);
-                (outcome, state.durable(out))
+                let snapshot = self.snapshot(group_id);
+                let result = group.heartbeat_classic(&snapshot.view(), member_id, instance_id, generation);
+                (result, state.durable_receiver(out))
             }
         });
-        let (outcome, durable) = step.map_err(|absent| absent.error(ErrorCode::UnknownMemberId))?;
-        settled(durable).await?;
-        outcome
+        let (result, durable) = checked.map_err(|load_error| load_error.error(ErrorCode::UnknownMemberId))?;
+        wait_until_durable(durable).await?;
+        result
     }
 
-    pub(crate) async fn leave(self: &Arc<Self>, group_id: &str, leavers: &[Leaver]) -> Vec<Result<(), ErrorCode>> {
+    pub(crate) async fn leave(
+        self: &Arc<Self>,
+        group_id: &str,
+        leavers: &[LeavingMember],
+    ) -> Vec<Result<(), ErrorCode>> {
         let settings = self.classic_settings();
-        let step = self.step(group_id, false, |state, now_ms, out| {
-            let outcomes = match &mut state.group {
+        let left = self.with_group(group_id, false, |state, now_ms, out| {
+            let results = match &mut state.group {
                 AnyGroup::Classic(group) => group.leave(now_ms, leavers, out),
                 AnyGroup::Consumer(group) => {
-                    let scene = self.scene(group_id);
-                    let outcomes = group.leave_classic(&scene.view(), leavers);
-                    state.downgrade_if_due(group_id, &scene.view(), settings, true, out);
-                    outcomes
+                    let snapshot = self.snapshot(group_id);
+                    let results = group.leave_classic(&snapshot.view(), leavers);
+                    state.maybe_downgrade(group_id, &snapshot.view(), settings, true, out);
+                    results
                 }
             };
-            // Whoever was the last may delete the group next.
-            (outcomes, state.durable(out))
+            // The response waits for durability because the last member to leave may delete the group next.
+            (results, state.durable_receiver(out))
         });
-        let settled = match step {
-            Ok((outcomes, durable)) => settled(durable).await.map(|()| outcomes),
-            Err(absent) => Err(absent.error(ErrorCode::UnknownMemberId)),
+        let stored = match left {
+            Ok((results, durable)) => wait_until_durable(durable).await.map(|()| results),
+            Err(load_error) => Err(load_error.error(ErrorCode::UnknownMemberId)),
         };
-        match settled {
-            Ok(outcomes) => outcomes,
+        match stored {
+            Ok(results) => results,
             Err(error) => vec![Err(error); leavers.len()],
         }
     }
 
-    /// What there is to see of a classic group.
-    pub(crate) fn describe(self: &Arc<Self>, group_id: &str) -> Result<Description, Undescribed> {
-        let description = self.step(group_id, false, |state, _, _| match &state.group {
-            group if group.is_dead() => Err(Undescribed::NotThere),
-            AnyGroup::Consumer(_) => Err(Undescribed::OtherProtocol),
-            AnyGroup::Classic(group) => Ok(Description {
+    /// Describes a classic group.
+    pub(crate) fn describe(self: &Arc<Self>, group_id: &str) -> Result<GroupDescription, DescribeGroupError> {
+        let description = self.with_group(group_id, false, |state, _, _| match &state.group {
+            group if group.is_dead() => Err(DescribeGroupError::NotFound),
+            AnyGroup::Consumer(_) => Err(DescribeGroupError::WrongGroupType),
+            AnyGroup::Classic(group) => Ok(GroupDescription {
                 state: group.state(),
                 protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
-                protocol: group.protocol().filter(|_| group.state() == State::Stable).unwrap_or_default().to_owned(),
+                protocol: group
+                    .protocol()
+                    .filter(|_| group.state() == ClassicState::Stable)
+                    .unwrap_or_default()
+                    .to_owned(),
                 members: group.members(),
             }),
         });
-        description.map_err(Undescribed::from)?
+        description.map_err(DescribeGroupError::from)?
     }
 }
 
-impl LiveState {
-    /// The group, if it is a classic one.
+impl LoadedGroupState {
+    /// Returns the classic group, or `UNKNOWN_MEMBER_ID` if this is a consumer group.
     fn classic(&mut self) -> Result<&mut ClassicGroup, ErrorCode> {
         match &mut self.group {
             AnyGroup::Classic(group) => Ok(group),
@@ -174,15 +189,17 @@ impl LiveState {
         matches!(&self.group, AnyGroup::Consumer(group) if group.is_empty() && !group.is_dead())
     }
 
-    /// A consumer group without members becomes a classic one when one joins by that protocol.
-    fn become_classic(&mut self, settings: Settings, out: &mut Effects) {
+    /// Replaces an empty consumer group with a classic group, because a classic member is joining it.
+    fn become_classic(&mut self, settings: ClassicSettings, out: &mut Effects) {
         self.group = AnyGroup::Classic(Box::new(ClassicGroup::new(settings)));
-        out.store = Some(ClassicGroup::nothing_to_store());
+        out.store = Some(ClassicGroup::empty_record());
     }
 }
 
-/// Waits until what an answer says is durable.
-pub(super) async fn settled(durable: Option<oneshot::Receiver<Result<(), ErrorCode>>>) -> Result<(), ErrorCode> {
+/// Waits until the group state that a response depends on is durable. Returns immediately for `None`.
+pub(super) async fn wait_until_durable(
+    durable: Option<oneshot::Receiver<Result<(), ErrorCode>>>,
+) -> Result<(), ErrorCode> {
     match durable {
         None => Ok(()),
         Some(durable) => durable.await.unwrap_or(Err(ErrorCode::NotCoordinator)),

@@ -1,35 +1,36 @@
-//! What clients of the consumer protocol (KIP-848) ask of their groups.
+//! Group operations of the consumer rebalance protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe.
 
 use std::sync::Arc;
 
 use chronik_config::MigrationPolicy;
 use chronik_coordinator::{
-    Assignor, ConsumerGroup, ConsumerSettings, ConsumerSummary, Effects, Heartbeat, Heartbeaten, Migration, Refusal,
-    Settings, State, TopicInfo, Topics, View,
+    Assignor, BrokerView, ClassicSettings, ClassicState, ConsumerGroup, ConsumerGroupError, ConsumerSettings,
+    ConsumerSummary, Effects, Heartbeat, HeartbeatResult, Migration, TopicInfo, Topics,
 };
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
 use tracing::info;
 
-use super::classic::settled;
-use super::{Absent, AnyGroup, Groups, LiveState, Undescribed};
+use super::classic::wait_until_durable;
+use super::{AnyGroup, DescribeGroupError, Groups, LoadGroupError, LoadedGroupState};
 
-/// What a consumer group may know of the world at one moment.
-pub(super) struct Scene {
+/// A snapshot of the inputs to a consumer group operation: the time, the group's settings, the topics and the caller's
+/// ACLs.
+pub(super) struct InputSnapshot {
     now_ms: i64,
     settings: ConsumerSettings,
     topics: ImageTopics,
     may_describe: Option<MayDescribe>,
 }
 
-/// Which topics a member may know of.
+/// A predicate that returns whether the member is authorized to describe a topic.
 pub(crate) type MayDescribe = Box<dyn Fn(&str) -> bool + Send>;
 
-impl Scene {
-    pub(super) fn view(&self) -> View<'_> {
+impl InputSnapshot {
+    pub(super) fn view(&self) -> BrokerView<'_> {
         let may_describe = self.may_describe.as_ref().map(|may| &**may as &dyn Fn(&str) -> bool);
-        View { now_ms: self.now_ms, settings: &self.settings, topics: &self.topics, may_describe }
+        BrokerView { now_ms: self.now_ms, settings: &self.settings, topics: &self.topics, may_describe }
     }
 }
 
@@ -54,8 +55,8 @@ impl Topics for ImageTopics {
 }
 
 impl Groups {
-    pub(super) fn scene(&self, group_id: &str) -> Scene {
-        Scene {
+    pub(super) fn snapshot(&self, group_id: &str) -> InputSnapshot {
+        InputSnapshot {
             now_ms: self.now_ms(),
             settings: self.consumer_settings(group_id),
             topics: ImageTopics(self.controller.image()),
@@ -63,12 +64,12 @@ impl Groups {
         }
     }
 
-    /// What a consumer group is allowed: its own settings over the broker's.
+    /// Returns the settings of a consumer group: the broker's defaults with the group's dynamic configs applied.
     fn consumer_settings(&self, group_id: &str) -> ConsumerSettings {
         let image = self.controller.image();
-        let own = image.group_configs(group_id).iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let overrides = image.group_configs(group_id).iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let config = self.settings.config();
-        let consumer = config.groups.consumer.of_group(own);
+        let consumer = config.groups.consumer.with_overrides(overrides);
         ConsumerSettings {
             session_timeout_ms: consumer.session_timeout_ms,
             heartbeat_interval_ms: consumer.heartbeat_interval_ms,
@@ -86,92 +87,111 @@ impl Groups {
         }
     }
 
-    /// Takes a heartbeat; answers once what follows from it is durable. `needs_member_id`: the request is of a version
-    /// in which members bring their ids.
+    /// Handles ConsumerGroupHeartbeat and returns after the resulting changes are durable. `needs_member_id` is true
+    /// for request versions in which the client generates its member ID (KIP-1082).
     pub(crate) async fn consumer_heartbeat(
         self: &Arc<Self>,
         group_id: &str,
-        beat: Heartbeat,
+        request: Heartbeat,
         needs_member_id: bool,
         may_describe: MayDescribe,
-    ) -> Result<Heartbeaten, Refusal> {
-        beat.check(group_id, needs_member_id, &self.scene(group_id).view())?;
+    ) -> Result<HeartbeatResult, ConsumerGroupError> {
+        request.check(group_id, needs_member_id, &self.snapshot(group_id).view())?;
         let new_member_id = self.env.random.uuid().to_string();
-        let joins = beat.joins();
+        let joins = request.is_join();
         let classic = self.classic_settings();
-        let step = self.step(group_id, joins, |state, _, out| {
-            let scene = Scene { may_describe: Some(may_describe), ..self.scene(group_id) };
-            let answer = state.heartbeat(&scene.view(), beat, new_member_id, out).inspect_err(|refusal| {
+        let handled = self.with_group(group_id, joins, |state, _, out| {
+            let snapshot = InputSnapshot { may_describe: Some(may_describe), ..self.snapshot(group_id) };
+            let response = state.heartbeat(&snapshot.view(), request, new_member_id, out).inspect_err(|rejection| {
                 if joins {
-                    info!(group = group_id, error = refusal.error.name(), "nobody joins: {}", refusal.message);
+                    info!(
+                        group = group_id,
+                        error = rejection.error.name(),
+                        "rejected request to join consumer group: {}",
+                        rejection.message
+                    );
                 }
             })?;
-            state.downgrade_if_due(group_id, &scene.view(), classic, true, out);
-            Ok((answer, state.durable(out)))
+            state.maybe_downgrade(group_id, &snapshot.view(), classic, true, out);
+            Ok((response, state.durable_receiver(out)))
         });
-        let refused = |absent| match absent {
-            Absent::Elsewhere => Refusal::new(ErrorCode::NotCoordinator, "another broker coordinates the group"),
-            Absent::NotThere if joins => Refusal::new(ErrorCode::CoordinatorNotAvailable, "too many groups are new"),
-            Absent::NotThere => Refusal::new(ErrorCode::GroupIdNotFound, format!("there is no group {group_id}")),
+        let to_error = |load_error| match load_error {
+            LoadGroupError::NotCoordinator => {
+                ConsumerGroupError::new(ErrorCode::NotCoordinator, "this broker is not the coordinator for the group")
+            }
+            LoadGroupError::NotFound if joins => ConsumerGroupError::new(
+                ErrorCode::CoordinatorNotAvailable,
+                "too many new groups are being created; retry later",
+            ),
+            LoadGroupError::NotFound => {
+                ConsumerGroupError::new(ErrorCode::GroupIdNotFound, format!("group {group_id} not found"))
+            }
         };
-        let (answer, durable) = step.map_err(refused)??;
-        settled(durable).await.map_err(|error| Refusal::new(error, "the group could not be stored"))?;
-        Ok(answer)
+        let (response, durable) = handled.map_err(to_error)??;
+        wait_until_durable(durable)
+            .await
+            .map_err(|error| ConsumerGroupError::new(error, "failed to write the group state to the metadata log"))?;
+        Ok(response)
     }
 
-    /// What there is to see of a consumer group.
-    pub(crate) fn describe_consumer(self: &Arc<Self>, group_id: &str) -> Result<ConsumerSummary, Undescribed> {
-        let summary = self.step(group_id, false, |state, _, _| match &state.group {
-            group if group.is_dead() => Err(Undescribed::NotThere),
-            AnyGroup::Classic(_) => Err(Undescribed::OtherProtocol),
-            AnyGroup::Consumer(group) => Ok(group.summary(&self.scene(group_id).view())),
+    /// Describes a consumer group.
+    pub(crate) fn describe_consumer(self: &Arc<Self>, group_id: &str) -> Result<ConsumerSummary, DescribeGroupError> {
+        let summary = self.with_group(group_id, false, |state, _, _| match &state.group {
+            group if group.is_dead() => Err(DescribeGroupError::NotFound),
+            AnyGroup::Classic(_) => Err(DescribeGroupError::WrongGroupType),
+            AnyGroup::Consumer(group) => Ok(group.summary(&self.snapshot(group_id).view())),
         });
-        summary.map_err(Undescribed::from)?
+        summary.map_err(DescribeGroupError::from)?
     }
 }
 
-impl LiveState {
-    /// Takes a heartbeat. A classic group becomes a consumer group with the first that joins it.
+impl LoadedGroupState {
+    /// Handles a heartbeat. If a consumer protocol member joins a classic group, converts the group to a consumer group
+    /// first.
     fn heartbeat(
         &mut self,
-        view: &View,
-        beat: Heartbeat,
+        view: &BrokerView,
+        request: Heartbeat,
         new_member_id: String,
         out: &mut Effects,
-    ) -> Result<Heartbeaten, Refusal> {
+    ) -> Result<HeartbeatResult, ConsumerGroupError> {
         let classic = match &mut self.group {
-            AnyGroup::Consumer(group) => return group.heartbeat(view, beat, new_member_id),
+            AnyGroup::Consumer(group) => return group.heartbeat(view, request, new_member_id),
             AnyGroup::Classic(classic) => classic,
         };
-        if classic.state() == State::Dead {
-            return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the group is being deleted"));
+        if classic.state() == ClassicState::Dead {
+            return Err(ConsumerGroupError::new(ErrorCode::CoordinatorNotAvailable, "the group is being deleted"));
         }
-        if !beat.joins() {
-            return Err(Refusal::new(ErrorCode::GroupIdNotFound, "the group is not a consumer group"));
+        if !request.is_join() {
+            return Err(ConsumerGroupError::new(ErrorCode::GroupIdNotFound, "the group is not a consumer group"));
         }
         let mut group = match classic.state() {
-            State::Empty => ConsumerGroup::new(),
+            ClassicState::Empty => ConsumerGroup::new(),
             _ => ConsumerGroup::upgraded(view, classic)?,
         };
-        let answer = group.heartbeat(view, beat, new_member_id)?;
-        classic.move_away(out);
+        let response = group.heartbeat(view, request, new_member_id)?;
+        classic.finish_upgrade(out);
         self.group = AnyGroup::Consumer(Box::new(group));
-        Ok(answer)
+        Ok(response)
     }
 
-    /// A consumer group that only has classic members left goes back to their protocol. `left`: as one member is gone.
-    pub(super) fn downgrade_if_due(
+    /// Converts a consumer group to a classic group if only classic members remain and the migration policy allows it.
+    /// `left` is true if the trigger is a member leaving.
+    pub(super) fn maybe_downgrade(
         &mut self,
         group_id: &str,
-        view: &View,
-        settings: Settings,
+        view: &BrokerView,
+        settings: ClassicSettings,
         left: bool,
         out: &mut Effects,
     ) {
         if let AnyGroup::Consumer(group) = &self.group
             && let Some(classic) = group.downgraded(view, settings, left, out)
         {
-            info!(group = group_id, "only members of the classic protocol are left: the group is classic again");
+            info!(
+                group = group_id,
+                "downgraded consumer group to a classic group because only classic protocol members remain"
+            );
             self.group = AnyGroup::Classic(Box::new(classic));
         }
     }

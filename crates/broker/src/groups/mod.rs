@@ -1,9 +1,9 @@
-//! The groups this broker coordinates: each behind a lock of its own, with its waiting members, its timer, and its way to
-//! the metadata log.
+//! The group coordinator's runtime. Each group that this broker coordinates has its own lock, pending requests, timer
+//! and queue of writes to the metadata log.
 //!
-//! What is stored of a group is in the image; a group is here only while it has members, or somebody deals with it. What
-//! happens in a group happens in the order in which its lock is taken, and what follows from that reaches the controller
-//! in the same order.
+//! The persistent state of a group is in the metadata image. A group is loaded into memory only while it has members or
+//! an operation in progress. Operations on a group are serialized by its lock, and the resulting writes reach the
+//! controller in the same order.
 
 mod classic;
 mod consumer;
@@ -19,11 +19,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_config::CommitAcks;
-use chronik_coordinator::{Answer, ClassicGroup, ConsumerGroup, Effects, Settings, State, Waiter};
+use chronik_coordinator::{
+    ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, ConsumerGroup, Effects, MemberTimeout, Waiter,
+};
 use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::record::GroupRecord;
-use chronik_metadata::request::{AsCoordinator, Request, Response};
+use chronik_metadata::request::{CoordinatorWrite, Request, Response};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
 use chronik_quorum::{ControllerHandle, SubmitError};
@@ -34,93 +36,99 @@ use tracing::info;
 use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
-pub(crate) use classic::{Description, Undescribed};
+pub(crate) use classic::{DescribeGroupError, GroupDescription};
 pub(crate) use offsets::Committer;
 
-/// Groups with members, or with ids given out to some, of which nothing is stored yet. It is stored with their first
-/// assignment; more of them at once are told to come again.
-const MAX_UNSTORED: usize = 10_000;
+/// Maximum number of new groups that are in memory but not yet in the metadata log. A classic group is first stored
+/// with its first assignment. Above this limit, requests that would create a group get the retriable
+/// `COORDINATOR_NOT_AVAILABLE`.
+const MAX_UNSTORED_GROUPS: usize = 10_000;
 
-/// How many groups are looked at before others have a turn on the thread; each takes about 1 µs.
-const GROUPS_A_TURN: usize = 256;
+/// Number of groups that a scan processes before it yields to other tasks. Each group takes about 1 µs.
+const GROUPS_PER_YIELD: usize = 256;
 
+/// The groups that this broker coordinates.
 pub(crate) struct Groups {
     env: Env,
     controller: ControllerHandle,
     settings: Arc<LiveSettings>,
-    live: Mutex<BTreeMap<String, Arc<Live>>>,
-    /// How many of them are not stored.
+    loaded: Mutex<BTreeMap<String, Arc<LoadedGroup>>>,
+    /// Number of loaded groups that are not in the metadata log yet.
     unstored: AtomicUsize,
-    /// When each group has to be looked at, soonest first.
+    /// Timers as (deadline in monotonic milliseconds, group ID), earliest first.
     timers: Mutex<BTreeSet<(i64, String)>>,
-    /// Signalled when a timer is set that comes before all others.
-    sooner: Notify,
-    /// Every task that stores has a receiver.
-    storing: watch::Sender<()>,
+    /// Wakes the timer task when a new timer is earlier than all existing ones.
+    timer_wakeup: Notify,
+    /// Tracks running store tasks: each holds a receiver, so the channel is closed when none is running.
+    store_tasks: watch::Sender<()>,
 }
 
-/// A group somebody deals with.
-struct Live {
+/// A group that is loaded into memory.
+struct LoadedGroup {
     id: String,
-    state: Mutex<LiveState>,
+    state: Mutex<LoadedGroupState>,
 }
 
-struct LiveState {
+struct LoadedGroupState {
     group: AnyGroup,
-    waiting: HashMap<Waiter, oneshot::Sender<Answer>>,
-    waiters: Waiter,
-    /// When the timer of this group is set.
+    /// The JoinGroup and SyncGroup requests that are waiting for a response.
+    waiting: HashMap<Waiter, oneshot::Sender<ClassicResponse>>,
+    last_waiter: Waiter,
+    /// The deadline of this group's timer in monotonic milliseconds, or `None` if no timer is set.
     timer_ms: Option<i64>,
-    /// The generation that is to be stored next.
+    /// The classic group generation to write to the metadata log next.
     to_store: Option<GroupRecord>,
-    /// Who waits until the group as it is now is durable.
-    until_durable: Vec<oneshot::Sender<Result<(), ErrorCode>>>,
-    /// A task stores what there is to store.
+    /// The requests that are waiting for the group's current state to become durable.
+    durability_waiters: Vec<oneshot::Sender<Result<(), ErrorCode>>>,
+    /// Whether a task is writing this group's changes, or its deletion, to the metadata log.
     storing: bool,
-    /// Counted among those of which nothing is stored yet.
+    /// Whether this group counts toward [`MAX_UNSTORED_GROUPS`].
     unstored: bool,
-    /// No longer in the map: whoever still has it looks again.
-    gone: bool,
-    /// Offset of an image up to which nobody else has coordinated it since it was taken up.
-    since: Offset,
-    /// Another broker coordinates it: what is still to be stored is for that one to decide.
+    /// Whether the group has been removed from the map of loaded groups. A caller that still holds a reference must
+    /// look the group up again.
+    is_unloaded: bool,
+    /// The metadata offset up to which this broker is known to have been the group's only coordinator since loading it.
+    coordinator_offset: Offset,
+    /// Whether another broker may have taken over as coordinator. If so, pending changes are discarded instead of
+    /// stored.
     is_lost: bool,
 }
 
-/// What a list of groups says of one, in Kafka's words.
-pub(crate) struct Listed {
+/// A group's entry in a ListGroups response, using Kafka's names for the type and state.
+pub(crate) struct GroupListing {
     pub(crate) group_type: &'static str,
     pub(crate) protocol_type: String,
     pub(crate) state: &'static str,
 }
 
-/// Why nothing can happen in a group.
+/// The reason why a group cannot be loaded on this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Absent {
-    /// Another broker coordinates it.
-    Elsewhere,
-    /// There is no such group and none is to be made, or too many were.
-    NotThere,
+enum LoadGroupError {
+    /// This broker is not the group's coordinator.
+    NotCoordinator,
+    /// The group does not exist, and either the operation does not create groups or [`MAX_UNSTORED_GROUPS`] has been
+    /// reached.
+    NotFound,
 }
 
-impl Absent {
-    /// What a client is told, where `not_there` is the word for a group that is not there.
-    fn error(self, not_there: ErrorCode) -> ErrorCode {
+impl LoadGroupError {
+    /// Returns the error code for the client. `not_found` is the code that the calling API uses for a missing group.
+    fn error(self, not_found: ErrorCode) -> ErrorCode {
         match self {
-            Absent::Elsewhere => ErrorCode::NotCoordinator,
-            Absent::NotThere => not_there,
+            LoadGroupError::NotCoordinator => ErrorCode::NotCoordinator,
+            LoadGroupError::NotFound => not_found,
         }
     }
 }
 
-/// A group of either protocol.
+/// A group that uses either the classic protocol or the consumer protocol (KIP-848).
 enum AnyGroup {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
 }
 
 impl AnyGroup {
-    /// Whether nothing would be lost with it but what is stored.
+    /// Returns whether the group can be unloaded without losing any state that is not in the metadata log.
     fn is_idle(&self) -> bool {
         match self {
             AnyGroup::Classic(group) => group.is_idle(),
@@ -128,7 +136,8 @@ impl AnyGroup {
         }
     }
 
-    /// Whether it has no members, and nothing on its way to the disk. The classic protocol may have given out ids.
+    /// Returns whether the group has no members and no unwritten changes. Pending member IDs of a classic group do not
+    /// prevent deletion.
     fn may_be_deleted(&self) -> bool {
         match self {
             AnyGroup::Classic(group) => group.may_be_deleted(),
@@ -138,7 +147,7 @@ impl AnyGroup {
 
     fn is_dead(&self) -> bool {
         match self {
-            AnyGroup::Classic(group) => group.state() == State::Dead,
+            AnyGroup::Classic(group) => group.state() == ClassicState::Dead,
             AnyGroup::Consumer(group) => group.is_dead(),
         }
     }
@@ -150,11 +159,11 @@ impl AnyGroup {
         }
     }
 
-    /// Whoever waits in it is told `error`.
-    fn end(&mut self, error: ErrorCode, out: &mut Effects) {
+    /// Marks the group as dead and fails its pending requests with `error`.
+    fn shut_down(&mut self, error: ErrorCode, out: &mut Effects) {
         match self {
-            AnyGroup::Classic(group) => group.end(error, out),
-            AnyGroup::Consumer(group) => group.end(),
+            AnyGroup::Classic(group) => group.shut_down(error, out),
+            AnyGroup::Consumer(group) => group.shut_down(),
         }
     }
 }
@@ -165,17 +174,17 @@ impl Groups {
             env,
             controller,
             settings,
-            live: Mutex::default(),
+            loaded: Mutex::default(),
             unstored: AtomicUsize::new(0),
             timers: Mutex::default(),
-            sooner: Notify::new(),
-            storing: watch::Sender::new(()),
+            timer_wakeup: Notify::new(),
+            store_tasks: watch::Sender::new(()),
         }
     }
 
-    fn classic_settings(&self) -> Settings {
+    fn classic_settings(&self) -> ClassicSettings {
         let config = self.settings.config();
-        Settings {
+        ClassicSettings {
             min_session_timeout_ms: config.groups.min_session_timeout_ms,
             max_session_timeout_ms: config.groups.max_session_timeout_ms,
             max_size: config.groups.max_size,
@@ -183,81 +192,83 @@ impl Groups {
         }
     }
 
-    /// Takes up the groups that this broker coordinates as `image` has it, as far as they have members: from now on their sessions
-    /// run. Whoever waits in a group of another broker's looks for that one. Called by the reconciler alone.
-    pub(crate) async fn follow(self: &Arc<Self>, image: &Image) {
-        let live: Vec<_> = self.live.lock().values().cloned().collect();
+    /// Applies a new metadata image. Unloads the groups that may have moved to another coordinator, failing their
+    /// pending requests with `NOT_COORDINATOR`. Loads this broker's groups that have members, which starts their
+    /// session timeouts. Only the reconciler calls this.
+    pub(crate) async fn apply_image(self: &Arc<Self>, image: &Image) {
+        let loaded: Vec<_> = self.loaded.lock().values().cloned().collect();
         let node_id = self.settings.node_id();
-        for live in live {
+        for loaded in loaded {
             {
-                let mut state = live.state.lock();
-                if state.since >= image.offset() {
+                let mut state = loaded.state.lock();
+                if state.coordinator_offset >= image.offset() {
                     continue;
                 }
-                // Another broker may have had it for a while that nobody here has noticed: then it is taken up anew.
-                if image.has_coordinated(node_id, &live.id, state.since) {
-                    state.since = image.offset();
+                // Another broker may have been the coordinator between two images. In that case the in-memory state is
+                // stale, and the group must be reloaded.
+                if image.is_coordinator_since(node_id, &loaded.id, state.coordinator_offset) {
+                    state.coordinator_offset = image.offset();
                     continue;
                 }
                 state.is_lost = true;
             }
-            self.give_up(&live);
+            self.resign(&loaded);
         }
-        for (at, (group_id, stored)) in image.groups().enumerate() {
-            if at % GROUPS_A_TURN == 0 {
+        for (index, (group_id, stored)) in image.groups().enumerate() {
+            if index % GROUPS_PER_YIELD == 0 {
                 tokio::task::yield_now().await;
             }
             let classic = stored.generation.as_ref().is_some_and(|generation| !generation.members.is_empty());
             if classic || stored.consumer.as_ref().is_some_and(|consumer| consumer.members().len() > 0) {
-                // That of another broker is not taken up.
-                let _ = self.step(group_id, false, |_, _, _| ());
+                // Loading fails harmlessly for groups that another broker coordinates.
+                let _ = self.with_group(group_id, false, |_, _, _| ());
             }
         }
     }
 
-    /// Queues what was decided about a group here, where it is this broker's `since` some image. It counts while nobody else can have
-    /// decided about it.
-    fn decide(
+    /// Submits a group write to the controller. The controller accepts it only if no other broker can have been the
+    /// group's coordinator after metadata offset `since`.
+    fn submit(
         &self,
         since: Offset,
         request: Request,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        self.decide_and_answer(since, request, CommitAcks::All)
+        self.submit_with_acks(since, request, CommitAcks::All)
     }
 
-    fn decide_and_answer(
+    fn submit_with_acks(
         &self,
         since: Offset,
         request: Request,
         acks: CommitAcks,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        self.controller.queue(Request::AsCoordinator(AsCoordinator {
+        self.controller.queue(Request::CoordinatorWrite(CoordinatorWrite {
             broker_id: self.settings.node_id(),
-            since,
-            is_answered_early: acks != CommitAcks::All,
+            since_offset: since,
+            responds_before_commit: acks != CommitAcks::All,
             request: Box::new(request),
         }))
     }
 
-    fn coordinates(&self, image: &Image, group_id: &str) -> bool {
+    fn is_coordinator(&self, image: &Image, group_id: &str) -> bool {
         image.coordinator_of(group_id) == Some(self.settings.node_id())
     }
 
-    /// Timers run until the broker stops.
+    /// Spawns the task that runs the group timers. When the broker stops, the task unloads all groups.
     pub(crate) fn start(self: &Arc<Self>, mut stop: Stop) {
         let groups = self.clone();
         self.env.tasks.spawn_control(Box::pin(async move {
             loop {
                 let now_ms = groups.now_ms();
-                let due_in = groups.fire_due(now_ms);
+                let due_in = groups.fire_expired_timers(now_ms);
                 tokio::select! {
                     biased;
                     () = stop.wait() => break,
-                    () = groups.sooner.notified() => {}
+                    () = groups.timer_wakeup.notified() => {}
                     () = tokio::time::sleep(due_in) => {}
                 }
             }
-            groups.end_all();
+            groups.resign_all();
         }));
     }
 
@@ -265,24 +276,24 @@ impl Groups {
         self.env.clock.monotonic_ms() as i64
     }
 
-    /// Does what is due; how long until the next is.
-    fn fire_due(self: &Arc<Self>, now_ms: i64) -> Duration {
-        const LONGEST: Duration = Duration::from_secs(60);
+    /// Runs the expired timers and returns the time until the next one, at most 60 seconds.
+    fn fire_expired_timers(self: &Arc<Self>, now_ms: i64) -> Duration {
+        const MAX_SLEEP: Duration = Duration::from_secs(60);
         loop {
             let due = {
                 let mut timers = self.timers.lock();
                 match timers.first() {
-                    None => return LONGEST,
+                    None => return MAX_SLEEP,
                     Some((at_ms, _)) if *at_ms > now_ms => {
-                        return Duration::from_millis((at_ms - now_ms) as u64).min(LONGEST);
+                        return Duration::from_millis((at_ms - now_ms) as u64).min(MAX_SLEEP);
                     }
                     Some(_) => timers.pop_first(),
                 }
             };
-            let Some((_, group_id)) = due else { return LONGEST };
-            let Some(live) = self.live.lock().get(&group_id).cloned() else { continue };
-            let mut state = live.state.lock();
-            if state.gone {
+            let Some((_, group_id)) = due else { return MAX_SLEEP };
+            let Some(loaded) = self.loaded.lock().get(&group_id).cloned() else { continue };
+            let mut state = loaded.state.lock();
+            if state.is_unloaded {
                 continue;
             }
             state.timer_ms = None;
@@ -290,55 +301,60 @@ impl Groups {
             match &mut state.group {
                 AnyGroup::Classic(group) => group.tick(now_ms, &mut out),
                 AnyGroup::Consumer(group) => {
-                    let scene = self.scene(&live.id);
-                    for member_id in group.tick(&scene.view()) {
-                        info!(group = live.id, member_id, "the member was not heard of, or has not let go, in time");
+                    let snapshot = self.snapshot(&loaded.id);
+                    for (member_id, timeout) in group.tick(&snapshot.view()) {
+                        let cause = match timeout {
+                            MemberTimeout::Session => "session timeout expired",
+                            MemberTimeout::Rebalance => "partitions not revoked within the rebalance timeout",
+                        };
+                        info!(group = loaded.id, member_id, "removed member from consumer group: {cause}");
                     }
-                    state.downgrade_if_due(&live.id, &scene.view(), self.classic_settings(), true, &mut out);
+                    state.maybe_downgrade(&loaded.id, &snapshot.view(), self.classic_settings(), true, &mut out);
                 }
             }
-            self.finish(&live, state, out);
+            self.apply_effects(&loaded, state, out);
         }
     }
 
-    /// Waits until all that has happened in groups is stored, or refused: a member that left must not be there again
-    /// after the restart. The controller has to run until then.
-    pub(crate) async fn stored(&self) {
-        self.storing.closed().await;
+    /// Waits until all pending group writes have been committed or rejected, so that a member that has left does not
+    /// reappear after a restart. The controller must keep running until this returns.
+    pub(crate) async fn wait_for_writes(&self) {
+        self.store_tasks.closed().await;
     }
 
-    /// The broker stops.
-    fn end_all(&self) {
-        let all: Vec<_> = self.live.lock().values().cloned().collect();
-        all.iter().for_each(|live| self.give_up(live));
+    /// Resigns as the coordinator of every loaded group, on shutdown.
+    fn resign_all(&self) {
+        let all: Vec<_> = self.loaded.lock().values().cloned().collect();
+        all.iter().for_each(|loaded| self.resign(loaded));
     }
 
-    /// This broker coordinates the group no more: whoever waits in it is told to look for the coordinator again.
-    fn give_up(&self, live: &Arc<Live>) {
-        let mut state = live.state.lock();
+    /// Resigns as the group's coordinator: fails its pending requests with `NOT_COORDINATOR` and unloads it.
+    fn resign(&self, loaded: &Arc<LoadedGroup>) {
+        let mut state = loaded.state.lock();
         let mut out = Effects::default();
-        state.group.end(ErrorCode::NotCoordinator, &mut out);
-        state.answer(out.answers);
-        state.fail(ErrorCode::NotCoordinator);
-        self.let_go(live, state);
+        state.group.shut_down(ErrorCode::NotCoordinator, &mut out);
+        state.send_responses(out.responses);
+        state.fail_durability_waiters(ErrorCode::NotCoordinator);
+        self.unload(loaded, state);
     }
 
-    /// The group as it lives here, taken up from what is stored of it.
-    fn live(&self, group_id: &str, make: bool) -> Result<Arc<Live>, Absent> {
-        let mut all = self.live.lock();
-        if let Some(live) = all.get(group_id) {
-            return Ok(live.clone());
+    /// Returns the loaded group, first loading it from the metadata image if necessary. If the group does not exist and
+    /// `create` is true, creates an empty classic group.
+    fn get_or_load(&self, group_id: &str, create: bool) -> Result<Arc<LoadedGroup>, LoadGroupError> {
+        let mut all = self.loaded.lock();
+        if let Some(loaded) = all.get(group_id) {
+            return Ok(loaded.clone());
         }
         let image = self.controller.image();
-        if !self.coordinates(&image, group_id) {
-            return Err(Absent::Elsewhere);
+        if !self.is_coordinator(&image, group_id) {
+            return Err(LoadGroupError::NotCoordinator);
         }
         let stored = image.group(group_id);
         let group = match stored {
-            Some(known) => match (&known.generation, &known.consumer) {
+            Some(persisted) => match (&persisted.generation, &persisted.consumer) {
                 (_, Some(consumer)) => {
-                    let scene = self.scene(group_id);
-                    let group = ConsumerGroup::restore(&scene.view(), consumer);
+                    let snapshot = self.snapshot(group_id);
+                    let group = ConsumerGroup::restore(&snapshot.view(), consumer);
                     AnyGroup::Consumer(Box::new(group))
                 }
                 (Some(generation), None) => {
@@ -347,67 +363,73 @@ impl Groups {
                 }
                 (None, None) => self.new_classic(),
             },
-            None if make && self.unstored.load(Ordering::Relaxed) < MAX_UNSTORED => self.new_classic(),
-            None => return Err(Absent::NotThere),
+            None if create && self.unstored.load(Ordering::Relaxed) < MAX_UNSTORED_GROUPS => self.new_classic(),
+            None => return Err(LoadGroupError::NotFound),
         };
-        // Under the lock of the map, as the comparison above.
+        // The map lock is still held, so the limit check above and this increment are atomic.
         if stored.is_none() {
             self.unstored.fetch_add(1, Ordering::Relaxed);
         }
-        let state = LiveState {
+        let state = LoadedGroupState {
             group,
             waiting: HashMap::new(),
-            waiters: 0,
+            last_waiter: 0,
             timer_ms: None,
             to_store: None,
-            until_durable: Vec::new(),
+            durability_waiters: Vec::new(),
             storing: false,
             unstored: stored.is_none(),
-            gone: false,
-            since: image.offset(),
+            is_unloaded: false,
+            coordinator_offset: image.offset(),
             is_lost: false,
         };
-        let live = Arc::new(Live { id: group_id.to_owned(), state: Mutex::new(state) });
-        all.insert(group_id.to_owned(), live.clone());
-        Ok(live)
+        let loaded = Arc::new(LoadedGroup { id: group_id.to_owned(), state: Mutex::new(state) });
+        all.insert(group_id.to_owned(), loaded.clone());
+        Ok(loaded)
     }
 
     fn new_classic(&self) -> AnyGroup {
         AnyGroup::Classic(Box::new(ClassicGroup::new(self.classic_settings())))
     }
 
-    /// Lets something happen in a group.
-    fn step<R>(
+    /// Runs `operation` with the group locked, loading the group if necessary, and then applies the resulting effects.
+    fn with_group<R>(
         self: &Arc<Self>,
         group_id: &str,
-        make: bool,
-        act: impl FnOnce(&mut LiveState, i64, &mut Effects) -> R,
-    ) -> Result<R, Absent> {
+        create: bool,
+        operation: impl FnOnce(&mut LoadedGroupState, i64, &mut Effects) -> R,
+    ) -> Result<R, LoadGroupError> {
         loop {
-            let live = self.live(group_id, make)?;
-            let mut state = live.state.lock();
-            if state.gone {
+            let loaded = self.get_or_load(group_id, create)?;
+            let mut state = loaded.state.lock();
+            if state.is_unloaded {
                 continue;
             }
             let mut out = Effects::default();
-            let result = act(&mut state, self.now_ms(), &mut out);
-            self.finish(&live, state, out);
+            let result = operation(&mut state, self.now_ms(), &mut out);
+            self.apply_effects(&loaded, state, out);
             return Ok(result);
         }
     }
 
-    /// What follows from a step: answers, something to store, another timer, or that the group is left alone.
-    fn finish(self: &Arc<Self>, live: &Arc<Live>, mut state: MutexGuard<'_, LiveState>, out: Effects) {
-        state.answer(out.answers);
+    /// Applies the effects of an operation: sends responses, starts a store task if there are changes, updates the
+    /// timer, and unloads the group if it is idle.
+    fn apply_effects(
+        self: &Arc<Self>,
+        loaded: &Arc<LoadedGroup>,
+        mut state: MutexGuard<'_, LoadedGroupState>,
+        out: Effects,
+    ) {
+        state.send_responses(out.responses);
         if state.is_lost {
             return;
         }
         if out.store.is_some() {
             state.to_store = out.store;
         }
-        if state.has_to_store() && !state.storing {
+        if state.has_pending_writes() && !state.storing {
             state.storing = true;
-            let (store, storing) = (store::store(self.clone(), live.clone()), self.storing.subscribe());
+            let (store, storing) = (store::store(self.clone(), loaded.clone()), self.store_tasks.subscribe());
             self.env.tasks.spawn_control(Box::pin(async move {
                 store.await;
                 drop(storing);
@@ -417,115 +439,116 @@ impl Groups {
         if let Some(next_ms) = next_ms.filter(|next_ms| state.timer_ms.is_none_or(|set_ms| *next_ms < set_ms)) {
             let mut timers = self.timers.lock();
             if let Some(set_ms) = state.timer_ms.replace(next_ms) {
-                timers.remove(&(set_ms, live.id.clone()));
+                timers.remove(&(set_ms, loaded.id.clone()));
             }
-            let entry = (next_ms, live.id.clone());
+            let entry = (next_ms, loaded.id.clone());
             let is_first = timers.first().is_none_or(|first| entry < *first);
             timers.insert(entry);
             if is_first {
-                self.sooner.notify_one();
+                self.timer_wakeup.notify_one();
             }
         }
         if state.group.is_idle() && !state.storing && state.waiting.is_empty() {
-            self.let_go(live, state);
+            self.unload(loaded, state);
         }
     }
 
-    /// The group is taken up anew by whoever next deals with it.
-    fn let_go(&self, live: &Arc<Live>, mut state: MutexGuard<'_, LiveState>) {
-        state.gone = true;
+    /// Removes the group from memory. The next request reloads it from the metadata image.
+    fn unload(&self, loaded: &Arc<LoadedGroup>, mut state: MutexGuard<'_, LoadedGroupState>) {
+        state.is_unloaded = true;
         self.count_as_stored(&mut state);
         let timer_ms = state.timer_ms.take();
         drop(state);
-        self.forget(live, timer_ms);
+        self.remove_entry(loaded, timer_ms);
     }
 
-    /// Something of the group is stored, or it is let go.
-    fn count_as_stored(&self, state: &mut LiveState) {
+    /// Stops counting the group toward [`MAX_UNSTORED_GROUPS`], because it has been stored or unloaded.
+    fn count_as_stored(&self, state: &mut LoadedGroupState) {
         if std::mem::take(&mut state.unstored) {
             self.unstored.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    fn forget(&self, live: &Arc<Live>, timer_ms: Option<i64>) {
+    fn remove_entry(&self, loaded: &Arc<LoadedGroup>, timer_ms: Option<i64>) {
         if let Some(timer_ms) = timer_ms {
-            self.timers.lock().remove(&(timer_ms, live.id.clone()));
+            self.timers.lock().remove(&(timer_ms, loaded.id.clone()));
         }
-        let mut all = self.live.lock();
-        if all.get(&live.id).is_some_and(|known| Arc::ptr_eq(known, live)) {
-            all.remove(&live.id);
+        let mut all = self.loaded.lock();
+        if all.get(&loaded.id).is_some_and(|current| Arc::ptr_eq(current, loaded)) {
+            all.remove(&loaded.id);
         }
     }
 
-    /// Ids of all groups, stored or not, ascending.
+    /// Returns the IDs of all loaded or stored groups, in ascending order.
     pub(crate) fn ids(&self) -> BTreeSet<String> {
-        let mut ids: BTreeSet<String> = self.live.lock().keys().cloned().collect();
+        let mut ids: BTreeSet<String> = self.loaded.lock().keys().cloned().collect();
         ids.extend(self.controller.image().groups().map(|(id, _)| id.to_owned()));
         ids
     }
 
-    /// What a list of groups says of one; `None` if there is no such group.
-    pub(crate) fn listed(self: &Arc<Self>, group_id: &str) -> Option<Listed> {
-        let listed = self.step(group_id, false, |state, _, _| match &state.group {
+    /// Returns the group's ListGroups entry, or `None` if the group does not exist or another broker coordinates it.
+    pub(crate) fn listing(self: &Arc<Self>, group_id: &str) -> Option<GroupListing> {
+        let listing = self.with_group(group_id, false, |state, _, _| match &state.group {
             group if group.is_dead() => None,
-            AnyGroup::Classic(group) => Some(Listed {
+            AnyGroup::Classic(group) => Some(GroupListing {
                 group_type: "classic",
                 protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
                 state: group.state().name(),
             }),
-            AnyGroup::Consumer(group) => Some(Listed {
+            AnyGroup::Consumer(group) => Some(GroupListing {
                 group_type: "consumer",
                 protocol_type: "consumer".to_owned(),
                 state: group.state().name(),
             }),
         });
-        listed.ok().flatten()
+        listing.ok().flatten()
     }
 
-    pub(crate) fn live_count(&self) -> usize {
-        self.live.lock().len()
+    pub(crate) fn loaded_count(&self) -> usize {
+        self.loaded.lock().len()
     }
 }
 
-impl LiveState {
-    fn wait(&mut self) -> (Waiter, oneshot::Receiver<Answer>) {
-        let (answer, waiting) = oneshot::channel();
-        self.waiters += 1;
-        self.waiting.insert(self.waiters, answer);
-        (self.waiters, waiting)
+impl LoadedGroupState {
+    fn register_waiter(&mut self) -> (Waiter, oneshot::Receiver<ClassicResponse>) {
+        let (sender, receiver) = oneshot::channel();
+        self.last_waiter += 1;
+        self.waiting.insert(self.last_waiter, sender);
+        (self.last_waiter, receiver)
     }
 
-    fn answer(&mut self, answers: Vec<(Waiter, Answer)>) {
-        for (waiter, answer) in answers {
-            if let Some(waiting) = self.waiting.remove(&waiter) {
-                // A client that went away no longer waits.
-                let _ = waiting.send(answer);
+    fn send_responses(&mut self, responses: Vec<(Waiter, ClassicResponse)>) {
+        for (waiter, response) in responses {
+            if let Some(sender) = self.waiting.remove(&waiter) {
+                // The send fails only if the client has disconnected.
+                let _ = sender.send(response);
             }
         }
     }
 
-    fn has_to_store(&self) -> bool {
+    fn has_pending_writes(&self) -> bool {
         let changed = match &self.group {
             AnyGroup::Classic(_) => false,
             AnyGroup::Consumer(group) => group.has_changes(),
         };
-        changed || self.to_store.is_some() || !self.until_durable.is_empty()
+        changed || self.to_store.is_some() || !self.durability_waiters.is_empty()
     }
 
-    /// To be awaited before anybody is told how the group is after this step; `None` if that is durable already.
-    fn durable(&mut self, out: &Effects) -> Option<oneshot::Receiver<Result<(), ErrorCode>>> {
-        if !self.storing && !self.has_to_store() && out.store.is_none() {
+    /// Returns a receiver that completes when the group's current state is durable, or `None` if it already is. Callers
+    /// must await it before they expose that state to a client.
+    fn durable_receiver(&mut self, out: &Effects) -> Option<oneshot::Receiver<Result<(), ErrorCode>>> {
+        if !self.storing && !self.has_pending_writes() && out.store.is_none() {
             return None;
         }
         let (done, durable) = oneshot::channel();
-        self.until_durable.push(done);
+        self.durability_waiters.push(done);
         Some(durable)
     }
 
-    /// Whoever waits until the group is durable is told that it will not be.
-    fn fail(&mut self, error: ErrorCode) {
-        for done in self.until_durable.drain(..) {
-            // A client that went away no longer waits.
+    /// Sends `error` to every request that is waiting for the group's state to become durable.
+    fn fail_durability_waiters(&mut self, error: ErrorCode) {
+        for done in self.durability_waiters.drain(..) {
+            // The send fails only if the client has disconnected.
             let _ = done.send(Err(error));
         }
     }

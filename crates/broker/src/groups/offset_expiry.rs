@@ -1,4 +1,4 @@
-//! Offsets of groups that nobody uses any more expire (`offsets.retention.minutes`, KIP-211).
+//! Determines which committed offsets have expired (`offsets.retention.minutes`, KIP-211).
 
 use std::collections::BTreeSet;
 
@@ -6,48 +6,49 @@ use chronik_metadata::Image;
 use chronik_metadata::image::{CommittedOffset, Group};
 use chronik_metadata::record::TopicPartitions;
 
-/// How the offsets of a group are in use.
+/// Which of a group's committed offsets its members are using.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Use {
-    /// No members.
+pub(crate) enum OffsetUsage {
+    /// The group has no members.
     Empty,
-    /// Members subscribe to these topics and no others.
+    /// The members subscribe to exactly these topics.
     Subscribed(BTreeSet<String>),
-    /// Members may use any of them.
+    /// The subscriptions are unknown, so any offset may be in use.
     Unknown,
 }
 
-/// The offsets of a group that have expired, by topic, each topic with the time when the last of them was committed.
-/// `used` says how the group is now; `retention_ms` is how long offsets are kept after they, or their
-/// group, were last used.
-pub(crate) fn expired(
+/// Returns the group's expired offsets by topic, each topic with the latest commit time among them.
+///
+/// An unused offset expires `retention_ms` after it was committed or after its classic group became empty, whichever is
+/// later. An explicit expiry time from the commit request takes precedence.
+pub(crate) fn expired_offsets(
     image: &Image,
     group: &Group,
-    used: &Use,
+    usage: &OffsetUsage,
     now_ms: i64,
     retention_ms: i64,
 ) -> Vec<(i64, TopicPartitions)> {
-    let since = |offset: &CommittedOffset| match (used, &group.generation) {
-        (Use::Empty, Some(generation)) => Some(generation.changed_ms.max(offset.committed_ms)),
-        // Members assigned themselves, or by the consumer protocol: each commit counts for itself.
-        (Use::Empty, None) => Some(offset.committed_ms),
-        // What no member subscribes to any more.
-        (Use::Subscribed(topics), _) => {
+    let unused_since = |offset: &CommittedOffset| match (usage, &group.generation) {
+        (OffsetUsage::Empty, Some(generation)) => Some(generation.changed_ms.max(offset.committed_ms)),
+        // The group uses manual assignment or the consumer protocol, so each offset ages from its own commit time.
+        (OffsetUsage::Empty, None) => Some(offset.committed_ms),
+        // An offset can expire only if no member subscribes to its topic.
+        (OffsetUsage::Subscribed(topics), _) => {
             let topic = image.topic_by_id(offset.topic_id)?;
             (!topics.contains(topic.name())).then_some(offset.committed_ms)
         }
-        (Use::Unknown, _) => None,
+        (OffsetUsage::Unknown, _) => None,
     };
-    let is_expired = |offset: &&CommittedOffset| match since(offset) {
+    let is_expired = |offset: &&CommittedOffset| match unused_since(offset) {
         None => false,
         Some(_) if offset.expires_ms >= 0 => now_ms >= offset.expires_ms,
         Some(since_ms) => now_ms.saturating_sub(since_ms) >= retention_ms,
     };
     let expired: Vec<&CommittedOffset> = group.offsets().iter().filter(is_expired).collect();
-    let by_topic = expired.chunk_by(|a, b| a.topic_id == b.topic_id).map(|of_topic| {
-        let committed_until_ms = of_topic.iter().map(|offset| offset.committed_ms).max().unwrap_or(0);
-        let partitions = of_topic.iter().map(|offset| offset.partition).collect();
-        (committed_until_ms, TopicPartitions { topic_id: of_topic[0].topic_id.into(), partitions })
+    let by_topic = expired.chunk_by(|a, b| a.topic_id == b.topic_id).map(|offsets| {
+        let committed_until_ms = offsets.iter().map(|offset| offset.committed_ms).max().unwrap_or(0);
+        let partitions = offsets.iter().map(|offset| offset.partition).collect();
+        (committed_until_ms, TopicPartitions { topic_id: offsets[0].topic_id.into(), partitions })
     });
     by_topic.collect()
 }
@@ -67,8 +68,8 @@ mod tests {
         PartitionOffset { partition, offset: 5, committed_ms, expires_ms, ..PartitionOffset::default() }
     }
 
-    /// A group `g` with offsets in `t` committed at 100 and 500, one that expires at 300 by its own word, and one in `u`
-    /// committed at 100.
+    /// Builds an image with group `g`. Its offsets in topic `t` were committed at 100, 500 and 500 ms, the last with an
+    /// explicit expiry time of 300 ms. Its offset in topic `u` was committed at 100 ms.
     fn image(generation: Option<GroupRecord>) -> Image {
         let topic = |id: TopicId, name: &str| {
             Record::Topic(TopicRecord { topic_id: id.into(), name: name.into(), created_ms: 0 })
@@ -88,32 +89,36 @@ mod tests {
         image
     }
 
-    fn of(image: &Image, used: Use, now_ms: i64) -> Vec<(i64, TopicId, Vec<i32>)> {
-        let group = image.group("g").expect("it has offsets");
-        let expired = expired(image, group, &used, now_ms, 1000);
+    fn expired_at(image: &Image, usage: OffsetUsage, now_ms: i64) -> Vec<(i64, TopicId, Vec<i32>)> {
+        let group = image.group("g").expect("group g should exist because it has offsets");
+        let expired = expired_offsets(image, group, &usage, now_ms, 1000);
         expired.into_iter().map(|(until_ms, topic)| (until_ms, topic.topic_id.uuid(), topic.partitions)).collect()
     }
 
     #[test]
-    fn offsets_of_a_group_nobody_joined_expire_each_for_itself() {
+    fn standalone_consumer_offsets_expire_individually() {
         let image = image(None);
-        assert_eq!(of(&image, Use::Empty, 299), []);
-        assert_eq!(of(&image, Use::Empty, 300), [(500, T, vec![2])]);
-        assert_eq!(of(&image, Use::Empty, 1100), [(500, T, vec![0, 2]), (100, U, vec![0])]);
-        assert_eq!(of(&image, Use::Empty, 1500), [(500, T, vec![0, 1, 2]), (100, U, vec![0])]);
+        assert_eq!(expired_at(&image, OffsetUsage::Empty, 299), []);
+        assert_eq!(expired_at(&image, OffsetUsage::Empty, 300), [(500, T, vec![2])]);
+        assert_eq!(expired_at(&image, OffsetUsage::Empty, 1100), [(500, T, vec![0, 2]), (100, U, vec![0])]);
+        assert_eq!(expired_at(&image, OffsetUsage::Empty, 1500), [(500, T, vec![0, 1, 2]), (100, U, vec![0])]);
     }
 
     #[test]
-    fn offsets_of_an_empty_group_expire_after_its_last_member() {
+    fn empty_group_offsets_expire_after_last_member_leaves() {
         let image = image(Some(GroupRecord { group_id: "g".into(), changed_ms: 700, ..GroupRecord::default() }));
-        assert_eq!(of(&image, Use::Empty, 1699), [(500, T, vec![2])]);
-        assert_eq!(of(&image, Use::Empty, 1700), [(500, T, vec![0, 1, 2]), (100, U, vec![0])]);
+        assert_eq!(expired_at(&image, OffsetUsage::Empty, 1699), [(500, T, vec![2])]);
+        assert_eq!(expired_at(&image, OffsetUsage::Empty, 1700), [(500, T, vec![0, 1, 2]), (100, U, vec![0])]);
     }
 
     #[test]
-    fn with_members_only_what_none_subscribes_to_expires() {
+    fn active_group_expires_only_unsubscribed_topics() {
         let image = image(Some(GroupRecord { group_id: "g".into(), changed_ms: 700, ..GroupRecord::default() }));
-        assert_eq!(of(&image, Use::Subscribed(["t".to_owned()].into()), 9000), [(100, U, vec![0])]);
-        assert_eq!(of(&image, Use::Unknown, 9000), [], "no consumers, or they do not say");
+        assert_eq!(expired_at(&image, OffsetUsage::Subscribed(["t".to_owned()].into()), 9000), [(100, U, vec![0])]);
+        assert_eq!(
+            expired_at(&image, OffsetUsage::Unknown, 9000),
+            [],
+            "no offset should expire while the subscriptions are unknown"
+        );
     }
 }

@@ -1,10 +1,10 @@
-//! Offsets of groups, and the end of groups.
+//! Offset commits, offset deletion and expiration, and group deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_config::CommitAcks;
-use chronik_coordinator::{Commits, State};
+use chronik_coordinator::{ClassicState, CommitScope};
 use chronik_metadata::record::TopicPartitions;
 use chronik_metadata::request::{CommitOffsets, DeleteOffsets, RemoveGroups, Request, Response};
 use chronik_protocol::error::ErrorCode;
@@ -13,142 +13,151 @@ use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use super::offset_expiry::{self, Use};
-use super::store::commit_error;
-use super::{Absent, AnyGroup, GROUPS_A_TURN, Groups};
+use super::offset_expiry::{self, OffsetUsage};
+use super::store::coordinator_error;
+use super::{AnyGroup, GROUPS_PER_YIELD, Groups, LoadGroupError};
 
-/// Partitions that a member was not given, or not yet in the epoch it commits in, and what it is told of each.
-pub(crate) type NotGiven = BTreeMap<(TopicId, PartitionId), ErrorCode>;
+/// The partitions that a commit rejected because they were not assigned to the member in the request's epoch, each with
+/// its error code.
+pub(crate) type RejectedPartitions = BTreeMap<(TopicId, PartitionId), ErrorCode>;
 
-/// Who commits offsets.
+/// The identity of the client that commits offsets.
 #[derive(Clone, Copy)]
 pub(crate) struct Committer<'a> {
-    /// Empty for a consumer without a group membership.
+    /// The member ID, or empty for a consumer that is not a group member.
     pub(crate) member_id: &'a str,
     pub(crate) instance_id: Option<&'a str>,
-    /// The generation, or in a consumer group the member's epoch; -1 without a group membership.
+    /// The generation ID, or the member epoch in a consumer group. -1 for a consumer that is not a group member.
     pub(crate) generation: i32,
-    /// Whether the request is of a version that knows member epochs.
-    pub(crate) knows_epochs: bool,
+    /// Whether the OffsetCommit version supports member epochs (KIP-848).
+    pub(crate) supports_epochs: bool,
 }
 
 impl AnyGroup {
-    /// How its offsets are in use.
-    fn used(&self) -> Use {
+    /// Returns which committed offsets the group's members are using.
+    fn offset_usage(&self) -> OffsetUsage {
         match self {
             AnyGroup::Classic(group) => match (group.state(), group.subscribed_topics()) {
-                (State::Empty, _) => Use::Empty,
-                (State::Stable, Some(topics)) => Use::Subscribed(topics),
-                _ => Use::Unknown,
+                (ClassicState::Empty, _) => OffsetUsage::Empty,
+                (ClassicState::Stable, Some(topics)) => OffsetUsage::Subscribed(topics),
+                _ => OffsetUsage::Unknown,
             },
-            AnyGroup::Consumer(group) if group.is_dead() => Use::Unknown,
-            AnyGroup::Consumer(group) if group.is_empty() => Use::Empty,
-            AnyGroup::Consumer(group) => Use::Subscribed(group.subscribed_topics()),
+            AnyGroup::Consumer(group) if group.is_dead() => OffsetUsage::Unknown,
+            AnyGroup::Consumer(group) if group.is_empty() => OffsetUsage::Empty,
+            AnyGroup::Consumer(group) => OffsetUsage::Subscribed(group.subscribed_topics()),
         }
     }
 }
 
-/// Takes out of a commit what is not the member's to commit.
-fn take_not_given(
+/// Removes the partitions that are not assigned to the member from `commit` and returns them, each with `error`.
+fn take_unassigned(
     commit: &mut CommitOffsets,
     error: ErrorCode,
-    is_given: impl Fn(TopicId, PartitionId) -> bool,
-) -> NotGiven {
-    let mut not_given = NotGiven::new();
+    is_assigned: impl Fn(TopicId, PartitionId) -> bool,
+) -> RejectedPartitions {
+    let mut rejected = RejectedPartitions::new();
     for (topic_id, offsets) in &mut commit.topics {
         offsets.retain(|offset| {
-            let given = is_given(*topic_id, offset.partition);
-            if !given {
-                not_given.insert((*topic_id, offset.partition), error);
+            let assigned = is_assigned(*topic_id, offset.partition);
+            if !assigned {
+                rejected.insert((*topic_id, offset.partition), error);
             }
-            given
+            assigned
         });
     }
     commit.topics.retain(|(_, offsets)| !offsets.is_empty());
-    not_given
+    rejected
 }
 
 impl Groups {
-    /// Commits offsets for a member, or for a consumer without a group membership; waits until they are durable. The
-    /// partitions that were not the member's to commit.
+    /// Commits offsets for a group member or a standalone consumer, and waits as `offset.commit.acks` requires (by
+    /// default, until the offsets are durable). Returns the partitions that were rejected because they are not assigned
+    /// to the member.
     pub(crate) async fn commit(
         self: &Arc<Self>,
-        by: Committer<'_>,
+        committer: Committer<'_>,
         mut commit: CommitOffsets,
-    ) -> Result<NotGiven, ErrorCode> {
+    ) -> Result<RejectedPartitions, ErrorCode> {
         let (group_id, acks) = (commit.group_id.clone(), self.settings.config().groups.commit_acks);
-        let queued = self.step(&group_id, by.generation < 0, |state, now_ms, _| {
-            let not_given = match &mut state.group {
+        let queued = self.with_group(&group_id, committer.generation < 0, |state, now_ms, _| {
+            let rejected = match &mut state.group {
                 AnyGroup::Classic(group) => {
-                    group.check_commit(now_ms, by.member_id, by.instance_id, by.generation)?;
-                    NotGiven::new()
+                    group.check_commit(now_ms, committer.member_id, committer.instance_id, committer.generation)?;
+                    RejectedPartitions::new()
                 }
-                AnyGroup::Consumer(group) => match group.check_commit(by.member_id, by.generation, by.knows_epochs)? {
-                    Commits::All => NotGiven::new(),
-                    Commits::Given(error) => take_not_given(&mut commit, error, |topic_id, partition| {
-                        group.gave(by.member_id, by.generation, topic_id, partition)
-                    }),
-                },
+                AnyGroup::Consumer(group) => {
+                    match group.check_commit(committer.member_id, committer.generation, committer.supports_epochs)? {
+                        CommitScope::All => RejectedPartitions::new(),
+                        CommitScope::AssignedOnly(error) => {
+                            take_unassigned(&mut commit, error, |topic_id, partition| {
+                                group.is_assigned_since(committer.member_id, committer.generation, topic_id, partition)
+                            })
+                        }
+                    }
+                }
             };
-            // Within the step: no commit of this generation comes after the next one has begun.
-            Ok((not_given, self.decide_and_answer(state.since, Request::CommitOffsets(commit), acks)))
+            // The write is queued under the group lock so that it cannot be reordered after the start of the next
+            // generation.
+            Ok((rejected, self.submit_with_acks(state.coordinator_offset, Request::CommitOffsets(commit), acks)))
         });
-        let not_there = match by {
+        let not_found = match committer {
             Committer { generation: ..0, .. } => ErrorCode::CoordinatorNotAvailable,
-            Committer { knows_epochs: true, .. } => ErrorCode::GroupIdNotFound,
+            Committer { supports_epochs: true, .. } => ErrorCode::GroupIdNotFound,
             _ => ErrorCode::IllegalGeneration,
         };
-        let (not_given, queued) = queued.map_err(|absent| absent.error(not_there))??;
-        let outcome = tokio::select! {
+        let (rejected, queued) = queued.map_err(|load_error| load_error.error(not_found))??;
+        let result = tokio::select! {
             biased;
-            outcome = queued => outcome,
-            // Accepted, and carried out whoever waits for it.
-            () = std::future::ready(()), if acks == CommitAcks::None => return Ok(not_given),
+            result = queued => result,
+            // The write is already queued and proceeds even if its future is dropped.
+            () = std::future::ready(()), if acks == CommitAcks::None => return Ok(rejected),
         };
-        match outcome {
-            Ok(Response::CommitOffsets(Ok(()))) => Ok(not_given),
+        match result {
+            Ok(Response::CommitOffsets(Ok(()))) => Ok(rejected),
             Ok(Response::CommitOffsets(Err(e))) => {
-                warn!(group = group_id, "offsets are not committed: {e}");
+                warn!(group = group_id, "controller rejected offset commit: {e}");
                 Err(e.code())
             }
-            Ok(other) => unreachable!("a request is answered in kind, not by {other:?}"),
-            Err(e) => Err(commit_error(&e)),
+            Ok(other) => unreachable!("unexpected controller response to CommitOffsets: {other:?}"),
+            Err(e) => Err(coordinator_error(&e)),
         }
     }
 
-    /// Whether offsets of a group may be read: in a consumer group, by a member that says it is one, in its epoch.
+    /// Validates an OffsetFetch request. This broker must be the coordinator, and in a consumer group a request that
+    /// identifies a member must carry that member's current epoch.
     pub(crate) fn check_fetch(
         self: &Arc<Self>,
         group_id: &str,
         member_id: Option<&str>,
         epoch: i32,
     ) -> Result<(), ErrorCode> {
-        if !self.coordinates(&self.controller.image(), group_id) {
+        if !self.is_coordinator(&self.controller.image(), group_id) {
             return Err(ErrorCode::NotCoordinator);
         }
         if member_id.is_none() && epoch < 0 {
             return Ok(());
         }
-        let check = self.step(group_id, false, |state, _, _| match &state.group {
+        let check = self.with_group(group_id, false, |state, _, _| match &state.group {
             AnyGroup::Classic(_) => Ok(()),
             AnyGroup::Consumer(group) => group.check_fetch(member_id, epoch),
         });
         match check {
             Ok(checked) => checked,
-            Err(Absent::Elsewhere) => Err(ErrorCode::NotCoordinator),
-            Err(Absent::NotThere) => Ok(()),
+            Err(LoadGroupError::NotCoordinator) => Err(ErrorCode::NotCoordinator),
+            Err(LoadGroupError::NotFound) => Ok(()),
         }
     }
 
-    /// Deletes a group without members, and its offsets. It is under way when this returns.
+    /// Deletes an empty group and its offsets. The first attempt is submitted before the returned future is polled.
     pub(crate) fn delete(self: &Arc<Self>, group_id: &str) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        /// For the last member's leaving to be stored. After that the client is to ask again.
-        const PAUSES_MS: [u64; 5] = [2, 10, 50, 250, 1_000];
+        /// Backoff between retries while a write for the group, such as the last member leaving, is in progress. After
+        /// the last retry the client gets `COORDINATOR_LOAD_IN_PROGRESS`.
+        const RETRY_BACKOFFS_MS: [u64; 5] = [2, 10, 50, 250, 1_000];
         let (first, groups, group_id) = (self.remove(group_id, false), self.clone(), group_id.to_owned());
         async move {
-            let (mut removed, mut pauses_ms) = (first.await, PAUSES_MS.into_iter());
-            while let (Err(ErrorCode::CoordinatorLoadInProgress), Some(pause_ms)) = (removed, pauses_ms.next()) {
-                tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
+            let (mut removed, mut backoffs_ms) = (first.await, RETRY_BACKOFFS_MS.into_iter());
+            while let (Err(ErrorCode::CoordinatorLoadInProgress), Some(backoff_ms)) = (removed, backoffs_ms.next()) {
+                tokio::time::sleep(std::time::Duration::from_millis(backoff_ms)).await;
                 removed = groups.remove(&group_id, false).await;
             }
             removed
@@ -160,30 +169,32 @@ impl Groups {
         group_id: &str,
         only_without_offsets: bool,
     ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        let queued = self.step(group_id, false, |state, _, out| {
+        let queued = self.with_group(group_id, false, |state, _, out| {
             if state.group.is_dead() {
                 return Err(ErrorCode::GroupIdNotFound);
             }
-            // As in Kafka, ids that were given out are no members; where nobody asked for its end, they keep it.
-            let goes = if only_without_offsets { state.group.is_idle() } else { state.group.may_be_deleted() };
-            if !goes {
+            // As in Kafka, pending member IDs do not block an explicit deletion. They do block the automatic removal of
+            // an expired group.
+            let is_deletable = if only_without_offsets { state.group.is_idle() } else { state.group.may_be_deleted() };
+            if !is_deletable {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             if state.storing {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
-            // Kept as a dead group until it is gone from the image, so that nobody takes up what is being deleted.
-            state.group.end(ErrorCode::CoordinatorNotAvailable, out);
+            // The group stays loaded in the `Dead` state until it is removed from the image, so that no request reloads
+            // it during the deletion.
+            state.group.shut_down(ErrorCode::CoordinatorNotAvailable, out);
             state.storing = true;
             let request = RemoveGroups { group_ids: vec![group_id.to_owned()], only_without_offsets };
-            Ok(self.decide(state.since, Request::RemoveGroups(request)))
+            Ok(self.submit(state.coordinator_offset, Request::RemoveGroups(request)))
         });
-        let queued = queued.unwrap_or_else(|absent| Err(absent.error(ErrorCode::GroupIdNotFound)));
+        let queued = queued.unwrap_or_else(|load_error| Err(load_error.error(ErrorCode::GroupIdNotFound)));
         let deleted = queued.map(|queued| self.finish_delete(group_id, queued));
         async move { deleted?.await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)) }
     }
 
-    /// On a task of its own: a client that goes away leaves no group half deleted.
+    /// Completes a group deletion in a separate task, so that a client disconnect cannot leave the group half deleted.
     fn finish_delete(
         self: &Arc<Self>,
         group_id: &str,
@@ -192,29 +203,31 @@ impl Groups {
         let (done, deleted) = oneshot::channel();
         let (groups, group_id) = (self.clone(), group_id.to_owned());
         self.env.tasks.spawn_control(Box::pin(async move {
-            let outcome = match queued.await {
-                Ok(Response::RemoveGroups(outcome)) => outcome.map_err(|e| e.code()),
-                Ok(other) => unreachable!("a request is answered in kind, not by {other:?}"),
+            let result = match queued.await {
+                Ok(Response::RemoveGroups(result)) => result.map_err(|e| e.code()),
+                Ok(other) => unreachable!("unexpected controller response to RemoveGroups: {other:?}"),
                 Err(e) => Err(e.code()),
             };
-            // It may be another broker's by now.
-            let _ = groups.step(&group_id, false, |state, _, _| state.storing = false);
-            // Nobody may be waiting any more.
-            let _ = done.send(outcome);
+            // The error is ignored because the group may have moved to another coordinator.
+            let _ = groups.with_group(&group_id, false, |state, _, _| state.storing = false);
+            // The client may have disconnected.
+            let _ = done.send(result);
         }));
         deleted
     }
 
-    /// Deletes offsets of the topics that no member subscribes to; the others, whose offsets are in use, are named.
+    /// Deletes the given offsets, except those of topics that the group subscribes to. Returns the subscribed topics.
     ///
     /// # Errors
-    /// There is no such group; or it has members whose subscriptions are not those of consumers.
+    ///
+    /// Returns `GROUP_ID_NOT_FOUND` if the group does not exist, `NON_EMPTY_GROUP` if it has members whose
+    /// subscriptions are unknown, and a coordinator error if this broker is not the coordinator or the write fails.
     pub(crate) async fn delete_offsets(
         self: &Arc<Self>,
         group_id: &str,
         mut topics: BTreeMap<String, (TopicId, Vec<PartitionId>)>,
     ) -> Result<BTreeSet<String>, ErrorCode> {
-        let queued = self.step(group_id, false, |state, _, _| {
+        let queued = self.with_group(group_id, false, |state, _, _| {
             let subscribed = match &state.group {
                 group if group.is_dead() => return Err(ErrorCode::GroupIdNotFound),
                 AnyGroup::Classic(group) => group.subscribed_topics().ok_or(ErrorCode::NonEmptyGroup)?,
@@ -224,10 +237,11 @@ impl Groups {
             let topic =
                 |(topic_id, partitions): (TopicId, _)| TopicPartitions { topic_id: topic_id.into(), partitions };
             let topics = topics.into_values().map(topic).collect();
-            // Within the step: no member subscribes between the check and the deletion.
-            Ok((subscribed, self.queue_deletion(state.since, group_id, topics, i64::MAX)))
+            // The write is queued under the group lock so that no member can subscribe between the check and the
+            // deletion.
+            Ok((subscribed, self.queue_deletion(state.coordinator_offset, group_id, topics, i64::MAX)))
         });
-        let (subscribed, queued) = queued.map_err(|absent| absent.error(ErrorCode::GroupIdNotFound))??;
+        let (subscribed, queued) = queued.map_err(|load_error| load_error.error(ErrorCode::GroupIdNotFound))??;
         queued.await.map(|()| subscribed)
     }
 
@@ -239,51 +253,58 @@ impl Groups {
         committed_until_ms: i64,
     ) -> impl Future<Output = Result<(), ErrorCode>> + Send + use<> {
         let request = DeleteOffsets { group_id: group_id.to_owned(), topics, committed_until_ms };
-        let queued = self.decide(since, Request::DeleteOffsets(request));
+        let queued = self.submit(since, Request::DeleteOffsets(request));
         async move {
             match queued.await {
-                Ok(Response::DeleteOffsets(outcome)) => outcome.map_err(|e| e.code()),
-                Ok(other) => unreachable!("a request is answered in kind, not by {other:?}"),
-                Err(e) => Err(commit_error(&e)),
+                Ok(Response::DeleteOffsets(result)) => result.map_err(|e| e.code()),
+                Ok(other) => unreachable!("unexpected controller response to DeleteOffsets: {other:?}"),
+                Err(e) => Err(coordinator_error(&e)),
             }
         }
     }
 
-    /// Removes offsets that have expired, and empty groups that have none left. `retention_ms` is how long offsets are
-    /// kept.
+    /// Removes expired offsets, and empty groups that have no offsets left. `retention_ms` is the offset retention
+    /// period.
     pub(crate) async fn expire_offsets(self: &Arc<Self>, retention_ms: i64) {
-        for (at, (group_id, _)) in self.controller.image().groups().enumerate() {
-            if at % GROUPS_A_TURN == 0 {
+        for (index, (group_id, _)) in self.controller.image().groups().enumerate() {
+            if index % GROUPS_PER_YIELD == 0 {
                 tokio::task::yield_now().await;
             }
             let now_ms = self.env.clock.wall_ms();
-            let queued = self.step(group_id, false, |state, _, _| {
-                if state.storing || state.has_to_store() {
-                    // What the image says of the group, and since when, is about to be another thing.
+            let queued = self.with_group(group_id, false, |state, _, _| {
+                if state.storing || state.has_pending_writes() {
+                    // A write is pending, so the group's state and timestamp in the image are stale.
                     return None;
                 }
                 let image = self.controller.image();
                 let stored = image.group(group_id)?;
-                let used = state.group.used();
-                let topics = offset_expiry::expired(&image, stored, &used, now_ms, retention_ms);
+                let usage = state.group.offset_usage();
+                let topics = offset_expiry::expired_offsets(&image, stored, &usage, now_ms, retention_ms);
                 if topics.is_empty() {
-                    return (stored.offsets().is_empty() && used == Use::Empty).then_some(None);
+                    return (stored.offsets().is_empty() && usage == OffsetUsage::Empty).then_some(None);
                 }
                 let committed_until_ms = topics.iter().map(|(until_ms, _)| *until_ms).max().unwrap_or(0);
                 let topics = topics.into_iter().map(|(_, topic)| topic).collect();
-                // Within the step: nobody begins to use them in between.
-                Some(Some(self.queue_deletion(state.since, group_id, topics, committed_until_ms)))
+                // The write is queued under the group lock so that no member can start using the offsets first.
+                Some(Some(self.queue_deletion(state.coordinator_offset, group_id, topics, committed_until_ms)))
             });
-            let outcome = match queued.ok().flatten() {
+            let result = match queued.ok().flatten() {
                 Some(Some(queued)) => queued.await,
                 Some(None) => self.remove(group_id, true).await,
                 None => continue,
             };
-            match outcome {
-                Ok(()) => info!(group = group_id, "removed expired offsets, or an empty group without any"),
-                // Somebody uses the group again.
+            match result {
+                Ok(()) => info!(
+                    group = group_id,
+                    "removed expired offsets, or deleted the group because it has no members and no offsets"
+                ),
+                // The group has become active again or was already deleted.
                 Err(ErrorCode::NonEmptyGroup | ErrorCode::GroupIdNotFound | ErrorCode::CoordinatorLoadInProgress) => {}
-                Err(error) => warn!(group = group_id, ?error, "cannot remove expired offsets"),
+                Err(error) => warn!(
+                    group = group_id,
+                    ?error,
+                    "failed to remove expired offsets; retrying at the next expiration check"
+                ),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a group has to store, on its way to the metadata log: one write after the other.
+//! Writes a group's state changes to the metadata log, one write at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,136 +13,146 @@ use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use super::{AnyGroup, Groups, Live, LiveState};
+use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState};
 
-/// How often, and after which pause, a write is tried again that the controller is too busy to take.
-const BUSY_TRIES: u32 = 40;
-const BUSY_PAUSE: Duration = Duration::from_millis(50);
+/// Maximum number of retries of a write that the controller rejects because it is overloaded.
+const MAX_BUSY_RETRIES: u32 = 40;
+const BUSY_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What is written next.
-enum Next {
+/// The next write for a group.
+enum GroupWrite {
     Generation(GroupRecord),
-    /// All that has changed of a consumer group until now, and who waits for it.
+    /// The accumulated changes of a consumer group, if any, and the requests that are waiting for them to become
+    /// durable.
     Changes(Option<Box<StoreConsumerGroup>>, Vec<oneshot::Sender<Result<(), ErrorCode>>>),
 }
 
-impl LiveState {
-    fn next_to_store(&mut self, group_id: &str) -> Option<Next> {
-        if self.is_lost || !self.has_to_store() {
+impl LoadedGroupState {
+    fn take_next_write(&mut self, group_id: &str) -> Option<GroupWrite> {
+        if self.is_lost || !self.has_pending_writes() {
             return None;
         }
         if let Some(generation) = self.to_store.take() {
-            return Some(Next::Generation(generation));
+            return Some(GroupWrite::Generation(generation));
         }
         let changes = match &mut self.group {
             AnyGroup::Classic(_) => None,
             AnyGroup::Consumer(group) => group.take_changes(group_id).map(Box::new),
         };
-        Some(Next::Changes(changes, std::mem::take(&mut self.until_durable)))
+        Some(GroupWrite::Changes(changes, std::mem::take(&mut self.durability_waiters)))
     }
 }
 
-/// Stores until there is nothing more to store.
-pub(super) async fn store(groups: Arc<Groups>, live: Arc<Live>) {
-    let mut served: Vec<oneshot::Sender<Result<(), ErrorCode>>> = Vec::new();
+/// Writes the group's pending changes until none are left.
+pub(super) async fn store(groups: Arc<Groups>, loaded: Arc<LoadedGroup>) {
+    let mut completed: Vec<oneshot::Sender<Result<(), ErrorCode>>> = Vec::new();
     loop {
         let (next, since) = {
-            let mut state = live.state.lock();
-            let next = state.next_to_store(&live.id);
+            let mut state = loaded.state.lock();
+            let next = state.take_next_write(&loaded.id);
             state.storing = next.is_some();
-            // Only here: whoever is told so may delete the group at once.
-            for done in served.drain(..) {
-                // A client that went away no longer waits.
+            // Waiters are notified only after `storing` is updated, because a client may delete the group immediately
+            // afterwards.
+            for done in completed.drain(..) {
+                // The send fails only if the client has disconnected.
                 let _ = done.send(Ok(()));
             }
-            let Some(next) = next else { return groups.finish(&live, state, Effects::default()) };
-            (next, state.since)
+            let Some(next) = next else { return groups.apply_effects(&loaded, state, Effects::default()) };
+            (next, state.coordinator_offset)
         };
-        let (outcome, waiting) = match next {
-            Next::Generation(generation) => (store_generation(&groups, &live, since, generation).await, Vec::new()),
-            Next::Changes(Some(changes), waiting) => {
-                (written(&groups, &live, since, Request::StoreConsumerGroup(*changes)).await, waiting)
+        let (result, waiting) = match next {
+            GroupWrite::Generation(generation) => {
+                (store_generation(&groups, &loaded, since, generation).await, Vec::new())
             }
-            Next::Changes(None, waiting) => (Ok(()), waiting),
+            GroupWrite::Changes(Some(changes), waiting) => {
+                (write(&groups, &loaded, since, Request::StoreConsumerGroup(*changes)).await, waiting)
+            }
+            GroupWrite::Changes(None, waiting) => (Ok(()), waiting),
         };
-        let Err(error) = outcome else {
-            served = waiting;
+        let Err(error) = result else {
+            completed = waiting;
             continue;
         };
-        let mut state = live.state.lock();
-        state.until_durable.extend(waiting);
-        state.fail(error);
+        let mut state = loaded.state.lock();
+        state.durability_waiters.extend(waiting);
+        state.fail_durability_waiters(error);
         if let AnyGroup::Consumer(_) = &state.group {
-            // What is here is ahead of what is stored: it begins anew from there.
-            return groups.let_go(&live, state);
+            // The in-memory group is ahead of the metadata log, so it is unloaded and later reloaded from the stored
+            // state.
+            return groups.unload(&loaded, state);
         }
     }
 }
 
 async fn store_generation(
     groups: &Arc<Groups>,
-    live: &Arc<Live>,
+    loaded: &Arc<LoadedGroup>,
     since: Offset,
     stored: GroupRecord,
 ) -> Result<(), ErrorCode> {
-    let request = StoreGroup { group: GroupRecord { group_id: live.id.clone(), ..stored.clone() } };
-    let outcome = written(groups, live, since, Request::StoreGroup(request)).await;
-    let mut state = live.state.lock();
+    let request = StoreGroup { group: GroupRecord { group_id: loaded.id.clone(), ..stored.clone() } };
+    let result = write(groups, loaded, since, Request::StoreGroup(request)).await;
+    let mut state = loaded.state.lock();
     let mut out = Effects::default();
     let now_ms = groups.now_ms();
     if let AnyGroup::Classic(group) = &mut state.group {
-        group.stored(now_ms, &stored, outcome, &mut out);
+        group.on_stored(now_ms, &stored, result, &mut out);
     }
-    groups.finish(live, state, out);
-    outcome
+    groups.apply_effects(loaded, state, out);
+    result
 }
 
-async fn written(groups: &Arc<Groups>, live: &Arc<Live>, since: Offset, request: Request) -> Result<(), ErrorCode> {
-    match decided(groups, since, request).await {
+async fn write(
+    groups: &Arc<Groups>,
+    loaded: &Arc<LoadedGroup>,
+    since: Offset,
+    request: Request,
+) -> Result<(), ErrorCode> {
+    match submit_with_retries(groups, since, request).await {
         Ok(Response::StoreGroup(Ok(())) | Response::StoreConsumerGroup(Ok(()))) => {
-            groups.count_as_stored(&mut live.state.lock());
+            groups.count_as_stored(&mut loaded.state.lock());
             Ok(())
         }
         Ok(Response::StoreGroup(Err(e)) | Response::StoreConsumerGroup(Err(e))) if e == GroupError::NotCoordinator => {
             Err(e.code())
         }
         Ok(Response::StoreGroup(Err(e)) | Response::StoreConsumerGroup(Err(e))) => {
-            warn!(group = live.id, "the group is not stored: {e}");
+            warn!(group = loaded.id, "controller rejected the group state update: {e}");
             Err(ErrorCode::UnknownServerError)
         }
-        Ok(other) => unreachable!("a request is answered in kind, not by {other:?}"),
+        Ok(other) => unreachable!("unexpected controller response to a group state update: {other:?}"),
         Err(e) => {
-            warn!(group = live.id, "the group is not stored: {e}");
-            Err(commit_error(&e))
+            warn!(group = loaded.id, "failed to write the group state to the metadata log: {e}");
+            Err(coordinator_error(&e))
         }
     }
 }
 
-/// Submits a write. One that the controller is too busy to take is put off, for a while: it was not decided, and without
-/// it members that left would be there again.
-async fn decided(groups: &Groups, since: Offset, request: Request) -> Result<Response, SubmitError> {
-    unless_busy(|| groups.decide(since, request.clone()), BUSY_PAUSE).await
+/// Submits a write and retries it a limited number of times while the controller is overloaded. Retrying is safe
+/// because a `Busy` write was not applied, and dropping the write would make departed members reappear.
+async fn submit_with_retries(groups: &Groups, since: Offset, request: Request) -> Result<Response, SubmitError> {
+    retry_while_busy(|| groups.submit(since, request.clone()), BUSY_RETRY_BACKOFF).await
 }
 
-async fn unless_busy<T, F>(mut submit: impl FnMut() -> F, pause: Duration) -> Result<T, SubmitError>
+async fn retry_while_busy<T, F>(mut submit: impl FnMut() -> F, backoff: Duration) -> Result<T, SubmitError>
 where
     F: Future<Output = Result<T, SubmitError>>,
 {
-    for _ in 0..BUSY_TRIES {
+    for _ in 0..MAX_BUSY_RETRIES {
         match submit().await {
-            Err(SubmitError::Busy) => tokio::time::sleep(pause).await,
-            outcome => return outcome,
+            Err(SubmitError::Busy) => tokio::time::sleep(backoff).await,
+            result => return result,
         }
     }
     submit().await
 }
 
-/// What a client is told that could not be served now, so that it tries again.
-pub(super) fn commit_error(error: &SubmitError) -> ErrorCode {
+/// Maps a failed controller request to a retriable coordinator error code for the client.
+pub(super) fn coordinator_error(error: &SubmitError) -> ErrorCode {
     match error {
         SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::CoordinatorNotAvailable,
         SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotCoordinator,
-        SubmitError::NoRoom { .. } | SubmitError::Failed { .. } => ErrorCode::CoordinatorNotAvailable,
+        SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::CoordinatorNotAvailable,
     }
 }
 
@@ -152,38 +162,41 @@ mod tests {
 
     use super::*;
 
-    /// What comes of a write that meets these outcomes one after the other, the last one for ever; and how often it was
-    /// tried.
-    fn tried(outcomes: &[Result<&'static str, SubmitError>]) -> (Result<&'static str, SubmitError>, u32) {
-        let tries = Cell::new(0);
+    /// Runs a write whose attempts return `results` in order, repeating the last one indefinitely. Returns the final
+    /// result and the number of attempts.
+    fn run_write(results: &[Result<&'static str, SubmitError>]) -> (Result<&'static str, SubmitError>, u32) {
+        let attempts = Cell::new(0);
         let submit = || {
-            let at = tries.replace(tries.get() + 1) as usize;
-            std::future::ready(outcomes[at.min(outcomes.len() - 1)].clone())
+            let index = attempts.replace(attempts.get() + 1) as usize;
+            std::future::ready(results[index.min(results.len() - 1)].clone())
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-        let outcome = runtime.block_on(unless_busy(submit, Duration::ZERO));
-        (outcome, tries.get())
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build()
+            .expect("failed to build the Tokio runtime");
+        let result = runtime.block_on(retry_while_busy(submit, Duration::ZERO));
+        (result, attempts.get())
     }
 
     #[test]
-    fn a_write_that_a_busy_controller_turns_away_is_tried_again() {
+    fn write_is_retried_while_controller_is_busy() {
         let busy = || Err(SubmitError::Busy);
-        assert_eq!(tried(&[Ok("stored")]), (Ok("stored"), 1));
-        assert_eq!(tried(&[busy(), busy(), Ok("stored")]), (Ok("stored"), 3));
-        assert_eq!(tried(&[busy(), Err(SubmitError::Stopping)]), (Err(SubmitError::Stopping), 2));
+        assert_eq!(run_write(&[Ok("stored")]), (Ok("stored"), 1));
+        assert_eq!(run_write(&[busy(), busy(), Ok("stored")]), (Ok("stored"), 3));
+        assert_eq!(run_write(&[busy(), Err(SubmitError::Stopping)]), (Err(SubmitError::Stopping), 2));
     }
 
     #[test]
-    fn a_controller_that_stays_busy_is_given_up() {
-        assert_eq!(tried(&[Err(SubmitError::Busy)]), (Err(SubmitError::Busy), BUSY_TRIES + 1));
+    fn write_fails_after_max_busy_retries() {
+        assert_eq!(run_write(&[Err(SubmitError::Busy)]), (Err(SubmitError::Busy), MAX_BUSY_RETRIES + 1));
     }
 
-    /// It may have been decided: a second time it might undo what came after it.
+    /// The write may already have been applied, and applying it again could undo a later write.
     #[test]
-    fn a_write_whose_outcome_is_not_known_is_not_tried_again() {
+    fn write_with_unknown_outcome_is_not_retried() {
         let failed = SubmitError::Failed { reason: "EIO".into() };
         for error in [SubmitError::OutcomeUnknown, SubmitError::NotController, failed] {
-            assert_eq!(tried(&[Err(error.clone()), Ok("stored")]), (Err(error), 1));
+            assert_eq!(run_write(&[Err(error.clone()), Ok("stored")]), (Err(error), 1));
         }
     }
 }

@@ -1,17 +1,17 @@
-//! What becomes of groups when the broker stops.
+//! Tests that group state is persisted during broker shutdown.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_coordinator::Heartbeat;
-use chronik_env::sim_disk::Call;
+use chronik_env::sim_disk::DiskCall;
 
 use crate::testing::TestBroker;
 
 const GROUP: &str = "g";
-const PATIENCE: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn joins(member_id: &str) -> Heartbeat {
+fn join_request(member_id: &str) -> Heartbeat {
     Heartbeat {
         member_id: member_id.to_owned(),
         rebalance_timeout_ms: Some(60_000),
@@ -21,39 +21,51 @@ fn joins(member_id: &str) -> Heartbeat {
     }
 }
 
-fn leaves(member_id: &str) -> Heartbeat {
+fn leave_request(member_id: &str) -> Heartbeat {
     Heartbeat { member_id: member_id.to_owned(), member_epoch: -1, ..Heartbeat::default() }
 }
 
 #[test]
-fn who_leaves_as_the_broker_stops_is_gone_after_the_restart() {
+fn member_leaving_during_shutdown_is_absent_after_restart() {
     let running = TestBroker::start();
     let (disk, api) = (running.disk.clone(), running.broker.api.clone());
     let broker = running.broker.clone();
     running.run(async move {
         let (groups, all) = (&api.group.groups, || Box::new(|_: &str| true));
         for member in ["a", "b"] {
-            groups.consumer_heartbeat(GROUP, joins(member), true, all()).await.expect("it joins");
+            groups
+                .consumer_heartbeat(GROUP, join_request(member), true, all())
+                .await
+                .expect("member should join the group");
         }
-        let commit = disk.hold_up(Call::SyncData, "/data/__meta-0/");
-        let first = groups.consumer_heartbeat(GROUP, leaves("a"), true, all());
+        let commit = disk.block_calls(DiskCall::SyncData, "/data/__meta-0/");
+        let first = groups.consumer_heartbeat(GROUP, leave_request("a"), true, all());
         tokio::pin!(first);
-        while commit.held_up() == 0 {
-            assert!(tokio::time::timeout(Duration::from_millis(1), &mut first).await.is_err(), "it is being stored");
+        while commit.blocked_calls() == 0 {
+            assert!(
+                tokio::time::timeout(Duration::from_millis(1), &mut first).await.is_err(),
+                "first leave should wait for the blocked fsync"
+            );
         }
-        // This one waits for the first to be stored.
-        let second = groups.consumer_heartbeat(GROUP, leaves("b"), true, all());
+        // The second leave is queued behind the write of the first.
+        let second = groups.consumer_heartbeat(GROUP, leave_request("b"), true, all());
         tokio::pin!(second);
         assert!(tokio::time::timeout(Duration::ZERO, &mut second).await.is_err());
-        let stops = broker.shutdown();
-        tokio::pin!(stops);
-        assert!(tokio::time::timeout(Duration::from_millis(10), &mut stops).await.is_err(), "a commit is under way");
+        let shutdown = broker.shutdown();
+        tokio::pin!(shutdown);
+        assert!(
+            tokio::time::timeout(Duration::from_millis(10), &mut shutdown).await.is_err(),
+            "shutdown should wait for the pending metadata commit"
+        );
         drop(commit);
-        tokio::time::timeout(PATIENCE, stops).await.expect("it stops");
+        tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown)
+            .await
+            .expect("broker should shut down after the fsync is released");
     });
-    let again = TestBroker::start_on(running.end());
-    let image = again.broker.api.controller.image();
-    let group = image.group(GROUP).and_then(|group| group.consumer.as_ref()).expect("it was stored");
+    let restarted = TestBroker::start_on(running.into_disk());
+    let image = restarted.broker.api.controller.image();
+    let group =
+        image.group(GROUP).and_then(|group| group.consumer.as_ref()).expect("group should exist after the restart");
     assert_eq!(group.members().len(), 0);
-    again.stop();
+    restarted.stop();
 }

@@ -1,4 +1,4 @@
-//! What a handler sees of a request, and of the broker.
+//! The request context that is passed to every handler.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,16 +8,16 @@ use chronik_protocol::frame::RequestHeader;
 use super::metering::Meter;
 use crate::access::Access;
 use crate::origin::Origin;
-use crate::turn::Turn;
+use crate::time_slice::TimeSlice;
 
-/// One request on its way through the broker. `B` is what the handlers of its family are given of the broker.
+/// The context of one request. `B` is the set of broker services for the handler's API family.
 pub(crate) struct RequestContext<'a, B> {
     pub(crate) broker: &'a B,
     pub(crate) origin: &'a Origin,
     pub(crate) header: &'a RequestHeader,
-    /// There where an authorizer is.
+    /// The principal's permissions, or `None` if no authorizer is configured.
     pub(crate) access: Option<&'a Arc<Access>>,
-    /// There as long as any quota is set.
+    /// The quota meter, or `None` if no client quota is configured or the request is a follower fetch.
     pub(crate) meter: Option<&'a Arc<Meter>>,
 }
 
@@ -30,21 +30,22 @@ impl<B> RequestContext<'_, B> {
         self.header.client_id.as_deref().unwrap_or_default()
     }
 
-    /// The client's address as Kafka writes it.
+    /// Returns the client's IP address in Kafka's format, with a leading slash.
     pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.origin.peer.ip().to_canonical())
     }
 
-    /// Lets other connections have their turn if this one's is over. The request has yet to take effect: its connection begins no
-    /// other until [`RequestContext::took_effect`].
-    pub(crate) async fn pass_on(&self, turn: &mut Turn, clock: &dyn chronik_env::clock::Clock) {
-        if turn.is_over(clock) {
-            self.origin.is_beginning.store(true, Ordering::Relaxed);
-            turn.share(clock).await;
+    /// Yields to other connections if the time slice has expired. To preserve request order, this connection then
+    /// starts no further request until [`RequestContext::mark_applied`] is called.
+    pub(crate) async fn yield_if_expired(&self, time_slice: &mut TimeSlice, clock: &dyn chronik_env::clock::Clock) {
+        if time_slice.is_expired(clock) {
+            self.origin.has_pending_effects.store(true, Ordering::Relaxed);
+            time_slice.yield_if_expired(clock).await;
         }
     }
 
-    pub(crate) fn took_effect(&self) {
-        self.origin.is_beginning.store(false, Ordering::Relaxed);
+    /// Marks the request as applied, which allows the connection to start its next request.
+    pub(crate) fn mark_applied(&self) {
+        self.origin.has_pending_effects.store(false, Ordering::Relaxed);
     }
 }

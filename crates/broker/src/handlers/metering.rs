@@ -1,4 +1,4 @@
-//! What a request costs its client: the quotas it is charged to, and how long its connection then waits.
+//! Charges requests to client quotas and computes the resulting throttle time.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,12 +12,13 @@ use chronik_protocol::messages::*;
 use tokio::time::Instant;
 
 use super::context::RequestContext;
-use crate::quotas::{Client, ClientQuotas, Use};
+use crate::quotas::{ClientQuotas, QuotaClient, QuotaType};
 
-/// From nanoseconds on a thread to percent of that thread in one second.
+/// Converts nanoseconds of thread time to the unit of the request quota: percent of one thread for one second.
 const PERCENT_PER_NANOSECOND: f64 = 100.0 / 1e9;
 
-/// A response that can tell its client how long the broker will not listen to it (KIP-219).
+/// A response with a `throttle_time_ms` field, which reports how long the broker will stop reading from the connection
+/// (KIP-219).
 pub(crate) trait Throttled {
     fn set_throttle_time_ms(&mut self, throttle_ms: i32);
 }
@@ -48,36 +49,36 @@ throttled! {
 }
 
 impl Throttled for DescribeQuorumResponse {
-    /// It has no place for it: the connection waits all the same.
+    /// Does nothing, because this response has no throttle time field. The connection is still throttled.
     fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
-/// Of a request that is charged to quotas: time spent on it so far, and what its client is to wait.
+/// The quota accounting for one request: the thread time used so far and the throttle time to apply.
 pub(crate) struct Meter {
     quotas: Arc<Quotas>,
-    counted: Arc<ClientQuotas>,
+    usage: Arc<ClientQuotas>,
     clock: Arc<dyn Clock>,
-    began: Instant,
-    /// Nanoseconds on a thread, without the poll under way.
-    spent: AtomicU64,
-    /// Of these, how many are charged.
-    charged: AtomicU64,
-    /// When the poll under way began, in nanoseconds since `began`.
-    polled: AtomicU64,
+    start: Instant,
+    /// Thread time in nanoseconds, excluding the current poll.
+    spent_ns: AtomicU64,
+    /// The thread time that has already been charged to the request quota, in nanoseconds.
+    charged_ns: AtomicU64,
+    /// The start of the current poll, in nanoseconds since `start`.
+    poll_start_ns: AtomicU64,
     throttle_ms: AtomicI64,
 }
 
 impl Meter {
-    /// `quotas` are those that are set, `counted` what was used of them.
-    pub(crate) fn new(quotas: Arc<Quotas>, counted: Arc<ClientQuotas>, clock: Arc<dyn Clock>) -> Self {
+    /// Creates a meter. `quotas` holds the configured limits and `usage` tracks each client's consumption.
+    pub(crate) fn new(quotas: Arc<Quotas>, usage: Arc<ClientQuotas>, clock: Arc<dyn Clock>) -> Self {
         Meter {
             quotas,
-            counted,
+            usage,
             clock,
-            began: Instant::now(),
-            spent: AtomicU64::new(0),
-            charged: AtomicU64::new(0),
-            polled: AtomicU64::new(0),
+            start: Instant::now(),
+            spent_ns: AtomicU64::new(0),
+            charged_ns: AtomicU64::new(0),
+            poll_start_ns: AtomicU64::new(0),
             throttle_ms: AtomicI64::new(0),
         }
     }
@@ -91,11 +92,11 @@ impl Meter {
     }
 
     fn now(&self) -> u64 {
-        self.began.elapsed().as_nanos() as u64
+        self.start.elapsed().as_nanos() as u64
     }
 
     fn spent(&self) -> u64 {
-        self.spent.load(Ordering::Relaxed) + (self.now() - self.polled.load(Ordering::Relaxed))
+        self.spent_ns.load(Ordering::Relaxed) + (self.now() - self.poll_start_ns.load(Ordering::Relaxed))
     }
 
     fn wait_at_least(&self, throttle_ms: i64) {
@@ -103,7 +104,7 @@ impl Meter {
     }
 }
 
-/// Measures how long its future is on a thread.
+/// A future wrapper that measures the time spent polling the inner future.
 pub(crate) struct Timed<F> {
     pub(crate) meter: Arc<Meter>,
     pub(crate) work: Pin<Box<F>>,
@@ -113,54 +114,62 @@ impl<F: Future> Future for Timed<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.meter.polled.store(self.meter.now(), Ordering::Relaxed);
+        self.meter.poll_start_ns.store(self.meter.now(), Ordering::Relaxed);
         let result = self.work.as_mut().poll(cx);
-        self.meter.spent.store(self.meter.spent(), Ordering::Relaxed);
+        self.meter.spent_ns.store(self.meter.spent(), Ordering::Relaxed);
         result
     }
 }
 
 impl<B> RequestContext<'_, B> {
-    fn client(&self) -> Client<'_> {
-        Client { user: &self.origin.principal.name, client_id: self.client_id() }
+    fn client(&self) -> QuotaClient<'_> {
+        QuotaClient { user: &self.origin.principal.name, client_id: self.client_id() }
     }
 
-    /// Charges bytes. Milliseconds that the client is to wait for them.
-    pub(crate) fn charge(&self, of: Use, amount: usize) -> i64 {
+    /// Charges `amount` bytes to a byte-rate quota and returns the resulting throttle time in milliseconds.
+    pub(crate) fn charge(&self, quota_type: QuotaType, amount: usize) -> i64 {
         let Some(meter) = self.meter else { return 0 };
-        let throttle_ms = meter.counted.charge(&meter.quotas, of, self.client(), meter.now_ms(), amount as f64);
+        let throttle_ms = meter.usage.charge(&meter.quotas, quota_type, self.client(), meter.now_ms(), amount as f64);
         meter.wait_at_least(throttle_ms);
         throttle_ms
     }
 
-    /// Takes back what was charged for what is not sent after all; the client waits as long as it was told.
-    pub(crate) fn take_back(&self, of: Use, amount: usize) {
+    /// Refunds bytes that were charged but will not be sent. The throttle time is not reduced.
+    pub(crate) fn refund(&self, quota_type: QuotaType, amount: usize) {
         if let Some(meter) = self.meter {
-            meter.counted.take_back(&meter.quotas, of, self.client(), meter.now_ms(), amount as f64);
+            meter.usage.refund(&meter.quotas, quota_type, self.client(), meter.now_ms(), amount as f64);
         }
     }
 
-    /// The most bytes the client may fetch with one request.
-    pub(crate) fn most_to_fetch(&self) -> usize {
-        self.meter.and_then(|meter| meter.counted.most_at_once(&meter.quotas, self.client())).unwrap_or(usize::MAX)
+    /// Returns the maximum number of bytes that the client's fetch quota allows in one response.
+    pub(crate) fn max_fetch_bytes(&self) -> usize {
+        self.meter.and_then(|meter| meter.usage.max_fetch_bytes(&meter.quotas, self.client())).unwrap_or(usize::MAX)
     }
 
-    /// Charges partitions that are to be created or deleted; see [`ClientQuotas::mutate`]. Whether they may be.
+    /// Charges the creation or deletion of `partitions` to the controller mutation quota (KIP-599) and returns whether
+    /// it may proceed. See [`ClientQuotas::charge_mutations`].
     pub(crate) fn charge_mutation(&self, partitions: usize, strict: bool) -> bool {
         let Some(meter) = self.meter else { return true };
-        let outcome = meter.counted.mutate(&meter.quotas, self.client(), meter.now_ms(), partitions, strict);
-        let (Ok(throttle_ms) | Err(throttle_ms)) = outcome;
+        let result = meter.usage.charge_mutations(&meter.quotas, self.client(), meter.now_ms(), partitions, strict);
+        let (Ok(throttle_ms) | Err(throttle_ms)) = result;
         meter.wait_at_least(throttle_ms);
-        outcome.is_ok()
+        result.is_ok()
     }
 
-    /// Charges the time spent on the request since this was last called. Milliseconds that the client is to wait, for this and all else.
+    /// Charges the thread time used since the last call to the request quota. Returns the request's overall throttle
+    /// time in milliseconds, which is the maximum across all quotas.
     pub(crate) fn charge_time(&self) -> i32 {
         let Some(meter) = self.meter else { return 0 };
         let spent = meter.spent();
-        let new = spent - meter.charged.swap(spent, Ordering::Relaxed);
-        let percent = new as f64 * PERCENT_PER_NANOSECOND;
-        meter.wait_at_least(meter.counted.charge(&meter.quotas, Use::Request, self.client(), meter.now_ms(), percent));
+        let uncharged = spent - meter.charged_ns.swap(spent, Ordering::Relaxed);
+        let percent = uncharged as f64 * PERCENT_PER_NANOSECOND;
+        meter.wait_at_least(meter.usage.charge(
+            &meter.quotas,
+            QuotaType::Request,
+            self.client(),
+            meter.now_ms(),
+            percent,
+        ));
         i32::try_from(meter.throttle_ms()).unwrap_or(i32::MAX)
     }
 }

@@ -1,5 +1,7 @@
-//! One file per API key, one folder per family. A handler sees the newest request shape and returns the newest response shape; it
-//! touches no socket, and has of the broker what its family is given.
+//! Request handlers, with one module per API and one directory per API family.
+//!
+//! A handler takes the latest version of a request and returns the latest version of the response. It never uses
+//! sockets, and it accesses the broker only through its family's `Services`.
 
 pub(crate) mod admin;
 pub(crate) mod cluster;
@@ -17,29 +19,35 @@ pub(crate) use self::context::RequestContext;
 pub(crate) use self::metering::{Meter, Throttled, Timed};
 use crate::settings::metadata_limits;
 
-/// Kafka's words for THROTTLING_QUOTA_EXCEEDED.
+/// The message that Apache Kafka sends with `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_EXCEEDED: &str = "The throttling quota has been exceeded.";
 
-/// Why a request with a timeout of 0 or less changes no topic, as in Kafka.
-const NO_TIME: &str = "The timeout of the request left no time: nothing was done.";
+/// The error message for a topic request whose timeout is 0 or negative. As in Kafka, such a request changes nothing.
+const TIMEOUT_NOT_POSITIVE: &str = "The request timeout is zero or negative, so no changes were made.";
 
-/// A string for the wire.
+/// Converts a string to the protocol's string type.
 pub(crate) fn text(s: impl Into<String>) -> StrBytes {
     StrBytes::from_string(s.into())
 }
 
-/// A topic name for the wire.
+/// Converts a topic name to the protocol's topic name type.
 fn wire_name(name: &str) -> WireTopicName {
     WireTopicName(StrBytes::from_string(name.to_owned()))
 }
 
-/// Brokers for the wire.
+/// Converts broker IDs to the protocol's broker ID type.
 fn wire_ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 
-/// Whether the quota on changes of topics lets this one be made. One that is going to be refused costs nothing.
-fn may_create<B>(cx: &RequestContext<'_, B>, topic: &NewTopic, defaults: &TopicDefaults, strict: bool) -> bool {
+/// Charges a topic creation to the controller mutation quota (KIP-599) and returns whether it may proceed. A topic
+/// above the partition limit is not charged, because the controller will reject it.
+fn charge_topic_creation<B>(
+    cx: &RequestContext<'_, B>,
+    topic: &NewTopic,
+    defaults: &TopicDefaults,
+    strict: bool,
+) -> bool {
     let partitions = match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
         count if count < 0 => defaults.num_partitions.max(0) as usize,

@@ -1,7 +1,8 @@
-//! What a client may do, as bits by the numbers of Kafka's AclOperation. There is no authorizer: everything there is.
+//! Authorized-operations bit fields (KIP-430), with one bit per Kafka `AclOperation` code. These list every operation
+//! that a resource type supports. If an authorizer is configured, the guards then remove the denied operations.
 
-/// Not asked for.
-pub(super) const NONE_ASKED: i32 = i32::MIN;
+/// The value reported when the client did not request the authorized operations.
+pub(super) const NOT_REQUESTED: i32 = i32::MIN;
 /// CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS and IDEMPOTENT_WRITE.
 const ON_CLUSTER: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
 /// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS.
@@ -9,14 +10,14 @@ pub(super) const ON_TOPIC: i32 = 1 << 3 | 1 << 4 | 1 << 5 | 1 << 6 | 1 << 7 | 1 
 /// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS.
 const ON_GROUP: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-pub(super) fn on_cluster(asked: bool) -> i32 {
-    if asked { ON_CLUSTER } else { NONE_ASKED }
+pub(super) fn on_cluster(is_requested: bool) -> i32 {
+    if is_requested { ON_CLUSTER } else { NOT_REQUESTED }
 }
 
-pub(super) fn on_topic(asked: bool) -> i32 {
-    if asked { ON_TOPIC } else { NONE_ASKED }
+pub(super) fn on_topic(is_requested: bool) -> i32 {
+    if is_requested { ON_TOPIC } else { NOT_REQUESTED }
 }
 
-pub(super) fn on_group(asked: bool) -> i32 {
-    if asked { ON_GROUP } else { NONE_ASKED }
+pub(super) fn on_group(is_requested: bool) -> i32 {
+    if is_requested { ON_GROUP } else { NOT_REQUESTED }
 }

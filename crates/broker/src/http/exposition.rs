@@ -1,8 +1,9 @@
-//! Samples as Prometheus reads them, for names that are not ours to choose, and for what is counted without its library.
+//! A writer for the Prometheus and OpenMetrics text formats. It renders the metrics whose names must match other
+//! exporters and those that are not kept in a `prometheus_client` registry.
 
 use std::fmt::{Display, Write as _};
 
-/// Which of the two text formats a scraper asked for.
+/// The text exposition format that a scraper requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     /// Prometheus text format 0.0.4.
@@ -12,8 +13,8 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format for the `Accept` header of a request.
-    pub(crate) fn accepted(accept: Option<&str>) -> Self {
+    /// Selects the format from a request's `Accept` header. The default is the Prometheus text format.
+    pub(crate) fn from_accept_header(accept: Option<&str>) -> Self {
         match accept {
             Some(accept) if accept.contains("application/openmetrics-text") => Format::OpenMetrics,
             _ => Format::Plain,
@@ -29,15 +30,16 @@ impl Format {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MetricType {
     Counter,
     Gauge,
     Summary,
-    /// A gauge whose name, chosen elsewhere, ends as only a summary's samples should.
+    /// An untyped metric. Used for gauges whose externally defined name ends in `_sum`, a suffix that is reserved for
+    /// summaries and histograms.
     Unknown,
 }
 
-/// A text under construction. A family's samples follow its head.
+/// A metrics response that is being built. Each sample belongs to the most recently started metric family.
 pub(super) struct Exposition {
     text: String,
     format: Format,
@@ -49,27 +51,32 @@ impl Exposition {
         Exposition { text: String::new(), format, name: String::new() }
     }
 
-    /// Begins a family. A counter's samples end in `_total`, which `name` does not.
-    pub(super) fn family(&mut self, name: &str, kind: Kind, help: &str) -> &mut Self {
-        let (word, total) = match kind {
-            Kind::Counter => ("counter", "_total"),
-            Kind::Gauge => ("gauge", ""),
-            Kind::Summary => ("summary", ""),
-            Kind::Unknown if self.format == Format::OpenMetrics => ("unknown", ""),
-            Kind::Unknown => ("untyped", ""),
+    /// Starts a metric family by writing its `HELP` and `TYPE` lines. For a counter, `_total` is appended to `name`.
+    pub(super) fn family(&mut self, name: &str, kind: MetricType, help: &str) -> &mut Self {
+        let (type_name, total) = match kind {
+            MetricType::Counter => ("counter", "_total"),
+            MetricType::Gauge => ("gauge", ""),
+            MetricType::Summary => ("summary", ""),
+            MetricType::Unknown if self.format == Format::OpenMetrics => ("unknown", ""),
+            MetricType::Unknown => ("untyped", ""),
         };
         self.name = format!("{name}{total}");
         let head = if self.format == Format::OpenMetrics { name } else { &self.name };
-        // Formatting into a String does not fail, here and below.
-        let _ = writeln!(self.text, "# HELP {head} {help}.\n# TYPE {head} {word}");
+        // Writing to a `String` cannot fail, so the result is ignored here and below.
+        let _ = writeln!(self.text, "# HELP {head} {help}.\n# TYPE {head} {type_name}");
         self
     }
 
     pub(super) fn sample(&mut self, labels: &[(&str, &dyn Display)], value: impl Display) -> &mut Self {
-        self.suffixed("", labels, value)
+        self.sample_with_suffix("", labels, value)
     }
 
-    pub(super) fn suffixed(&mut self, suffix: &str, labels: &[(&str, &dyn Display)], value: impl Display) -> &mut Self {
+    pub(super) fn sample_with_suffix(
+        &mut self,
+        suffix: &str,
+        labels: &[(&str, &dyn Display)],
+        value: impl Display,
+    ) -> &mut Self {
         self.text.push_str(&self.name);
         self.text.push_str(suffix);
         for (i, (label, value)) in labels.iter().enumerate() {
@@ -81,7 +88,8 @@ impl Exposition {
         self
     }
 
-    /// Adds what the library wrote, in the same format.
+    /// Appends text encoded by `prometheus_client`, without its `# EOF` line and, in the Prometheus format, without its
+    /// `# UNIT` lines.
     pub(super) fn append(&mut self, open_metrics: &str) {
         for line in open_metrics.lines() {
             let kept = match self.format {
@@ -103,7 +111,8 @@ impl Exposition {
     }
 }
 
-/// In the plain format a counter's head names its samples, with `_total`.
+/// Appends `_total` to counter names in `HELP` and `TYPE` lines, which converts them from OpenMetrics to the Prometheus
+/// text format.
 pub(super) fn with_plain_counters(open_metrics: &str) -> String {
     let counters: Vec<&str> =
         open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
@@ -122,7 +131,7 @@ pub(super) fn with_plain_counters(open_metrics: &str) -> String {
     text
 }
 
-/// Escapes what may not stand in a label's value.
+/// A writer that escapes backslashes, quotes and newlines in a label value.
 struct Escaped<'a>(&'a mut String);
 
 impl std::fmt::Write for Escaped<'_> {
@@ -144,11 +153,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heads_name_counters_as_each_format_wants() {
+    fn counter_headers_match_each_format() {
         for (format, head) in [(Format::Plain, "kafka_x_total"), (Format::OpenMetrics, "kafka_x")] {
             let mut text = Exposition::new(format);
-            text.family("kafka_x", Kind::Counter, "Xs").sample(&[("topic", &"a\"\\\n")], 3);
-            text.family("kafka_y", Kind::Gauge, "Ys").sample(&[], 4);
+            text.family("kafka_x", MetricType::Counter, "Xs").sample(&[("topic", &"a\"\\\n")], 3);
+            text.family("kafka_y", MetricType::Gauge, "Ys").sample(&[], 4);
             let expected = format!(
                 "# HELP {head} Xs.\n# TYPE {head} counter\nkafka_x_total{{topic=\"a\\\"\\\\\\n\"}} 3\n# HELP kafka_y Ys.\n\
                  # TYPE kafka_y gauge\nkafka_y 4\n"
@@ -159,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_librarys_text_becomes_plain() {
+    fn openmetrics_text_is_converted_to_prometheus_format() {
         let library =
             "# HELP a_b Bs.\n# TYPE a_b counter\n# UNIT a_b b\na_b_total 1\n# HELP g Gs.\n# TYPE g gauge\ng 2\n# EOF\n";
         let mut text = Exposition::new(Format::Plain);
@@ -171,10 +180,10 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_the_one_that_was_asked_for() {
-        assert_eq!(Format::accepted(None), Format::Plain);
-        assert_eq!(Format::accepted(Some("text/plain;version=0.0.4")), Format::Plain);
+    fn format_follows_the_accept_header() {
+        assert_eq!(Format::from_accept_header(None), Format::Plain);
+        assert_eq!(Format::from_accept_header(Some("text/plain;version=0.0.4")), Format::Plain);
         let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";
-        assert_eq!(Format::accepted(Some(prometheus)), Format::OpenMetrics);
+        assert_eq!(Format::from_accept_header(Some(prometheus)), Format::OpenMetrics);
     }
 }

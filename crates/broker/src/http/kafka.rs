@@ -1,74 +1,121 @@
-//! The names that dashboards for Kafka ask for: those of kafka_exporter, and those of the Prometheus JMX exporter with its rules
-//! for Kafka brokers.
+//! Metrics under the names that existing Kafka dashboards query: those of kafka_exporter, and those of the Prometheus
+//! JMX exporter with its Kafka broker rules.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::exposition::{Exposition, Kind};
+use super::exposition::{Exposition, MetricType};
 use super::snapshot::{OffsetRow, PartitionRow, Snapshot};
 use crate::metrics::TopicTraffic;
 
-/// As kafka_exporter names it (Grafana dashboard 7589).
-pub(super) fn exporter(text: &mut Exposition, seen: &Snapshot) {
-    text.family("kafka_brokers", Kind::Gauge, "Brokers in the cluster").sample(&[], seen.image.brokers().count());
-    text.family("kafka_broker_info", Kind::Gauge, "1 for each broker, by its first address");
-    for broker in seen.image.brokers() {
+/// Writes the metrics that are named after kafka_exporter's (Grafana dashboard 7589).
+pub(super) fn write_exporter_metrics(text: &mut Exposition, snapshot: &Snapshot) {
+    text.family("kafka_brokers", MetricType::Gauge, "Number of brokers in the cluster")
+        .sample(&[], snapshot.image.brokers().count());
+    text.family("kafka_broker_info", MetricType::Gauge, "Broker ID and first registered address (always 1)");
+    for broker in snapshot.image.brokers() {
         if let Some(endpoint) = broker.endpoints.first() {
             let address = format!("{}:{}", endpoint.host, endpoint.port);
             text.sample(&[("id", &broker.id), ("address", &address)], 1);
         }
     }
-    text.family("kafka_topic_partitions", Kind::Gauge, "Partitions of a topic");
-    for rows in seen.partitions.chunk_by(|a, b| a.topic == b.topic) {
+    text.family("kafka_topic_partitions", MetricType::Gauge, "Number of partitions in the topic");
+    for rows in snapshot.partitions.chunk_by(|a, b| a.topic == b.topic) {
         text.sample(&[("topic", &rows[0].topic)], rows.len());
     }
-    partitions(text, seen, "current_offset", "Offset that the next record of a partition gets", |p| Some(p.bounds?.1));
-    partitions(text, seen, "oldest_offset", "Offset of the oldest record of a partition", |p| Some(p.bounds?.0));
-    partitions(text, seen, "leader", "Broker that leads a partition", |p| Some(p.leader.into()));
-    partitions(text, seen, "leader_is_preferred", "1 when the preferred replica leads", |p| Some(p.preferred.into()));
-    partitions(text, seen, "replicas", "Replicas of a partition", |p| Some(p.replicas as i64));
-    partitions(text, seen, "in_sync_replica", "In-sync replicas of a partition", |p| Some(p.in_sync as i64));
-    partitions(text, seen, "under_replicated_partition", "1 when a replica is not in sync", |p| {
-        Some((p.in_sync < p.replicas).into())
+    write_partition_gauge(text, snapshot, "current_offset", "High watermark of the partition", |p| Some(p.bounds?.1));
+    write_partition_gauge(text, snapshot, "oldest_offset", "Log start offset of the partition", |p| Some(p.bounds?.0));
+    write_partition_gauge(
+        text,
+        snapshot,
+        "leader",
+        "Broker ID of the partition leader, or -1 if there is no leader",
+        |p| Some(p.leader.into()),
+    );
+    write_partition_gauge(
+        text,
+        snapshot,
+        "leader_is_preferred",
+        "1 if the preferred replica is the partition leader, 0 otherwise",
+        |p| Some(p.preferred.into()),
+    );
+    write_partition_gauge(text, snapshot, "replicas", "Number of replicas of the partition", |p| {
+        Some(p.replicas as i64)
     });
-    text.family("kafka_consumergroup_members", Kind::Gauge, "Members of a group");
-    for group in &seen.groups {
+    write_partition_gauge(text, snapshot, "in_sync_replica", "Number of in-sync replicas of the partition", |p| {
+        Some(p.in_sync as i64)
+    });
+    write_partition_gauge(
+        text,
+        snapshot,
+        "under_replicated_partition",
+        "1 if any replica of the partition is outside the ISR, 0 otherwise",
+        |p| Some((p.in_sync < p.replicas).into()),
+    );
+    text.family("kafka_consumergroup_members", MetricType::Gauge, "Number of members in the consumer group");
+    for group in &snapshot.groups {
         text.sample(&[("consumergroup", &group.id)], group.members);
     }
-    offsets(text, seen, "current_offset", "Offset a group has committed", |row| Some(row.offset as f64));
-    offsets(text, seen, "lag", "Records between the committed offset and the end of the partition", |row| {
-        row.lag.map(|lag| lag as f64)
-    });
-    offsets(
+    write_offset_gauge(
         text,
-        seen,
+        snapshot,
+        "current_offset",
+        "Committed offset of the consumer group for the partition",
+        |row| Some(row.offset as f64),
+    );
+    write_offset_gauge(
+        text,
+        snapshot,
+        "lag",
+        "Number of offsets between the group's committed offset and the partition's high watermark",
+        |row| row.lag.map(|lag| lag as f64),
+    );
+    write_offset_gauge(
+        text,
+        snapshot,
         "lag_seconds",
-        "Time since the first record was appended that a group has not consumed",
+        "Seconds since the oldest record that the group has not consumed was appended",
         |row| row.lag_seconds,
     );
-    sums(text, seen, "current_offset_sum", "Offsets a group has committed, summed over a topic", |row| {
-        Some(row.offset)
-    });
-    sums(text, seen, "lag_sum", "Lag of a group, summed over a topic", |row| row.lag);
+    write_topic_sum(
+        text,
+        snapshot,
+        "current_offset_sum",
+        "Sum of the group's committed offsets over the partitions of the topic",
+        |row| Some(row.offset),
+    );
+    write_topic_sum(
+        text,
+        snapshot,
+        "lag_sum",
+        "Sum of the group's lag over the partitions of the topic that this broker leads",
+        |row| row.lag,
+    );
 }
 
-fn partitions(
+fn write_partition_gauge(
     text: &mut Exposition,
-    seen: &Snapshot,
+    snapshot: &Snapshot,
     name: &str,
     help: &str,
     value: impl Fn(&PartitionRow) -> Option<i64>,
 ) {
-    text.family(&format!("kafka_topic_partition_{name}"), Kind::Gauge, help);
-    for row in &seen.partitions {
+    text.family(&format!("kafka_topic_partition_{name}"), MetricType::Gauge, help);
+    for row in &snapshot.partitions {
         if let Some(value) = value(row) {
             text.sample(&[("topic", &row.topic), ("partition", &row.index)], value);
         }
     }
 }
 
-fn offsets(text: &mut Exposition, seen: &Snapshot, name: &str, help: &str, value: impl Fn(&OffsetRow) -> Option<f64>) {
-    text.family(&format!("kafka_consumergroup_{name}"), Kind::Gauge, help);
-    for group in &seen.groups {
+fn write_offset_gauge(
+    text: &mut Exposition,
+    snapshot: &Snapshot,
+    name: &str,
+    help: &str,
+    value: impl Fn(&OffsetRow) -> Option<f64>,
+) {
+    text.family(&format!("kafka_consumergroup_{name}"), MetricType::Gauge, help);
+    for group in &snapshot.groups {
         for row in &group.offsets {
             if let Some(value) = value(row) {
                 let (topic, index) = (&row.topic, &row.index);
@@ -78,9 +125,15 @@ fn offsets(text: &mut Exposition, seen: &Snapshot, name: &str, help: &str, value
     }
 }
 
-fn sums(text: &mut Exposition, seen: &Snapshot, name: &str, help: &str, value: impl Fn(&OffsetRow) -> Option<i64>) {
-    text.family(&format!("kafka_consumergroup_{name}"), Kind::Unknown, help);
-    for group in &seen.groups {
+fn write_topic_sum(
+    text: &mut Exposition,
+    snapshot: &Snapshot,
+    name: &str,
+    help: &str,
+    value: impl Fn(&OffsetRow) -> Option<i64>,
+) {
+    text.family(&format!("kafka_consumergroup_{name}"), MetricType::Unknown, help);
+    for group in &snapshot.groups {
         for rows in group.offsets.chunk_by(|a, b| a.topic == b.topic) {
             let values: Vec<i64> = rows.iter().filter_map(&value).collect();
             if !values.is_empty() {
@@ -91,83 +144,103 @@ fn sums(text: &mut Exposition, seen: &Snapshot, name: &str, help: &str, value: i
     }
 }
 
-/// Of one API: its name, how often it was answered, and how long that took in all.
+/// Request count and latency statistics for one API.
 pub(super) struct RequestRow {
     pub(super) api: &'static str,
     pub(super) count: u64,
     pub(super) sum_ms: f64,
-    /// For each of [`QUANTILES`], where there were requests lately.
+    /// The latency in milliseconds at each of [`QUANTILES`], or `None` if there were no recent requests.
     pub(super) quantiles_ms: Option<[f64; QUANTILES.len()]>,
 }
 
-/// The percentiles of Kafka's own metrics, as the JMX exporter's rules write them.
+/// The percentiles that Kafka reports, each with the label value that the JMX exporter gives it.
 pub(super) const QUANTILES: [(f64, &str); 6] =
     [(0.5, "0.50"), (0.75, "0.75"), (0.95, "0.95"), (0.98, "0.98"), (0.99, "0.99"), (0.999, "0.999")];
 
-/// As the JMX exporter names the MBeans of a broker.
-pub(super) fn jmx(text: &mut Exposition, seen: &Snapshot, requests: &[RequestRow]) {
+/// Writes the metrics that are named after the JMX exporter's rendering of Kafka's broker MBeans.
+pub(super) fn write_jmx_metrics(text: &mut Exposition, snapshot: &Snapshot, requests: &[RequestRow]) {
     let mut traffic = |name: &str, help: &str, counter: fn(&TopicTraffic) -> &AtomicU64| {
-        text.family(&format!("kafka_server_brokertopicmetrics_{name}"), Kind::Counter, help);
-        for row in &seen.traffic {
+        text.family(&format!("kafka_server_brokertopicmetrics_{name}"), MetricType::Counter, help);
+        for row in &snapshot.traffic {
             text.sample(&[("topic", &row.topic)], counter(&row.traffic).load(Ordering::Relaxed));
         }
     };
-    traffic("messagesin", "Records produced to a topic", |t| &t.records_in);
-    traffic("bytesin", "Bytes produced to a topic", |t| &t.bytes_in);
-    traffic("bytesout", "Bytes of a topic sent to consumers", |t| &t.bytes_out);
+    traffic("messagesin", "Number of records produced to the topic", |t| &t.records_in);
+    traffic("bytesin", "Bytes produced to the topic", |t| &t.bytes_in);
+    traffic("bytesout", "Bytes sent to consumers of the topic", |t| &t.bytes_out);
     let gauges: [(&str, &str, u64); 9] = [
-        ("server_replicamanager_partitioncount", "Partitions on this broker", seen.image.load(seen.node_id).replicas),
-        ("server_replicamanager_leadercount", "Partitions this broker leads", seen.counts.led_here),
+        (
+            "server_replicamanager_partitioncount",
+            "Number of partition replicas assigned to this broker",
+            snapshot.image.load(snapshot.node_id).replicas,
+        ),
+        ("server_replicamanager_leadercount", "Number of partitions that this broker leads", snapshot.counts.led_here),
         (
             "server_replicamanager_underreplicatedpartitions",
-            "Partitions of which a replica is not in sync",
-            seen.counts.under_replicated,
+            "Number of partitions in the cluster with a replica outside the ISR",
+            snapshot.counts.under_replicated,
         ),
         (
             "server_replicamanager_reassigningpartitions",
-            "Partitions whose replicas are changing",
-            seen.counts.reassigning,
+            "Number of partitions in the cluster that are being reassigned",
+            snapshot.counts.reassigning,
         ),
-        ("controller_kafkacontroller_offlinepartitionscount", "Partitions without a leader", seen.counts.offline),
+        (
+            "controller_kafkacontroller_offlinepartitionscount",
+            "Number of partitions in the cluster that have no leader",
+            snapshot.counts.offline,
+        ),
         (
             "controller_kafkacontroller_activecontrollercount",
-            "1 when this broker is the controller",
-            seen.is_controller.into(),
+            "1 if this node is the active controller, 0 otherwise",
+            snapshot.is_controller.into(),
         ),
-        ("controller_kafkacontroller_globaltopiccount", "Topics in the cluster", seen.image.topic_count()),
-        ("controller_kafkacontroller_globalpartitioncount", "Partitions in the cluster", seen.image.partition_count()),
+        (
+            "controller_kafkacontroller_globaltopiccount",
+            "Number of topics in the cluster",
+            snapshot.image.topic_count(),
+        ),
+        (
+            "controller_kafkacontroller_globalpartitioncount",
+            "Number of partitions in the cluster",
+            snapshot.image.partition_count(),
+        ),
         (
             "controller_kafkacontroller_activebrokercount",
-            "Brokers that are not fenced",
-            seen.image.brokers().filter(|broker| !broker.fenced).count() as u64,
+            "Number of registered brokers that are not fenced",
+            snapshot.image.brokers().filter(|broker| !broker.fenced).count() as u64,
         ),
     ];
     for (name, help, value) in gauges {
-        text.family(&format!("kafka_{name}"), Kind::Gauge, help).sample(&[], value);
+        text.family(&format!("kafka_{name}"), MetricType::Gauge, help).sample(&[], value);
     }
     let changes = [
-        ("shrinks", "Times that replicas fell out of sync with this broker", seen.isr_shrinks),
-        ("expands", "Times that replicas caught up with this broker", seen.isr_expands),
+        ("shrinks", "Number of ISR shrinks on partitions that this broker leads", snapshot.isr_shrinks),
+        ("expands", "Number of ISR expansions on partitions that this broker leads", snapshot.isr_expands),
     ];
     for (name, help, count) in changes {
-        text.family(&format!("kafka_server_replicamanager_isr{name}"), Kind::Counter, help).sample(&[], count);
+        text.family(&format!("kafka_server_replicamanager_isr{name}"), MetricType::Counter, help).sample(&[], count);
     }
-    text.family("kafka_log_log_size", Kind::Gauge, "Bytes of a partition's log");
-    for row in &seen.partitions {
+    text.family("kafka_log_log_size", MetricType::Gauge, "Size of the partition's log in bytes");
+    for row in &snapshot.partitions {
         if let Some(bytes) = row.bytes {
             text.sample(&[("topic", &row.topic), ("partition", &row.index)], bytes);
         }
     }
-    text.family("kafka_network_requestmetrics_requests", Kind::Counter, "Requests by API");
+    text.family("kafka_network_requestmetrics_requests", MetricType::Counter, "Number of requests handled, by API");
     for row in requests {
         text.sample(&[("request", &row.api)], row.count);
     }
-    text.family("kafka_network_requestmetrics_totaltimems", Kind::Summary, "Milliseconds from a request to its answer");
+    text.family(
+        "kafka_network_requestmetrics_totaltimems",
+        MetricType::Summary,
+        "Request handling time in milliseconds, by API",
+    );
     for row in requests {
         for ((_, quantile), ms) in QUANTILES.iter().zip(row.quantiles_ms.into_iter().flatten()) {
             text.sample(&[("request", &row.api), ("quantile", quantile)], ms);
         }
-        text.suffixed("_sum", &[("request", &row.api)], row.sum_ms);
-        text.suffixed("_count", &[("request", &row.api)], row.count);
+        text.sample_with_suffix("_sum", &[("request", &row.api)], row.sum_ms);
+        text.sample_with_suffix("_count", &[("request", &row.api)], row.count);
     }
 }

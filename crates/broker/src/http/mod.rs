@@ -1,4 +1,4 @@
-//! The HTTP listener: health checks and metrics.
+//! The HTTP server for health checks (`/livez`, `/readyz`) and Prometheus metrics (`/metrics`).
 
 mod caller;
 mod exposition;
@@ -23,7 +23,7 @@ use tokio::sync::{Mutex, watch};
 
 use self::caller::Caller;
 use self::exposition::Format;
-use self::snapshot::AppendedAt;
+use self::snapshot::AppendTimes;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::Reconciler;
 use crate::directory::DataDir;
@@ -34,11 +34,11 @@ use crate::network::{Connections, Network};
 use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
 
-/// How long metrics may take to be gathered.
-const GATHERING: Duration = Duration::from_secs(10);
+/// The time limit for collecting metrics, after which `/metrics` returns 503.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All that can be looked at.
-pub(crate) struct Monitored {
+/// The broker components that the HTTP endpoints report on.
+pub(crate) struct MonitoredBroker {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
@@ -51,24 +51,24 @@ pub(crate) struct Monitored {
     pub(crate) requests: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Held while one of the threads that may block looks at all logs for somebody.
-    pub(crate) surveying: Arc<Mutex<()>>,
-    /// Set once the broker serves, and until it stops.
+    /// The lock that allows only one scan of all partition logs on the blocking thread pool at a time.
+    pub(crate) log_scan_lock: Arc<Mutex<()>>,
+    /// Whether the broker has finished starting and is not shutting down.
     pub(crate) ready: Arc<AtomicBool>,
-    /// Whether this node is cut off from the others.
-    pub(crate) cut_off: watch::Receiver<bool>,
-    /// What the last scrape found, for the next.
-    pub(crate) appended_at: parking_lot::Mutex<AppendedAt>,
+    /// Whether this node is isolated from the rest of the cluster.
+    pub(crate) is_isolated: watch::Receiver<bool>,
+    /// The record append times that the previous scrape looked up, cached for computing consumer lag in seconds.
+    pub(crate) append_times: parking_lot::Mutex<AppendTimes>,
 }
 
-/// What is shown of a broker, once there is something.
-pub(crate) type Shown = Arc<OnceLock<Arc<Monitored>>>;
+/// The state of the HTTP server. It is empty until the broker has loaded the cluster metadata.
+pub(crate) type HttpState = Arc<OnceLock<Arc<MonitoredBroker>>>;
 
-/// What is answered before that.
-const STARTING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "starting: the metadata are not there yet\n");
+/// The response of `/readyz` and `/metrics` until the cluster metadata is loaded.
+const STARTING: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "starting: waiting for cluster metadata\n");
 
-/// Serves HTTP until the broker stops.
-pub(crate) fn serve(network: &Arc<Network>, broker: &Shown, listener: Box<dyn net::Listener>) {
+/// Spawns a task that serves HTTP until the broker stops.
+pub(crate) fn serve(network: &Arc<Network>, broker: &HttpState, listener: Box<dyn net::Listener>) {
     let routes = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -84,26 +84,27 @@ pub(crate) fn serve(network: &Arc<Network>, broker: &Shown, listener: Box<dyn ne
     }));
 }
 
-/// Alive as long as it answers.
+/// Handles the liveness probe, which always succeeds.
 async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Ready once recovered and serving, and as long as writes are taken.
-async fn readyz(State(broker): State<Shown>) -> (StatusCode, String) {
+/// Handles the readiness probe. Returns 503 with the reason if the broker rejects writes, is still recovering, or is
+/// isolated from the cluster.
+async fn readyz(State(broker): State<HttpState>) -> (StatusCode, String) {
     let Some(broker) = broker.get() else { return (STARTING.0, STARTING.1.to_owned()) };
-    match broker.dir.refusal() {
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("writes are refused: {reason}\n")),
+    match broker.dir.unwritable_reason() {
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("writes are rejected: {reason}\n")),
         None if !broker.ready.load(Ordering::Acquire) => (StatusCode::SERVICE_UNAVAILABLE, "recovering\n".to_owned()),
-        None if *broker.cut_off.borrow() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "cut off from the other nodes\n".to_owned())
+        None if *broker.is_isolated.borrow() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "isolated from the rest of the cluster\n".to_owned())
         }
         None => (StatusCode::OK, "ready\n".to_owned()),
     }
 }
 
 async fn metrics(
-    State(broker): State<Shown>,
+    State(broker): State<HttpState>,
     Extension(caller): Extension<Option<Caller>>,
     headers: HeaderMap,
 ) -> Response {
@@ -111,24 +112,25 @@ async fn metrics(
     if let Some(caller) = caller
         && let Err(status) = caller.authorize(&headers, broker.controller.image()).await
     {
-        let why = "metrics are for users who may describe the cluster\n";
-        return (status, [(header::WWW_AUTHENTICATE, "Basic realm=\"chronik\"")], why).into_response();
+        let body = "reading metrics requires an authenticated user with Describe permission on the cluster\n";
+        return (status, [(header::WWW_AUTHENTICATE, "Basic realm=\"chronik\"")], body).into_response();
     }
-    let format = Format::accepted(headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()));
-    let gathered = async {
-        // One at a time, and none for who has given up: the threads that may block are few, and the broker needs them.
-        let turn = broker.surveying.clone().lock_owned().await;
+    let format = Format::from_accept_header(headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()));
+    let collect = async {
+        // Scrapes run one at a time, and a scrape that is canceled while queued never starts, because the broker shares
+        // this small blocking thread pool.
+        let lock = broker.log_scan_lock.clone().lock_owned().await;
         let shared = broker.clone();
         let work = move || {
             let text = scrape::render(&shared, format);
-            drop(turn);
+            drop(lock);
             text
         };
         task::blocking(&*broker.env.tasks, work).await
     };
-    match tokio::time::timeout(GATHERING, gathered).await {
+    match tokio::time::timeout(SCRAPE_TIMEOUT, collect).await {
         Ok(Some(text)) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),
         Ok(None) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "gathering metrics takes too long\n").into_response(),
+        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "timed out collecting metrics\n").into_response(),
     }
 }

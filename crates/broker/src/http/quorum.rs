@@ -1,66 +1,72 @@
-//! The quorum and its controller as this node sees them. Names are those of Kafka's `raft-metrics` and `KafkaController` as the Prometheus
-//! JMX exporter writes them with its rules for KRaft; what Kafka has no name for begins with `chronik`.
+//! Metadata quorum and controller metrics, as seen by this node.
+//!
+//! Names follow the Prometheus JMX exporter's KRaft rules for Kafka's `raft-metrics` and `KafkaController` MBeans.
+//! Metrics with no Kafka equivalent start with `chronik_`.
 
 use std::sync::atomic::Ordering;
 
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
-use chronik_quorum::{Lane, Leader, MetadataLog, QuorumMetrics};
+use chronik_quorum::{Lane, LeaderInfo, MetadataLog, QuorumMetrics};
 
-use super::Monitored;
-use super::exposition::{Exposition, Kind};
+use super::MonitoredBroker;
+use super::exposition::{Exposition, MetricType};
 use super::snapshot::Snapshot;
 
-pub(super) fn render(text: &mut Exposition, broker: &Monitored, seen: &Snapshot) {
-    let (log, image) = (&**broker.controller.log(), &*seen.image);
-    raft(text, log, image, seen.node_id);
-    controller(text, log, image);
-    // Nothing is acted upon any more by a broker that stops.
-    let applied = broker.reconciler.acted_upon().min(image.offset());
+pub(super) fn render(text: &mut Exposition, broker: &MonitoredBroker, snapshot: &Snapshot) {
+    let (log, image) = (&**broker.controller.log(), &*snapshot.image);
+    write_raft_metrics(text, log, image, snapshot.node_id);
+    write_controller_metrics(text, log, image);
+    // The reconciler reports `Offset::MAX` once the broker is shutting down, so cap the value at the image's offset.
+    let applied = broker.reconciler.applied_offset().min(image.offset());
     let name = "kafka_server_brokermetadatametrics_last_applied_record_offset";
-    text.family(name, Kind::Gauge, "Offset of the last metadata record that this broker has acted upon")
+    text.family(name, MetricType::Gauge, "Offset of the last metadata record that this broker has applied")
         .sample(&[], applied);
-    members(text, log, image, seen.node_id);
-    counted(text, log.metrics());
+    write_member_metrics(text, log, image, snapshot.node_id);
+    write_counters(text, log.metrics());
 }
 
-fn raft(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: i32) {
+fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: i32) {
     let leader = log.leader();
     let current_leader = leader.controller.unwrap_or(-1);
-    text.family("kafka_server_raftmetrics_current_state", Kind::Unknown, "1 for what this node is in the quorum")
-        .sample(&[("current_state", &state(leader, image, node_id))], 1);
-    // A node alone is the one voter, and no record says so.
+    text.family(
+        "kafka_server_raftmetrics_current_state",
+        MetricType::Unknown,
+        "Role of this node in the metadata quorum, given by the current_state label (always 1)",
+    )
+    .sample(&[("current_state", &state(leader, image, node_id))], 1);
+    // A standalone node is the only voter but has no quorum member record.
     let voters = with_role(image, QuorumMember::VOTER).count().max(1) as i64;
-    let observers = with_role(image, QuorumMember::LEARNER).count() as i64;
+    let observers = with_role(image, QuorumMember::OBSERVER).count() as i64;
     let gauges = [
-        ("current_leader", "Node that leads the metadata log, -1 where none is known", current_leader.into()),
-        ("current_epoch", "Epoch of the metadata log's leader", leader.epoch.into()),
-        ("high_watermark", "One past the last committed offset of the metadata log", image.offset() + 1),
-        ("log_end_offset", "One past the last offset of the metadata log on this node", log.reader().log_end_offset()),
-        ("number_of_voters", "Nodes that have a vote on who leads the metadata log", voters),
-        ("number_of_observers", "Nodes that have the metadata log and no vote", observers),
+        ("current_leader", "Node ID of the metadata quorum leader, or -1 if unknown", current_leader.into()),
+        ("current_epoch", "Current leader epoch of the metadata quorum", leader.epoch.into()),
+        ("high_watermark", "High watermark of the metadata log (last committed offset plus 1)", image.offset() + 1),
+        ("log_end_offset", "Log end offset of the metadata log on this node", log.reader().log_end_offset()),
+        ("number_of_voters", "Number of voters in the metadata quorum", voters),
+        ("number_of_observers", "Number of observers, which replicate the metadata log but do not vote", observers),
     ];
     for (name, help, value) in gauges {
-        text.family(&format!("kafka_server_raftmetrics_{name}"), Kind::Gauge, help).sample(&[], value);
+        text.family(&format!("kafka_server_raftmetrics_{name}"), MetricType::Gauge, help).sample(&[], value);
     }
     let latencies = [
-        ("commit", "to commit what this node proposed", &log.metrics().commit_latency),
-        ("election", "without a known leader until a new one", &log.metrics().election_latency),
+        ("commit", "to commit a metadata record proposed by this node", &log.metrics().commit_latency),
+        ("election", "from losing the quorum leader until a new one was elected", &log.metrics().election_latency),
     ];
-    for (name, what, latency) in latencies {
+    for (name, description, latency) in latencies {
         let (average, longest) = latency.recent().unzip();
-        for (suffix, which, took) in [("avg", "Average", average), ("max", "Longest", longest)] {
-            let help = format!("{which} time in milliseconds {what}, lately");
-            text.family(&format!("kafka_server_raftmetrics_{name}_latency_{suffix}"), Kind::Gauge, &help);
-            if let Some(took) = took {
-                text.sample(&[], took.as_secs_f64() * 1e3);
+        for (suffix, statistic, duration) in [("avg", "Average", average), ("max", "Longest", longest)] {
+            let help = format!("{statistic} recent time in milliseconds {description}");
+            text.family(&format!("kafka_server_raftmetrics_{name}_latency_{suffix}"), MetricType::Gauge, &help);
+            if let Some(duration) = duration {
+                text.sample(&[], duration.as_secs_f64() * 1e3);
             }
         }
     }
 }
 
-/// As Kafka calls it.
-fn state(leader: Leader, image: &Image, node_id: i32) -> &'static str {
+/// Returns this node's quorum role under the name that Kafka's `current-state` metric uses.
+fn state(leader: LeaderInfo, image: &Image, node_id: i32) -> &'static str {
     match leader.controller {
         None => "unattached",
         Some(id) if id == node_id => "leader",
@@ -73,81 +79,99 @@ fn with_role(image: &Image, role: i32) -> impl Iterator<Item = &QuorumMember> {
     image.quorum().filter(move |member| member.role == role)
 }
 
-fn controller(text: &mut Exposition, log: &dyn MetadataLog, image: &Image) {
+fn write_controller_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image) {
     let metrics = log.metrics();
     let gauges = [
-        ("fencedbrokercount", "Brokers that are fenced", image.brokers().filter(|broker| broker.fenced).count() as i64),
+        (
+            "fencedbrokercount",
+            "Number of fenced brokers",
+            image.brokers().filter(|broker| broker.fenced).count() as i64,
+        ),
         ("lastcommittedrecordoffset", "Offset of the last committed metadata record", image.offset()),
-        ("metadataerrorcount", "1 when the metadata log has failed on this node", log.has_failed().into()),
+        ("metadataerrorcount", "1 if the metadata log has failed on this node, 0 otherwise", log.has_failed().into()),
         (
             "newactivecontrollerscount",
-            "Controllers that this node has seen elected",
+            "Number of controller elections that this node has observed",
             metrics.new_leaders.load(Ordering::Relaxed) as i64,
         ),
         (
             "timedoutbrokerheartbeatcount",
-            "Brokers that this node, as the controller, has fenced for want of heartbeats",
-            metrics.silent_brokers.load(Ordering::Relaxed) as i64,
+            "Number of times that this node, as active controller, fenced a broker for missed heartbeats",
+            metrics.timed_out_brokers.load(Ordering::Relaxed) as i64,
         ),
     ];
     for (name, help, value) in gauges {
-        text.family(&format!("kafka_controller_kafkacontroller_{name}"), Kind::Gauge, help).sample(&[], value);
+        text.family(&format!("kafka_controller_kafkacontroller_{name}"), MetricType::Gauge, help).sample(&[], value);
     }
 }
 
-fn members(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: i32) {
-    let is_away = |member: &&QuorumMember| image.broker(member.node_id).is_none_or(|broker| broker.fenced);
-    text.family("chronik_quorum_missing_voters", Kind::Gauge, "Voters whose broker is fenced or not there")
-        .sample(&[], with_role(image, QuorumMember::VOTER).filter(is_away).count());
+fn write_member_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Image, node_id: i32) {
+    let is_offline = |member: &&QuorumMember| image.broker(member.node_id).is_none_or(|broker| broker.fenced);
+    text.family(
+        "chronik_quorum_missing_voters",
+        MetricType::Gauge,
+        "Number of voters whose broker is fenced or not registered",
+    )
+    .sample(&[], with_role(image, QuorumMember::VOTER).filter(is_offline).count());
     text.family(
         "chronik_quorum_member_lag",
-        Kind::Gauge,
-        "Metadata records that a node lacks, as the leader knows; not told of one that it has not heard from",
+        MetricType::Gauge,
+        "Number of metadata records by which a node lags the quorum leader; reported only by the leader, for nodes \
+         that it has heard from",
     );
     if log.leader().controller != Some(node_id) {
         return;
     }
-    // The leader itself has all there is.
+    // The leader's own lag is zero by definition.
     text.sample(&[("node", &node_id)], 0);
     let progress = log.progress();
-    let end = progress.iter().map(|of| of.log_end).max().unwrap_or(0);
+    let end = progress.iter().map(|peer| peer.log_end).max().unwrap_or(0);
     for member in image.quorum().filter(|member| member.node_id != node_id) {
-        if let Some(of) = progress.iter().find(|of| of.member_id == member.member_id && of.log_end > 0) {
-            text.sample(&[("node", &member.node_id)], end - of.log_end);
+        if let Some(peer) = progress.iter().find(|peer| peer.member_id == member.member_id && peer.log_end > 0) {
+            text.sample(&[("node", &member.node_id)], end - peer.log_end);
         }
     }
 }
 
-fn counted(text: &mut Exposition, metrics: &QuorumMetrics) {
-    let help = "Replicas that this node, as the controller, gave to others because their broker stays away";
-    text.family("chronik_replaced_replicas", Kind::Counter, help)
+fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
+    let help = "Number of replicas that this node, as active controller, reassigned because their broker was offline longer \
+         than broker.replacement.timeout.ms";
+    text.family("chronik_replaced_replicas", MetricType::Counter, help)
         .sample(&[], metrics.replaced_replicas.load(Ordering::Relaxed));
-    text.family("chronik_quorum_elections", Kind::Counter, "Elections that this node began or made necessary, by why");
+    text.family(
+        "chronik_quorum_elections",
+        MetricType::Counter,
+        "Number of metadata quorum elections that this node started or caused by resigning, by reason",
+    );
     let elections = &metrics.elections;
     let reasons = [
-        ("silence", &elections.silence),
+        ("leader_timeout", &elections.leader_timeout),
         ("no_winner", &elections.no_winner),
-        ("handed_over", &elections.handed_over),
-        ("alone", &elections.alone),
-        ("lost_voters", &elections.lost_voters),
+        ("leadership_transfer", &elections.leadership_transfer),
+        ("single_voter", &elections.sole_voter),
+        ("lost_majority", &elections.lost_majority),
     ];
     for (reason, count) in reasons {
         text.sample(&[("reason", &reason)], count.load(Ordering::Relaxed));
     }
-    text.family("chronik_unanswered_heartbeats", Kind::Counter, "Heartbeats that no controller answered")
-        .sample(&[], metrics.unanswered_heartbeats.load(Ordering::Relaxed));
+    text.family(
+        "chronik_heartbeat_failures",
+        MetricType::Counter,
+        "Number of broker heartbeats that timed out or did not reach an active controller",
+    )
+    .sample(&[], metrics.unanswered_heartbeats.load(Ordering::Relaxed));
     text.family(
         "chronik_forwarded_request_duration_seconds",
-        Kind::Summary,
-        "Time that the controller on another node took for requests of this one, by how they ended",
+        MetricType::Summary,
+        "Latency of the requests that this node forwarded to the active controller, by request type and outcome",
     );
-    for ((lane, outcome), forwarded) in metrics.all_forwarded() {
+    for ((lane, outcome), forwarded) in metrics.forward_stats() {
         let request = match lane {
-            Lane::Decisions => "decision",
+            Lane::Writes => "metadata_change",
             Lane::Heartbeats => "heartbeat",
         };
         let labels: [(&str, &dyn std::fmt::Display); 2] = [("request", &request), ("outcome", &outcome)];
-        text.suffixed("_sum", &labels, forwarded.sum.as_secs_f64());
-        text.suffixed("_count", &labels, forwarded.count);
+        text.sample_with_suffix("_sum", &labels, forwarded.sum.as_secs_f64());
+        text.sample_with_suffix("_count", &labels, forwarded.count);
     }
 }

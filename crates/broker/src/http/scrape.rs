@@ -1,4 +1,4 @@
-//! One scrape: what is counted, and what is seen now, as text for Prometheus.
+//! Builds the `/metrics` response from the broker's counters and a snapshot of its current state.
 
 use std::sync::atomic::Ordering;
 
@@ -8,8 +8,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::Monitored;
-use super::exposition::{Exposition, Format, Kind, with_plain_counters};
+use super::MonitoredBroker;
+use super::exposition::{Exposition, Format, MetricType, with_plain_counters};
 use super::kafka::{self, QUANTILES, RequestRow};
 use super::quorum;
 use super::snapshot::Snapshot;
@@ -20,18 +20,18 @@ struct TopicLabel {
     topic: String,
 }
 
-/// The text of `GET /metrics`. Blocks.
-pub(super) fn render(broker: &Monitored, format: Format) -> String {
-    let seen = Snapshot::take(broker);
-    let own = own(broker, &seen);
+/// Returns the body of a `GET /metrics` response. May block on disk I/O.
+pub(super) fn render(broker: &MonitoredBroker, format: Format) -> String {
+    let snapshot = Snapshot::take(broker);
+    let native = render_chronik_metrics(broker, &snapshot);
     let mut text = Exposition::new(format);
-    text.append(&if format == Format::Plain { with_plain_counters(&own) } else { own });
+    text.append(&if format == Format::Plain { with_plain_counters(&native) } else { native });
     if let Some(usage) = broker.env.tasks.usage() {
-        process(&mut text, &usage);
+        write_process_metrics(&mut text, &usage);
     }
-    kafka::exporter(&mut text, &seen);
-    kafka::jmx(&mut text, &seen, &request_rows(&broker.metrics));
-    quorum::render(&mut text, broker, &seen);
+    kafka::write_exporter_metrics(&mut text, &snapshot);
+    kafka::write_jmx_metrics(&mut text, &snapshot, &request_rows(&broker.metrics));
+    quorum::render(&mut text, broker, &snapshot);
     text.finish()
 }
 
@@ -40,25 +40,29 @@ fn request_rows(metrics: &Metrics) -> Vec<RequestRow> {
         api: row.name,
         count: row.count.load(Ordering::Relaxed),
         sum_ms: row.sum_ns.load(Ordering::Relaxed) as f64 / 1e6,
-        quantiles_ms: row.recent.quantiles(QUANTILES.map(|(share, _)| share)),
+        quantiles_ms: row.recent.quantiles(QUANTILES.map(|(quantile, _)| quantile)),
     });
     rows.filter(|row| row.count > 0).collect()
 }
 
-/// What has names of our own, in OpenMetrics.
-fn own(broker: &Monitored, seen: &Snapshot) -> String {
+/// Returns the broker's `chronik_*` metrics, except for the quorum metrics, in OpenMetrics format.
+fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> String {
     let metrics = &broker.metrics;
     let mut registry = Registry::with_prefix("chronik");
     registry.register_with_unit(
         "request_duration",
-        "Time from the begin of a request to its answer",
+        "Time from the start of request handling until the response is ready",
         Unit::Seconds,
         metrics.request_durations.clone(),
     );
-    registry.register("produced_records", "Records appended for producers", metrics.records_in.clone());
+    registry.register(
+        "produced_records",
+        "Number of produced records appended to partition logs",
+        metrics.records_in.clone(),
+    );
     registry.register_with_unit(
         "produced",
-        "Bytes of record batches appended for producers",
+        "Bytes of produced record batches appended to partition logs",
         Unit::Bytes,
         metrics.bytes_in.clone(),
     );
@@ -68,92 +72,137 @@ fn own(broker: &Monitored, seen: &Snapshot) -> String {
         Unit::Bytes,
         metrics.bytes_out.clone(),
     );
-    registry.register("fetch_looks", "Partitions that fetches looked at", metrics.fetch_looks.clone());
+    registry.register(
+        "fetch_partition_checks",
+        "Number of times that a Fetch request checked a partition for records",
+        metrics.fetch_partition_checks.clone(),
+    );
     registry.register_with_unit(
         "log_sync_duration",
-        "Time that a sync of a partition's log took",
+        "Time taken to fsync a partition's log",
         Unit::Seconds,
         broker.partitions.metrics().sync_duration.clone(),
     );
     registry.register(
-        "mended_ranges",
-        "Damaged parts of logs that were mended with the records of other replicas",
-        broker.partitions.metrics().mended.clone(),
+        "repaired_ranges",
+        "Number of corrupt log ranges repaired with records from other replicas",
+        broker.partitions.metrics().repaired_ranges.clone(),
     );
     registry.register(
         "unclean_leader_elections",
-        "Leaders that may lack acknowledged records, elected through this node",
+        "Number of unclean leader elections requested through this node; each may have lost acknowledged records",
         broker.partitions.metrics().unclean_elections.clone(),
     );
     registry.register(
         "truncated_records",
-        "Records that this node cut off since the leader does not have them, acknowledged or not",
+        "Number of records that this node truncated because the partition leader does not have them, whether or not \
+         they were acknowledged",
         broker.partitions.metrics().truncated_records.clone(),
     );
     registry.register(
         "lost_records",
-        "Those of them that this node knew to be committed: a leader was elected without them",
+        "Number of committed records that this node truncated because a leader without them was elected",
         broker.partitions.metrics().lost_records.clone(),
     );
     let logs: Family<TopicLabel, Gauge> = Family::default();
-    for rows in seen.partitions.chunk_by(|a, b| a.topic == b.topic) {
+    for rows in snapshot.partitions.chunk_by(|a, b| a.topic == b.topic) {
         let bytes: u64 = rows.iter().filter_map(|row| row.bytes).sum();
         logs.get_or_create(&TopicLabel { topic: rows[0].topic.to_string() }).set(bytes as i64);
     }
-    registry.register_with_unit("log_size", "Bytes of a topic's logs", Unit::Bytes, logs);
+    registry.register_with_unit(
+        "log_size",
+        "Total size of the topic's partition logs on this broker",
+        Unit::Bytes,
+        logs,
+    );
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         registry.register(name, help, gauge);
     };
-    let image = &seen.image;
-    gauge("topics", "Topics in the metadata", image.topic_count());
-    gauge("partitions", "Partitions in the metadata", image.partition_count());
-    gauge("partitions_open", "Partitions whose log is open", broker.partitions.open_count() as u64);
+    let image = &snapshot.image;
+    gauge("topics", "Number of topics in the cluster", image.topic_count());
+    gauge("partitions", "Number of partitions in the cluster", image.partition_count());
     gauge(
-        "damaged_partitions",
-        "Partitions whose open log has damaged records",
-        broker.partitions.damaged().len() as u64,
+        "partitions_open",
+        "Number of partitions whose log is open on this broker",
+        broker.partitions.open_count() as u64,
+    );
+    gauge(
+        "corrupt_partitions",
+        "Number of open partition logs that contain corrupt records",
+        broker.partitions.corrupt_partitions().len() as u64,
     );
     gauge(
         "stray_partitions",
-        "Partitions on the disk whose topic the metadata does not know",
+        "Number of partitions on disk whose topic is not in the cluster metadata",
         broker.partitions.strays().len() as u64,
     );
-    gauge("request_bytes", "Bytes of requests being read or handled", broker.requests.used());
-    gauge("groups_active", "Groups with members", broker.groups.live_count() as u64);
-    gauge("groups", "Groups in the metadata", image.group_count());
-    gauge("committed_offsets", "Committed offsets in the metadata", image.committed_offset_count());
-    gauge("metrics_left_out", "Partitions and offsets without metrics, for metrics.max.partitions", seen.left_out);
-    gauge("response_bytes", "Bytes of responses that clients have not read", broker.responses.bytes() as u64);
-    gauge("metadata_memory_bytes", "Bytes of memory the metadata takes, counted", image.memory_bytes() as u64);
-    gauge("metadata_offset", "Offset of the last metadata record applied", image.offset().max(0) as u64);
-    gauge("connections", "Client connections", broker.connections.total() as u64);
-    gauge("fetch_sessions", "Incremental fetch sessions", broker.fetch_sessions.len() as u64);
+    gauge(
+        "request_bytes",
+        "Bytes of requests being read or handled, limited by queued.max.request.bytes",
+        broker.requests.used(),
+    );
+    gauge(
+        "groups_active",
+        "Number of consumer groups with members on this broker",
+        broker.groups.loaded_count() as u64,
+    );
+    gauge("groups", "Number of consumer groups in the cluster", image.group_count());
+    gauge(
+        "committed_offsets",
+        "Number of committed offsets stored in the cluster metadata",
+        image.committed_offset_count(),
+    );
+    gauge(
+        "metrics_omitted",
+        "Number of partitions and committed offsets omitted from this scrape because of metrics.max.partitions or \
+         the limit on lag_seconds lookups",
+        snapshot.omitted,
+    );
+    gauge("response_bytes", "Bytes of responses waiting to be sent to clients", broker.responses.bytes() as u64);
+    gauge(
+        "metadata_memory_bytes",
+        "Estimated memory used by the metadata image, in bytes",
+        image.memory_bytes() as u64,
+    );
+    gauge("metadata_offset", "Offset of the last record in this node's metadata image", image.offset().max(0) as u64);
+    gauge("connections", "Number of open connections on the Kafka listeners", broker.connections.total() as u64);
+    gauge("fetch_sessions", "Number of incremental fetch sessions", broker.fetch_sessions.len() as u64);
     gauge(
         "data_dir_failed",
-        "1 when a write failed and the data directory takes no more",
+        "1 if the data directory has failed after an I/O error and accepts no more writes, 0 otherwise",
         broker.dir.has_failed().into(),
     );
     gauge(
         "data_dir_low_space",
-        "1 when records are refused for want of disk space",
-        (broker.dir.is_low_on_space() || broker.dir.room().is_full()).into(),
+        "1 if produced records are rejected because disk space is low, 0 otherwise",
+        (broker.dir.is_low_on_space() || broker.dir.disk_space().is_full()).into(),
     );
-    // Of a disk that cannot tell there are none.
+    // The disk space gauges are omitted if the file system cannot report its size.
     if let Ok(space) = broker.dir.disk().space(broker.dir.path()) {
-        gauge("data_dir_free_bytes", "Bytes free on the disk of the data directory", space.free_bytes);
-        gauge("data_dir_total_bytes", "Bytes that the disk of the data directory holds", space.total_bytes);
+        gauge(
+            "data_dir_free_bytes",
+            "Free bytes on the file system that contains the data directory",
+            space.free_bytes,
+        );
+        gauge(
+            "data_dir_total_bytes",
+            "Capacity in bytes of the file system that contains the data directory",
+            space.total_bytes,
+        );
     }
     let mut text = String::new();
-    // Formatting into a String does not fail.
+    // Writing to a `String` cannot fail.
     let _ = prometheus_client::encoding::text::encode(&mut text, &registry);
     text
 }
 
-/// As every Prometheus client library names it.
-fn process(text: &mut Exposition, usage: &Usage) {
-    text.family("process_resident_memory_bytes", Kind::Gauge, "Resident memory").sample(&[], usage.resident_bytes);
-    text.family("process_cpu_seconds", Kind::Counter, "Processor time").sample(&[], usage.cpu_seconds);
-    text.family("process_open_fds", Kind::Gauge, "Open files").sample(&[], usage.open_files);
+/// Writes the standard `process_*` metrics that Prometheus client libraries export.
+fn write_process_metrics(text: &mut Exposition, usage: &Usage) {
+    text.family("process_resident_memory_bytes", MetricType::Gauge, "Resident memory size in bytes")
+        .sample(&[], usage.resident_bytes);
+    text.family("process_cpu_seconds", MetricType::Counter, "Total CPU time used, in seconds")
+        .sample(&[], usage.cpu_seconds);
+    text.family("process_open_fds", MetricType::Gauge, "Number of open file descriptors").sample(&[], usage.open_files);
 }

@@ -1,4 +1,4 @@
-//! Connections to the HTTP listener: few, none of them for long, and with TLS where that is set.
+//! Accepts HTTP connections and applies connection limits, timeouts and, if configured, TLS.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,63 +19,66 @@ use tokio::time::{Instant, Sleep, sleep};
 use tracing::{debug, warn};
 
 use super::caller::Caller;
-use crate::network::{self, Debtors, Network};
+use crate::network::{self, AuthRateLimiter, Network};
 use crate::origin::Origin;
 
-/// Connections served at once. One more takes the place of the oldest from the address that has most: those that say nothing keep
-/// no health check out.
+/// The maximum number of concurrent HTTP connections. At the limit, a new connection evicts the oldest connection of
+/// the IP address that has the most, so idle connections cannot lock out health checks.
 const MAX_CONNECTIONS: usize = 128;
-/// Of them from one address, where the network is not trusted; more are closed.
+/// The maximum number of HTTP connections per IP address if `http.security.listener.name` is set. Further connections
+/// are closed.
 const MAX_CONNECTIONS_PER_IP: usize = 8;
-/// Of a request, which has no body.
+/// The maximum size of an HTTP request line and headers. Requests have no body.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// How long a connection may take from the first byte of a request to that of its answer, and from there to the next request. Longer
-/// than metrics may take, so that a client hears of it when they take too long.
-const STEP: Duration = Duration::from_secs(20);
+/// The time limit from the first byte of a request to the first byte of its response, and from there to the next
+/// request. It exceeds `SCRAPE_TIMEOUT`, so that a slow scrape gets a 503 response instead of a disconnect.
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Accepts connections for ever.
+/// Runs the accept loop. Never returns.
 pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listener>, routes: Router) {
-    let (mut debtors, checking) = (Debtors::default(), Arc::<Mutex<()>>::default());
-    // The oldest first. A connection ends when its sender is dropped.
+    let (mut rate_limiter, auth_lock) = (AuthRateLimiter::default(), Arc::<Mutex<()>>::default());
+    // The open connections, oldest first. Dropping a sender closes its connection.
     let mut open = VecDeque::<(IpAddr, oneshot::Sender<()>)>::new();
     let security = network.settings.config().http_security_listener;
     loop {
         let incoming = match listener.accept().await {
             Ok(incoming) => incoming,
             Err(e) => {
-                warn!("cannot accept an HTTP connection: {e}");
+                warn!("failed to accept an HTTP connection; retrying in 100 ms: {e}");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
         };
         let peer = incoming.peer();
-        open.retain(|(_, place)| !place.is_closed());
+        open.retain(|(_, handle)| !handle.is_closed());
         if security.is_some() {
-            let of_ip = open.iter().filter(|(ip, _)| *ip == peer.ip()).count();
-            if of_ip >= MAX_CONNECTIONS_PER_IP || debtors.owes_too_much(peer.ip()) {
+            let ip_count = open.iter().filter(|(ip, _)| *ip == peer.ip()).count();
+            if ip_count >= MAX_CONNECTIONS_PER_IP || rate_limiter.is_limited(peer.ip()) {
                 continue;
             }
-            // Each may be a guess at a password, and nobody who belongs here comes so often.
-            debtors.charge(peer.ip());
+            // Every connection counts against the rate limit because each can be a password guess. Legitimate clients
+            // stay far below the limit.
+            rate_limiter.charge(peer.ip());
         }
         if open.len() == MAX_CONNECTIONS {
-            let of_its_address = |at: &usize| open.iter().filter(|(ip, _)| *ip == open[*at].0).count();
-            open.remove((0..open.len()).rev().max_by_key(of_its_address).unwrap_or(0));
+            let same_ip_count = |index: &usize| open.iter().filter(|(ip, _)| *ip == open[*index].0).count();
+            open.remove((0..open.len()).rev().max_by_key(same_ip_count).unwrap_or(0));
         }
-        let (place, evicted) = oneshot::channel();
-        open.push_back((peer.ip(), place));
+        let (handle, evicted) = oneshot::channel();
+        open.push_back((peer.ip(), handle));
         let origin = security.map(|listener| Origin::new(peer, incoming.local(), listener, 0));
-        let caller = origin.map(|origin| Caller { network: network.clone(), origin, checking: checking.clone() });
+        let caller = origin.map(|origin| Caller { network: network.clone(), origin, auth_lock: auth_lock.clone() });
         let (routes, mut stop) = (routes.clone(), network.stop.clone());
         let served = Box::pin(async move {
             tokio::select! {
                 biased;
                 () = stop.wait() => {}
                 _ = evicted => {}
-                served = serve(incoming, caller, routes) => served.unwrap_or_else(|e| debug!(%peer, "connection lost: {e}")),
+                served = serve(incoming, caller, routes) => served.unwrap_or_else(|e| debug!(%peer, "HTTP connection lost: {e}")),
             }
         });
-        // Neither beside elections, nor in the lobby: no health check is to wait behind a flood on another port.
+        // Serve on a worker. The control thread must stay free for elections, and the handshake thread may be flooded
+        // through another port.
         network.env.tasks.spawn_on(0, served);
     }
 }
@@ -83,25 +86,25 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
 async fn serve(incoming: Box<dyn Incoming>, mut caller: Option<Caller>, routes: Router) -> io::Result<()> {
     let mut stream = incoming.into_stream()?;
     if let Some(Caller { network, origin, .. }) = &mut caller {
-        (stream, _) = network::secure(network, stream, origin).await.ok_or(io::ErrorKind::PermissionDenied)?;
+        (stream, _) = network::tls_handshake(network, stream, origin).await.ok_or(io::ErrorKind::PermissionDenied)?;
     }
     let mut server = http1::Builder::new();
     server.keep_alive(caller.is_none()).max_buf_size(MAX_HEAD_BYTES);
     let service = TowerToHyperService::new(routes.layer(Extension(caller)));
-    server.serve_connection(TokioIo::new(Socket::new(stream)), service).await.map_err(io::Error::other)
+    server.serve_connection(TokioIo::new(TimeoutStream::new(stream)), service).await.map_err(io::Error::other)
 }
 
-/// A connection that ends when its peer does not ask, or read, in time.
-struct Socket {
+/// A stream that times out if the peer is too slow to send a request or read a response.
+struct TimeoutStream {
     stream: Box<dyn Stream>,
     deadline: Pin<Box<Sleep>>,
-    /// Whether a request is under way: what comes of it puts off no deadline.
-    is_asking: bool,
+    /// Whether a request is being received. Further bytes of that request do not extend the deadline.
+    in_request: bool,
 }
 
-impl Socket {
+impl TimeoutStream {
     fn new(stream: Box<dyn Stream>) -> Self {
-        Socket { stream, deadline: Box::pin(tokio::time::sleep(STEP)), is_asking: true }
+        TimeoutStream { stream, deadline: Box::pin(tokio::time::sleep(IO_TIMEOUT)), in_request: true }
     }
 
     fn poll_deadline<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
@@ -109,13 +112,13 @@ impl Socket {
     }
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for TimeoutStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut *self.stream).poll_read(cx, buf) {
             Poll::Pending => self.poll_deadline(cx),
             read => {
-                if !std::mem::replace(&mut self.is_asking, true) {
-                    self.deadline.as_mut().reset(Instant::now() + STEP);
+                if !std::mem::replace(&mut self.in_request, true) {
+                    self.deadline.as_mut().reset(Instant::now() + IO_TIMEOUT);
                 }
                 read
             }
@@ -123,13 +126,13 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for TimeoutStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match Pin::new(&mut *self.stream).poll_write(cx, buf) {
             Poll::Pending => self.poll_deadline(cx),
             written => {
-                if std::mem::take(&mut self.is_asking) {
-                    self.deadline.as_mut().reset(Instant::now() + STEP);
+                if std::mem::take(&mut self.in_request) {
+                    self.deadline.as_mut().reset(Instant::now() + IO_TIMEOUT);
                 }
                 written
             }
@@ -152,12 +155,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_that_nobody_reads_ends_its_connection() {
+    async fn connection_times_out_if_response_is_not_read() {
         let (ours, _theirs) = tokio::io::duplex(64);
-        let mut socket = Socket::new(Box::new(ours));
-        socket.write_all(&[0; 64]).await.expect("as much as there is room for");
+        let mut socket = TimeoutStream::new(Box::new(ours));
+        socket.write_all(&[0; 64]).await.expect("write should fit in the stream's buffer");
         socket.deadline.as_mut().reset(Instant::now());
-        let written = tokio::time::timeout(2 * STEP, socket.write_all(&[0])).await;
-        assert_eq!(written.expect("an end").map_err(|e| e.kind()), Err(io::ErrorKind::TimedOut));
+        let written = tokio::time::timeout(2 * IO_TIMEOUT, socket.write_all(&[0])).await;
+        assert_eq!(
+            written.expect("blocked write should fail at the deadline").map_err(|e| e.kind()),
+            Err(io::ErrorKind::TimedOut)
+        );
     }
 }

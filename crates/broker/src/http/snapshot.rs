@@ -1,4 +1,5 @@
-//! What a scrape looks at, taken once. Label sets are bounded: of so many partitions, and groups' offsets, and no more.
+//! The snapshot of partition and consumer group state that one metrics scrape reports. `metrics.max.partitions` limits
+//! the number of partitions and committed offsets, which bounds label cardinality.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,15 +8,15 @@ use std::sync::atomic::Ordering;
 use chronik_metadata::{Image, Topic};
 use chronik_protocol::types::{Offset, PartitionId, TopicId};
 
-use super::Monitored;
+use super::MonitoredBroker;
 use crate::metrics::TopicTraffic;
 use crate::partitions::Partition;
 
-/// Lags in seconds that one scrape looks up; each may read the disk.
-const MOST_LAGS_IN_SECONDS: usize = 1_000;
+/// The maximum number of `lag_seconds` values computed per scrape, because each may need a disk read.
+const MAX_LAG_TIME_LOOKUPS: usize = 1_000;
 
-/// Wall-clock milliseconds at which the record at an offset of a partition was appended.
-pub(crate) type AppendedAt = HashMap<(TopicId, PartitionId, Offset), i64>;
+/// Append times in milliseconds since the Unix epoch, by topic ID, partition and record offset.
+pub(crate) type AppendTimes = HashMap<(TopicId, PartitionId, Offset), i64>;
 
 pub(super) struct Snapshot {
     pub(super) image: Arc<Image>,
@@ -24,12 +25,12 @@ pub(super) struct Snapshot {
     pub(super) partitions: Vec<PartitionRow>,
     pub(super) groups: Vec<GroupRow>,
     pub(super) traffic: Vec<TrafficRow>,
-    /// Of all partitions, also of those left out.
+    /// Totals over all partitions, including those omitted from `partitions`.
     pub(super) counts: PartitionCounts,
     pub(super) isr_shrinks: u64,
     pub(super) isr_expands: u64,
-    /// Partitions and committed offsets that were left out.
-    pub(super) left_out: u64,
+    /// The number of partitions and committed offsets whose metrics were omitted because of a limit.
+    pub(super) omitted: u64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -47,9 +48,9 @@ pub(super) struct PartitionRow {
     pub(super) preferred: bool,
     pub(super) replicas: usize,
     pub(super) in_sync: usize,
-    /// First and next offset; `None` where another broker leads, which can tell.
+    /// The log start offset and high watermark, or `None` if this broker is not the leader.
     pub(super) bounds: Option<(Offset, Offset)>,
-    /// Of its log; `None` where that cannot be told.
+    /// The log size in bytes, or `None` if it cannot be determined.
     pub(super) bytes: Option<u64>,
 }
 
@@ -63,9 +64,10 @@ pub(super) struct OffsetRow {
     pub(super) topic: Arc<str>,
     pub(super) index: PartitionId,
     pub(super) offset: Offset,
-    /// `None` where another broker leads the partition.
+    /// The consumer lag in offsets, or `None` if this broker does not lead the partition.
     pub(super) lag: Option<i64>,
-    /// Since the first record not consumed was appended; 0 without lag, `None` where it was not looked up.
+    /// Seconds since the oldest unconsumed record was appended. It is 0 if there is no lag and `None` if it was not
+    /// looked up.
     pub(super) lag_seconds: Option<f64>,
 }
 
@@ -75,34 +77,34 @@ pub(super) struct TrafficRow {
 }
 
 impl Snapshot {
-    /// Blocks: a lag in seconds, and the size of a closed log, may read the disk.
-    pub(super) fn take(broker: &Monitored) -> Self {
+    /// Takes a snapshot. Blocks, because computing time lag and the size of a closed log may read from disk.
+    pub(super) fn take(broker: &MonitoredBroker) -> Self {
         let image = broker.controller.image();
-        let mut room = broker.settings.config().max_metric_partitions;
-        let mut left_out = 0;
+        let mut budget = broker.settings.config().max_metric_partitions;
+        let mut omitted = 0;
         let (mut partitions, mut traffic) = (Vec::new(), Vec::new());
         for topic in image.topics() {
             let name: Arc<str> = topic.name().into();
-            if topic.partitions().len() > room {
-                left_out += topic.partitions().len() as u64;
+            if topic.partitions().len() > budget {
+                omitted += topic.partitions().len() as u64;
                 continue;
             }
-            room -= topic.partitions().len();
-            if let Some(counted) = broker.partitions.metrics().get(topic.id) {
-                traffic.push(TrafficRow { topic: name.clone(), traffic: counted });
+            budget -= topic.partitions().len();
+            if let Some(counters) = broker.partitions.metrics().get(topic.id) {
+                traffic.push(TrafficRow { topic: name.clone(), traffic: counters });
             }
-            partitions.extend((0..).zip(topic.partitions()).map(|(index, known)| PartitionRow {
+            partitions.extend((0..).zip(topic.partitions()).map(|(index, partition)| PartitionRow {
                 topic: name.clone(),
                 index,
-                leader: known.leader,
-                preferred: known.replicas().first() == Some(&known.leader),
-                replicas: known.replication_factor(),
-                in_sync: known.isr().len(),
-                bounds: broker.partitions.bounds(topic, index),
+                leader: partition.leader,
+                preferred: partition.replicas().first() == Some(&partition.leader),
+                replicas: partition.replication_factor(),
+                in_sync: partition.isr().len(),
+                bounds: broker.partitions.offset_range(topic, index),
                 bytes: broker.partitions.log_bytes(topic, index).ok(),
             }));
         }
-        let (groups, offsets_left_out) = groups(broker, &image);
+        let (groups, offsets_omitted) = group_rows(broker, &image);
         Snapshot {
             node_id: broker.settings.node_id(),
             is_controller: broker.controller.controller() == Some(broker.settings.node_id()),
@@ -111,51 +113,52 @@ impl Snapshot {
             traffic,
             isr_shrinks: broker.partitions.metrics().isr_shrinks.load(Ordering::Relaxed),
             isr_expands: broker.partitions.metrics().isr_expands.load(Ordering::Relaxed),
-            left_out: left_out + offsets_left_out,
-            counts: counts(&image, broker.settings.node_id()),
+            omitted: omitted + offsets_omitted,
+            counts: count_partitions(&image, broker.settings.node_id()),
             image,
         }
     }
 }
 
-fn counts(image: &Image, node_id: i32) -> PartitionCounts {
+fn count_partitions(image: &Image, node_id: i32) -> PartitionCounts {
     let mut counts = PartitionCounts::default();
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         counts.led_here += u64::from(partition.leader == node_id);
         counts.under_replicated += u64::from(partition.isr().len() < partition.replication_factor());
-        counts.reassigning += u64::from(partition.is_reassigned());
+        counts.reassigning += u64::from(partition.is_reassigning());
         counts.offline += u64::from(partition.leader < 0);
     }
     counts
 }
 
-fn groups(broker: &Monitored, image: &Image) -> (Vec<GroupRow>, u64) {
-    let mut lag_times = LagTimes { before: std::mem::take(&mut *broker.appended_at.lock()), now: HashMap::new() };
-    let mut room = broker.settings.config().max_metric_partitions;
-    let mut lags_in_seconds = MOST_LAGS_IN_SECONDS;
-    let mut left_out = 0;
+fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
+    let mut lag_times =
+        LagTimes { previous: std::mem::take(&mut *broker.append_times.lock()), current: HashMap::new() };
+    let mut budget = broker.settings.config().max_metric_partitions;
+    let mut lookups_left = MAX_LAG_TIME_LOOKUPS;
+    let mut omitted = 0;
     let mut rows = Vec::new();
     for (id, group) in image.groups() {
-        if group.offsets().len() >= room {
-            left_out += group.offsets().len() as u64;
+        if group.offsets().len() >= budget {
+            omitted += group.offsets().len() as u64;
             continue;
         }
-        // One for the group itself, which may have no offsets.
-        room -= group.offsets().len() + 1;
+        // The group itself uses one unit of the budget, so groups without offsets are limited too.
+        budget -= group.offsets().len() + 1;
         let offsets = group.offsets().iter().filter_map(|committed| {
             let topic = image.topic_by_id(committed.topic_id)?;
-            let bounds = broker.partitions.bounds(topic, committed.partition);
-            // A partition that was recreated or cut may end before what was committed.
+            let bounds = broker.partitions.offset_range(topic, committed.partition);
+            // The committed offset can be past the end of a partition that was recreated or truncated.
             let lag = bounds.map(|(_, end)| (end - committed.offset).max(0));
             let lag_seconds = match lag {
                 None => None,
                 Some(0) => Some(0.0),
-                _ if lags_in_seconds == 0 => {
-                    left_out += 1;
+                _ if lookups_left == 0 => {
+                    omitted += 1;
                     None
                 }
                 _ => {
-                    lags_in_seconds -= 1;
+                    lookups_left -= 1;
                     lag_times.seconds(broker, topic, committed.partition, committed.offset)
                 }
             };
@@ -170,27 +173,28 @@ fn groups(broker: &Monitored, image: &Image) -> (Vec<GroupRow>, u64) {
         };
         rows.push(GroupRow { id: id.to_owned(), members, offsets });
     }
-    *broker.appended_at.lock() = lag_times.now;
-    (rows, left_out)
+    *broker.append_times.lock() = lag_times.current;
+    (rows, omitted)
 }
 
-/// When records were appended that groups have not consumed.
+/// A cache of the append times of the oldest record that each consumer group has not consumed.
 struct LagTimes {
-    /// As the scrape before found it.
-    before: AppendedAt,
-    now: AppendedAt,
+    /// The append times that the previous scrape found.
+    previous: AppendTimes,
+    current: AppendTimes,
 }
 
 impl LagTimes {
-    fn seconds(&mut self, broker: &Monitored, topic: &Topic, index: PartitionId, offset: Offset) -> Option<f64> {
+    fn seconds(&mut self, broker: &MonitoredBroker, topic: &Topic, index: PartitionId, offset: Offset) -> Option<f64> {
         let key = (topic.id, index, offset);
-        let appended_ms = match (broker.partitions.opened(topic.id, index), self.before.get(&key)) {
+        let appended_ms = match (broker.partitions.get_if_open(topic.id, index), self.previous.get(&key)) {
             (Some(partition), _) => appended_ms(&partition, offset)?,
-            // A log that is closed stays so: nothing has come to it since, and looking would keep it open for ever.
-            (None, Some(known)) => *known,
-            (None, None) => appended_ms(&*broker.partitions.leader(topic, index).ok()?, offset)?,
+            // Use the cached time for a closed log. The log has not changed, and opening it on every scrape would
+            // prevent its eviction.
+            (None, Some(cached)) => *cached,
+            (None, None) => appended_ms(&*broker.partitions.get_leader(topic, index).ok()?, offset)?,
         };
-        self.now.insert(key, appended_ms);
+        self.current.insert(key, appended_ms);
         Some((broker.env.clock.wall_ms() - appended_ms).max(0) as f64 / 1_000.0)
     }
 }

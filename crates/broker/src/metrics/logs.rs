@@ -1,4 +1,4 @@
-//! What the logs count: traffic by topic, and syncs.
+//! Partition log metrics: traffic per topic, fsync latency, ISR changes, repairs and truncation.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-/// Counted since the start of the broker, or the creation of the topic.
+/// The traffic counters of one topic since the broker started or the topic was created.
 #[derive(Default)]
 pub(crate) struct TopicTraffic {
     pub(crate) records_in: AtomicU64,
@@ -19,12 +19,12 @@ pub(crate) struct TopicTraffic {
 }
 
 impl TopicTraffic {
-    pub(crate) fn produced(&self, records: u64, bytes: u64) {
+    pub(crate) fn record_produce(&self, records: u64, bytes: u64) {
         self.records_in.fetch_add(records, Ordering::Relaxed);
         self.bytes_in.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(crate) fn fetched(&self, bytes: u64) {
+    pub(crate) fn record_fetch(&self, bytes: u64) {
         self.bytes_out.fetch_add(bytes, Ordering::Relaxed);
     }
 }
@@ -32,29 +32,30 @@ impl TopicTraffic {
 pub(crate) struct LogMetrics {
     topics: RwLock<HashMap<TopicId, Arc<TopicTraffic>, foldhash::fast::FixedState>>,
     pub(crate) sync_duration: Histogram,
-    /// How often replicas left the ISR of a partition that this broker leads, and how often they joined it.
+    /// The number of ISR shrinks on partitions that this broker leads.
     pub(crate) isr_shrinks: AtomicU64,
     pub(crate) isr_expands: AtomicU64,
-    /// Damaged ranges that were put right with what other replicas had.
-    pub(crate) mended: Counter,
-    /// Those that this broker asked for.
+    /// The number of corrupt log ranges repaired with records from other replicas.
+    pub(crate) repaired_ranges: Counter,
+    /// The number of unclean leader elections that this broker requested.
     pub(crate) unclean_elections: Counter,
-    /// Records that were cut off here, since the leader does not have them.
+    /// The number of records that this broker truncated because the partition leader does not have them.
     pub(crate) truncated_records: Counter,
-    /// Those of them that were known to be committed: a leader was elected without them.
+    /// The number of truncated records that were known to be committed, which means that a leader without them was
+    /// elected.
     pub(crate) lost_records: Counter,
 }
 
 impl Default for LogMetrics {
     fn default() -> Self {
-        // 50 µs to 26 s.
+        // The buckets range from 50 µs to 26 s.
         let sync_duration = Histogram::new(exponential_buckets(0.000_05, 2.0, 20));
         LogMetrics {
             topics: RwLock::default(),
             sync_duration,
             isr_shrinks: AtomicU64::new(0),
             isr_expands: AtomicU64::new(0),
-            mended: Counter::default(),
+            repaired_ranges: Counter::default(),
             unclean_elections: Counter::default(),
             truncated_records: Counter::default(),
             lost_records: Counter::default(),
@@ -63,30 +64,30 @@ impl Default for LogMetrics {
 }
 
 impl LogMetrics {
-    /// The counters of a topic.
-    pub(crate) fn of(&self, topic: TopicId) -> Arc<TopicTraffic> {
+    /// Returns the topic's traffic counters, creating them if necessary.
+    pub(crate) fn get_or_create(&self, topic: TopicId) -> Arc<TopicTraffic> {
         if let Some(traffic) = self.topics.read().get(&topic) {
             return traffic.clone();
         }
         self.topics.write().entry(topic).or_default().clone()
     }
 
-    /// The counters of a topic that was produced to or read since the start.
+    /// Returns the topic's traffic counters, or `None` if none have been created since the broker started.
     pub(crate) fn get(&self, topic: TopicId) -> Option<Arc<TopicTraffic>> {
         self.topics.read().get(&topic).cloned()
     }
 
-    /// The topic is deleted.
-    pub(crate) fn forget(&self, topic: TopicId) {
+    /// Removes the counters of a deleted topic.
+    pub(crate) fn remove_topic(&self, topic: TopicId) {
         self.topics.write().remove(&topic);
     }
 
-    pub(crate) fn isr_changed(&self, members_before: usize, members: usize) {
+    pub(crate) fn record_isr_change(&self, members_before: usize, members: usize) {
         self.isr_shrinks.fetch_add((members < members_before).into(), Ordering::Relaxed);
         self.isr_expands.fetch_add((members > members_before).into(), Ordering::Relaxed);
     }
 
-    pub(crate) fn synced(&self, took: Duration) {
-        self.sync_duration.observe(took.as_secs_f64());
+    pub(crate) fn record_sync(&self, elapsed: Duration) {
+        self.sync_duration.observe(elapsed.as_secs_f64());
     }
 }

@@ -1,5 +1,7 @@
-//! Whom a listener knows: users of PLAIN by its settings; of SCRAM, and delegation tokens, by the metadata, but for the user as whom the nodes
-//! log in; bearers of tokens by the keys of an identity provider.
+//! Credential lookup for a SASL listener.
+//!
+//! PLAIN users and the inter-node user come from the broker configuration. Other SCRAM users and delegation tokens come
+//! from the cluster metadata. OAUTHBEARER tokens are verified with the identity provider's keys.
 
 use std::sync::Arc;
 
@@ -9,84 +11,88 @@ use chronik_metadata::image::{scram_credential, scram_mechanism};
 use chronik_metadata::record::DelegationTokenRecord;
 use chronik_security::Principal;
 use chronik_security::delegation::TokenHmac;
-use chronik_security::oauth::{Bearer, BearerError};
-use chronik_security::sasl::{Accounts, Mechanism, Proof};
+use chronik_security::oauth::{BearerError, VerifiedToken};
+use chronik_security::sasl::{Accounts, Mechanism, VerifiedCredential};
 use chronik_security::scram::{Credential, CredentialKind, Hash};
 
 use super::Network;
 use super::node_accounts::NodeAccount;
 
-/// As of the moment in which it is made.
-pub(crate) struct Known<'a> {
+/// The credentials that one listener accepts, based on the configuration and metadata image at the time of creation.
+pub(crate) struct ListenerAccounts<'a> {
     network: &'a Network,
     listener: usize,
     config: Arc<BrokerConfig>,
     image: Arc<Image>,
 }
 
-impl<'a> Known<'a> {
-    pub(crate) fn now(network: &'a Network, listener: usize) -> Self {
-        // Other nodes come before there are metadata.
+impl<'a> ListenerAccounts<'a> {
+    pub(crate) fn current(network: &'a Network, listener: usize) -> Self {
+        // Other nodes connect before this broker has loaded any metadata, so fall back to an empty image.
         let image = network.api.api().map_or_else(Arc::default, |api| api.image());
-        Known { network, listener, config: network.settings.config(), image }
+        ListenerAccounts { network, listener, config: network.settings.config(), image }
     }
 
     pub(crate) fn sasl(&self) -> Option<&SaslConfig> {
         self.config.listeners.get(self.listener)?.sasl.as_ref()
     }
 
-    pub(super) fn node(&self) -> Option<&NodeAccount> {
-        self.network.node_accounts.of(self.listener, &self.config, &self.image)
+    pub(super) fn node_account(&self) -> Option<&NodeAccount> {
+        self.network.node_accounts.get(self.listener, &self.config, &self.image)
     }
 
     fn now_ms(&self) -> i64 {
         self.network.env.clock.wall_ms()
     }
 
-    fn live_token(&self, token_id: &str) -> Option<&Arc<DelegationTokenRecord>> {
+    fn unexpired_token(&self, token_id: &str) -> Option<&Arc<DelegationTokenRecord>> {
         self.image.delegation_tokens().get(token_id).filter(|token| !token.is_expired(self.now_ms()))
     }
 
-    /// Made also where there is somebody, so that it takes as long.
-    fn nobody(&self, hash: Hash, name: &str, kinds: &[CredentialKind]) -> Credential {
-        Credential::of_nobody(hash, self.image.salt_secret(), name, kinds)
+    /// Returns a decoy SCRAM credential for an unknown name. Callers compute it for known names too, so that timing
+    /// does not reveal which names exist.
+    fn decoy_credential(&self, hash: Hash, name: &str, kinds: &[CredentialKind]) -> Credential {
+        Credential::decoy(hash, self.image.salt_secret(), name, kinds)
     }
 
-    fn is_of_nodes(&self, proof: &Proof) -> bool {
-        self.node().is_some_and(|node| match proof {
-            Proof::Plain { user } => node.login.mechanism == Mechanism::Plain && node.login.user == *user,
-            Proof::Scram { account: (user, hash), credential } => node.scram(*hash, user) == Some(credential),
-            Proof::DelegationToken { .. } | Proof::Bearer(_) => false,
+    fn is_node_login(&self, proof: &VerifiedCredential) -> bool {
+        self.node_account().is_some_and(|node| match proof {
+            VerifiedCredential::Plain { user } => node.login.mechanism == Mechanism::Plain && node.login.user == *user,
+            VerifiedCredential::Scram { account: (user, hash), credential } => {
+                node.scram_credential(*hash, user) == Some(credential)
+            }
+            VerifiedCredential::DelegationToken { .. } | VerifiedCredential::Bearer(_) => false,
         })
     }
 }
 
-impl Accounts for Known<'_> {
+impl Accounts for ListenerAccounts<'_> {
     fn password(&self, user: &str) -> Option<&str> {
         self.sasl()?.passwords.get(user).map(|password| password.reveal())
     }
 
-    fn scram(&self, hash: Hash, user: &str) -> Credential {
-        let nobody = self.nobody(hash, &format!("user {user}"), &self.image.scram_kinds(hash));
-        let of_node = self.node().and_then(|node| node.scram(hash, user));
-        of_node.or(self.image.scram_credentials().get(&(user.to_owned(), hash))).unwrap_or(&nobody).clone()
+    fn scram_credential(&self, hash: Hash, user: &str) -> Credential {
+        let decoy = self.decoy_credential(hash, &format!("user {user}"), &self.image.scram_kinds(hash));
+        let node_credential = self.node_account().and_then(|node| node.scram_credential(hash, user));
+        node_credential.or(self.image.scram_credentials().get(&(user.to_owned(), hash))).unwrap_or(&decoy).clone()
     }
 
     fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>) {
-        // Another salt than of a user of this name: were they equal for nobody, they would tell who is somebody.
-        let nobody = self.nobody(hash, &format!("token {token_id}"), &[]);
-        let found = || {
+        // The decoy salt must differ from that of a user with the same name. Otherwise equal salts would reveal that
+        // the name does not exist.
+        let decoy = self.decoy_credential(hash, &format!("token {token_id}"), &[]);
+        let lookup = || {
             let digest = TokenHmac::new(self.config.delegation_tokens.as_ref()?.secret_key.reveal(), token_id).digest();
-            let token = self.live_token(token_id).filter(|token| token.hmac_digest == digest)?;
-            let credential = token.credentials.iter().find(|kept| kept.mechanism == scram_mechanism(hash))?;
+            let token = self.unexpired_token(token_id).filter(|token| token.hmac_digest == digest)?;
+            let credential = token.credentials.iter().find(|stored| stored.mechanism == scram_mechanism(hash))?;
             Some((scram_credential(credential), Principal::parse(&token.owner)))
         };
-        found().unwrap_or((nobody, None))
+        lookup().unwrap_or((decoy, None))
     }
 
-    fn bearer(&self, token: &str) -> Result<Bearer, BearerError> {
+    fn verify_bearer(&self, token: &str) -> Result<VerifiedToken, BearerError> {
         let oauth = self.sasl().and_then(|sasl| sasl.oauth.as_ref());
-        let provider = self.network.identity_providers.of(self.listener);
+        let provider = self.network.identity_providers.get(self.listener);
         let (oauth, provider) = oauth.zip(provider).ok_or(BearerError::UnknownKey)?;
         provider.keys().verify(token, &oauth.expected, self.now_ms())
     }
@@ -96,29 +102,32 @@ impl Accounts for Known<'_> {
         format!("{:016x}{:016x}", random.next_u64(), random.next_u64())
     }
 
-    fn holds(&self, proof: &Proof) -> bool {
+    fn is_still_valid(&self, proof: &VerifiedCredential) -> bool {
         match proof {
-            Proof::Plain { user } => self.password(user).is_some(),
-            Proof::Scram { account, credential } => {
-                self.image.scram_credentials().get(account) == Some(credential) || self.is_of_nodes(proof)
+            VerifiedCredential::Plain { user } => self.password(user).is_some(),
+            VerifiedCredential::Scram { account, credential } => {
+                self.image.scram_credentials().get(account) == Some(credential) || self.is_node_login(proof)
             }
-            Proof::DelegationToken { token_id } => self.live_token(token_id).is_some(),
-            Proof::Bearer(bearer) => {
-                let provider = self.network.identity_providers.of(self.listener);
-                bearer.expiry_ms > self.now_ms() && provider.is_some_and(|provider| provider.keys().vouches_for(bearer))
+            VerifiedCredential::DelegationToken { token_id } => self.unexpired_token(token_id).is_some(),
+            VerifiedCredential::Bearer(bearer) => {
+                let provider = self.network.identity_providers.get(self.listener);
+                bearer.expiry_ms > self.now_ms()
+                    && provider.is_some_and(|provider| provider.keys().has_signing_key(bearer))
             }
         }
     }
 
-    fn lifetime_ms(&self, mechanism: Mechanism, proof: &Proof) -> Option<u64> {
+    fn lifetime_ms(&self, mechanism: Mechanism, proof: &VerifiedCredential) -> Option<u64> {
         let expiry_ms = match proof {
-            // The nodes are not to lose each other now and then.
-            _ if self.is_of_nodes(proof) => return None,
-            Proof::Bearer(bearer) => Some(bearer.expiry_ms),
-            Proof::DelegationToken { token_id } => self.live_token(token_id).map(|token| token.expiry_ms),
-            Proof::Plain { .. } | Proof::Scram { .. } => None,
+            // Inter-node sessions never expire, because that would periodically disconnect the nodes.
+            _ if self.is_node_login(proof) => return None,
+            VerifiedCredential::Bearer(bearer) => Some(bearer.expiry_ms),
+            VerifiedCredential::DelegationToken { token_id } => {
+                self.unexpired_token(token_id).map(|token| token.expiry_ms)
+            }
+            VerifiedCredential::Plain { .. } | VerifiedCredential::Scram { .. } => None,
         };
-        let left_ms = expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(self.now_ms()).max(1).unsigned_abs());
-        left_ms.into_iter().chain(self.sasl()?.max_reauth_ms.get(&mechanism).copied()).min()
+        let remaining_ms = expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(self.now_ms()).max(1).unsigned_abs());
+        remaining_ms.into_iter().chain(self.sasl()?.max_reauth_ms.get(&mechanism).copied()).min()
     }
 }

@@ -1,5 +1,5 @@
-//! Who a client is, where the listener asks before anything else: the frames of SASL (KIP-43, KIP-152, KIP-368). The rules are those of
-//! [`Session`].
+//! SASL authentication on a connection: handles SaslHandshake and SaslAuthenticate requests, raw SASL tokens and
+//! re-authentication (KIP-43, KIP-152, KIP-368). [`SaslSession`] implements the state machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,187 +14,204 @@ use chronik_protocol::messages::{
 use chronik_protocol::request::Request;
 use chronik_security::Principal;
 use chronik_security::oauth::ClientMessage;
-use chronik_security::sasl::{Mechanism, Proof};
+use chronik_security::sasl::{Mechanism, VerifiedCredential};
 use chronik_security::scram::ClientFirst;
-use chronik_security::session::{Session, SessionError};
+use chronik_security::session::{SaslSession, SessionError};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{Known, Network};
-use crate::api::{self, Handled, Outgoing, Reply};
+use super::{ListenerAccounts, Network};
+use crate::api::{self, HandledRequest, Outgoing, Reply};
 use crate::handlers::text;
 use crate::origin::Origin;
 
-/// How long a client may take until it has said who it is.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
-/// Frames of a client before it has said who it is. None needs more than five, and each costs the broker something.
+/// The time limit for a new connection to complete SASL authentication.
+pub(super) const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of frames accepted before authentication completes. A legitimate client needs at most five.
 const MAX_FRAMES: u8 = 8;
-/// The longest session that a client is told of: they count it in nanoseconds, and some in 32 bits of milliseconds.
+/// The longest session lifetime reported to a client. Clients convert it to nanoseconds or to 32-bit milliseconds, so a
+/// larger value could overflow.
 const MAX_LIFETIME_MS: u64 = i32::MAX as u64;
 
-/// Of one connection.
-pub(super) struct Authentication {
+/// The SASL authentication state of one connection.
+pub(super) struct SaslAuthenticator {
     network: Arc<Network>,
     listener: usize,
-    state: Mutex<State>,
+    state: Mutex<AuthState>,
 }
 
 #[derive(Default)]
-struct State {
-    session: Session,
-    /// Whether tokens come bare and not in requests: the handshake was of version 0.
-    is_bare: bool,
-    /// Whether it has failed, and the audit log has that.
-    is_refused: bool,
-    /// Before it was let in.
+struct AuthState {
+    session: SaslSession,
+    /// Whether the client sent SaslHandshake v0, after which SASL tokens are sent as raw frames instead of
+    /// SaslAuthenticate requests.
+    uses_raw_tokens: bool,
+    /// Whether an authentication failure has already been written to the audit log.
+    is_failure_logged: bool,
+    /// The number of frames received before authentication completed.
     frames: u8,
 }
 
-impl Authentication {
+impl SaslAuthenticator {
     pub(super) fn new(network: Arc<Network>, listener: usize) -> Arc<Self> {
-        Arc::new(Authentication { network, listener, state: Mutex::default() })
+        Arc::new(SaslAuthenticator { network, listener, state: Mutex::default() })
     }
 
-    /// Whether the client was let in.
-    pub(super) fn is_known(&self) -> bool {
+    /// Returns whether the client has authenticated at least once on this connection.
+    pub(super) fn is_authenticated(&self) -> bool {
         self.state.lock().session.identity().is_some()
     }
 
-    /// Whether a frame is about who the client is, or comes too early for anything else.
-    pub(super) fn takes(&self, frame: &[u8]) -> bool {
+    /// Returns whether the authenticator must handle this frame, because authentication is incomplete or the frame
+    /// starts a re-authentication.
+    pub(super) fn intercepts(&self, frame: &[u8]) -> bool {
         let session = &self.state.lock().session;
-        // Sooner it is answered as on a listener that does not ask.
-        let begins_again = frame::api_key(frame) == Some(SaslHandshakeRequest::KEY) && session.may_begin(self.now_ms());
-        begins_again || session.identity().is_none() || session.exchanging().is_some()
+        // A SaslHandshake that comes too soon after the last authentication is left to the regular handler, as on a
+        // listener without SASL.
+        let is_reauthentication =
+            frame::api_key(frame) == Some(SaslHandshakeRequest::KEY) && session.may_begin(self.now_ms());
+        is_reauthentication || session.identity().is_none() || session.pending_mechanism().is_some()
     }
 
-    /// Has the origin say who asks for what comes now.
+    /// Sets the principal in `origin` for the next request.
     ///
     /// # Errors
-    /// The session is over.
-    pub(super) fn identify(&self, origin: &mut Origin) -> Result<(), SessionError> {
+    ///
+    /// Fails if the session has expired, its credential was revoked, or authentication is incomplete.
+    pub(super) fn set_principal(&self, origin: &mut Origin) -> Result<(), SessionError> {
         let state = self.state.lock();
-        let requester = state.session.requester(&self.known(), self.now_ms())?;
+        let requester = state.session.requester(&self.accounts(), self.now_ms())?;
         origin.principal = requester.principal.clone();
-        origin.is_delegated = matches!(requester.proof, Proof::DelegationToken { .. });
+        origin.is_delegated = matches!(requester.proof, VerifiedCredential::DelegationToken { .. });
         Ok(())
     }
 
-    /// See [`Session::check_revocation`].
+    /// See [`SaslSession::check_revocation`].
     pub(super) fn check_revocation(&self) -> Result<(), SessionError> {
-        self.state.lock().session.check_revocation(&self.known())
+        self.state.lock().session.check_revocation(&self.accounts())
     }
 
-    /// Tells the audit log why the client is not let in, unless it knows.
-    pub(super) fn refuse(&self, origin: &Origin, claimed: Option<&Principal>, reason: &str) {
-        if !std::mem::replace(&mut self.state.lock().is_refused, true) {
-            self.network.audit.not_authenticated(origin.peer.ip(), claimed, reason);
+    /// Writes an authentication failure to the audit log, at most once per connection.
+    pub(super) fn log_failure(&self, origin: &Origin, claimed: Option<&Principal>, reason: &str) {
+        if !std::mem::replace(&mut self.state.lock().is_failure_logged, true) {
+            self.network.audit.log_authentication_failure(origin.peer.ip(), claimed, reason);
         }
     }
 
-    /// Answers a frame that it [`Authentication::takes`].
-    pub(super) async fn answer(self: Arc<Self>, origin: Origin, frame: Bytes) -> Handled {
-        let handled = self.take(&origin, frame).await.unwrap_or_else(|reason| Reply::Close(reason).into());
-        if let Reply::Last(_, reason) | Reply::Close(reason) = &handled.reply {
-            self.refuse(&origin, None, reason);
-            // Whoever tries passwords is slowed down.
-            let delay_ms = self.known().sasl().map_or(0, |sasl| sasl.failed_authentication_delay_ms);
+    /// Handles a frame for which [`SaslAuthenticator::intercepts`] returned true.
+    pub(super) async fn handle_frame(self: Arc<Self>, origin: Origin, frame: Bytes) -> HandledRequest {
+        let handled = self.dispatch(&origin, frame).await.unwrap_or_else(|reason| Reply::Close(reason).into());
+        if let Reply::RespondAndClose(_, reason) | Reply::Close(reason) = &handled.reply {
+            self.log_failure(&origin, None, reason);
+            // Delay the response to a failed attempt to slow down password guessing.
+            let delay_ms = self.accounts().sasl().map_or(0, |sasl| sasl.failed_authentication_delay_ms);
             sleep(Duration::from_millis(delay_ms)).await;
         }
         handled
     }
 
+    /// Dispatches an ApiVersions, SaslHandshake or SaslAuthenticate request, or a raw SASL token.
+    ///
     /// # Errors
-    /// The connection ends without an answer.
-    async fn take(&self, origin: &Origin, frame: Bytes) -> Result<Handled, String> {
-        if !self.is_known() {
+    ///
+    /// Returns the reason for closing the connection without a response, such as any other request type.
+    async fn dispatch(&self, origin: &Origin, frame: Bytes) -> Result<HandledRequest, String> {
+        if !self.is_authenticated() {
             let frames = &mut self.state.lock().frames;
             *frames += 1;
             if *frames > MAX_FRAMES {
-                return Err(format!("its client has not authenticated within {MAX_FRAMES} requests"));
+                return Err(format!("the client did not complete SASL authentication within {MAX_FRAMES} requests"));
             }
         }
-        let is_exchanging = self.state.lock().session.exchanging().is_some();
-        if is_exchanging && self.state.lock().is_bare {
-            return Ok(self.step(origin, None, &frame).await.into());
+        let is_exchanging = self.state.lock().session.pending_mechanism().is_some();
+        if is_exchanging && self.state.lock().uses_raw_tokens {
+            return Ok(self.handle_token(origin, None, &frame).await.into());
         }
-        // Of what others may ask nothing is read before.
+        // Check the API key first, so that no other request type is parsed for an unauthenticated client.
         let key = frame::api_key(&frame).unwrap_or(-1);
         if ![ApiVersionsRequest::KEY, SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY].contains(&key) {
-            return Err(format!("a request with API key {key} comes before its client has authenticated"));
+            return Err(format!("the client sent a request with API key {key} before completing SASL authentication"));
         }
         let (header, body) = match frame::parse_request(frame).map_err(|error| error.to_string())? {
-            Frame::NewerApiVersions { correlation_id } => return Ok(api::newer_api_versions(correlation_id).into()),
+            Frame::NewerApiVersions { correlation_id } => {
+                return Ok(api::unsupported_api_versions(correlation_id).into());
+            }
             Frame::Request(request) => *request,
         };
         match body {
             RequestBody::ApiVersions(_) if !is_exchanging => {
                 Ok(self.network.api.wait().await.handle(origin.clone(), header, body).await)
             }
-            RequestBody::SaslHandshake(request) => Ok(self.begin(&header, &request).into()),
+            RequestBody::SaslHandshake(request) => Ok(self.handle_handshake(&header, &request).into()),
             RequestBody::SaslAuthenticate(request) => {
-                Ok(self.step(origin, Some(&header), &request.auth_bytes).await.into())
+                Ok(self.handle_token(origin, Some(&header), &request.auth_bytes).await.into())
             }
-            _ => Err(SessionError::OutOfTurn.to_string()),
+            _ => Err(SessionError::IllegalState.to_string()),
         }
     }
 
-    /// The client chooses a mechanism.
-    fn begin(&self, header: &RequestHeader, request: &SaslHandshakeRequest) -> Reply {
-        let offered = self.known().sasl().map(|sasl| sasl.mechanisms.clone()).unwrap_or_default();
-        let names = offered.iter().map(|mechanism| text(mechanism.name())).collect();
-        let answer = SaslHandshakeResponse::default().with_mechanisms(names);
-        let Some(mechanism) = Mechanism::parse(&request.mechanism).filter(|wanted| offered.contains(wanted)) else {
-            let answer = answer.with_error_code(ErrorCode::UnsupportedSaslMechanism.code());
-            let wanted = format!("{:.50}", &*request.mechanism);
-            let reason = format!("a client wants to authenticate by {wanted:?}, which is not offered");
-            return api::respond(header, &answer).and_close(reason);
+    /// Handles a SaslHandshake request, in which the client selects a mechanism.
+    fn handle_handshake(&self, header: &RequestHeader, request: &SaslHandshakeRequest) -> Reply {
+        let enabled = self.accounts().sasl().map(|sasl| sasl.mechanisms.clone()).unwrap_or_default();
+        let names = enabled.iter().map(|mechanism| text(mechanism.name())).collect();
+        let response = SaslHandshakeResponse::default().with_mechanisms(names);
+        let Some(mechanism) = Mechanism::parse(&request.mechanism).filter(|requested| enabled.contains(requested))
+        else {
+            let response = response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code());
+            let requested = format!("{:.50}", &*request.mechanism);
+            let reason =
+                format!("the client requested SASL mechanism {requested:?}, which is not enabled on this listener");
+            return api::respond(header, &response).and_close(reason);
         };
         let mut state = self.state.lock();
-        state.is_bare = header.api_version == 0;
+        state.uses_raw_tokens = header.api_version == 0;
         match state.session.begin(mechanism, self.now_ms()) {
-            Ok(()) => api::respond(header, &answer),
+            Ok(()) => api::respond(header, &response),
             Err(error) => Reply::Close(error.to_string()),
         }
     }
 
-    /// `header`: of the request in which the token came, unless it came bare.
-    async fn step(&self, origin: &Origin, header: Option<&RequestHeader>, token: &[u8]) -> Reply {
-        self.await_account(token).await;
-        let stepped = self.state.lock().session.step(token, &self.known(), self.now_ms());
-        match &stepped {
-            Err(SessionError::Refused(refused)) => self.refuse(origin, refused.claimed.as_ref(), &refused.to_string()),
+    /// Processes one SASL token. `header` belongs to the enclosing SaslAuthenticate request and is `None` for a raw
+    /// token.
+    async fn handle_token(&self, origin: &Origin, header: Option<&RequestHeader>, token: &[u8]) -> Reply {
+        self.wait_for_credentials(token).await;
+        let result = self.state.lock().session.step(token, &self.accounts(), self.now_ms());
+        match &result {
+            Err(SessionError::AuthenticationFailed(failure)) => {
+                self.log_failure(origin, failure.claimed.as_ref(), &failure.to_string())
+            }
             Ok(_) => self.log_success(origin),
             Err(_) => {}
         }
         let response = SaslAuthenticateResponse::default().with_error_message(None);
-        match (stepped, header) {
-            (Ok(answer), None) => Reply::Response(Outgoing::new(frame::bare(&answer.token), Default::default())),
-            (Ok(answer), Some(header)) => {
-                let lifetime_ms = answer.lifetime_ms.map_or(0, |ms| ms.min(MAX_LIFETIME_MS) as i64);
+        match (result, header) {
+            (Ok(reply), None) => Reply::Response(Outgoing::new(frame::headerless(&reply.token), Default::default())),
+            (Ok(reply), Some(header)) => {
+                let lifetime_ms = reply.lifetime_ms.map_or(0, |ms| ms.min(MAX_LIFETIME_MS) as i64);
                 api::respond(
                     header,
-                    &response.with_auth_bytes(answer.token.into()).with_session_lifetime_ms(lifetime_ms),
+                    &response.with_auth_bytes(reply.token.into()).with_session_lifetime_ms(lifetime_ms),
                 )
             }
-            (Err(SessionError::Refused(refused)), Some(header)) => {
+            (Err(SessionError::AuthenticationFailed(failure)), Some(header)) => {
                 let response = response
                     .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
-                    .with_error_message(Some(text(refused.for_client())));
-                api::respond(header, &response).and_close(refused.to_string())
+                    .with_error_message(Some(text(failure.client_message())));
+                api::respond(header, &response).and_close(failure.to_string())
             }
             (Err(error), _) => Reply::Close(error.to_string()),
         }
     }
 
-    /// Waits until this broker can know whom a token names. Users of SCRAM are known once it has started; that of the nodes is before.
-    async fn await_account(&self, token: &[u8]) {
-        let is_bearer = self.state.lock().session.exchanging() == Some(Mechanism::OAuthBearer);
+    /// Waits until the broker can verify this SASL token. OAUTHBEARER may need a JWKS refresh. SCRAM users other than
+    /// the inter-node user are available only after startup.
+    async fn wait_for_credentials(&self, token: &[u8]) {
+        let is_bearer = self.state.lock().session.pending_mechanism() == Some(Mechanism::OAuthBearer);
         if let Some(message) = ClientMessage::parse(token).filter(|_| is_bearer) {
-            self.network.identity_providers.look_for_key_of(self.listener, message.token).await;
+            self.network.identity_providers.refresh_if_key_unknown(self.listener, message.token).await;
         } else if let Ok(first) = ClientFirst::parse(token)
-            && self.known().node().is_none_or(|node| node.login.user != first.user)
+            && self.accounts().node_account().is_none_or(|node| node.login.user != first.user)
         {
             self.network.api.wait().await;
         }
@@ -202,13 +219,13 @@ impl Authentication {
 
     fn log_success(&self, origin: &Origin) {
         let session = &self.state.lock().session;
-        if let Some(known) = session.identity().filter(|_| session.exchanging().is_none()) {
-            info!(peer = %origin.peer, principal = %known.principal, mechanism = %known.mechanism, "authenticated");
+        if let Some(identity) = session.identity().filter(|_| session.pending_mechanism().is_none()) {
+            info!(peer = %origin.peer, principal = %identity.principal, mechanism = %identity.mechanism, "client authenticated with SASL");
         }
     }
 
-    fn known(&self) -> Known<'_> {
-        Known::now(&self.network, self.listener)
+    fn accounts(&self) -> ListenerAccounts<'_> {
+        ListenerAccounts::current(&self.network, self.listener)
     }
 
     fn now_ms(&self) -> u64 {

@@ -1,7 +1,10 @@
-//! One client connection: frames in, responses out in the order of their requests. And when a client is not listened to, or is not
-//! waited for any longer: while it keeps memory that others need, reads no answers, is above a quota, or says nothing.
+//! The state machine of one connection: reads request frames and writes responses in request order.
 //!
-//! A connection is one task: in the lobby while its client is a stranger, and on a worker from then on.
+//! It stops reading while the client is throttled, is not reading its responses, or request memory is exhausted. It
+//! closes the connection if the client is idle or ties up memory that other connections need.
+//!
+//! Each connection is one task. On a TLS or SASL client listener, the task starts on the handshake thread and moves to
+//! a worker after authentication.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -14,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_env::block::BlockPool;
 use chronik_env::net::Stream;
-use chronik_protocol::api::{Flow, of};
+use chronik_protocol::api::{Scheduling, by_key};
 use chronik_protocol::frame::{self, Frame};
 use chronik_protocol::peer::{PeerError, PeerRequest};
 use chronik_tls::{ClientChain, linger};
@@ -22,44 +25,47 @@ use tokio::time::{Instant, Sleep};
 use tracing::{debug, info, warn};
 
 use super::Network;
-use super::authentication::{self, Authentication};
-use super::connections::Guard;
-use super::input::{Input, InputError, Read};
-use super::output::Output;
-use super::pipeline::{Answer, Pipeline};
+use super::authentication::{self, SaslAuthenticator};
+use super::connections::ConnectionGuard;
+use super::input::{FrameReader, InputError, ReadStatus};
+use super::output::ResponseWriter;
+use super::pipeline::{PendingResponse, Pipeline};
 use crate::access::is_node;
 use crate::api::{self, Reply};
 use crate::origin::Origin;
-use crate::turn::{Turn, wake_after_others};
+use crate::time_slice::{TimeSlice, defer_wake};
 
-/// How long a client may neither send nor read while others wait for the memory that it takes, and how long one that is gone is
-/// waited for.
-const STALLED: Duration = Duration::from_secs(10);
-/// How long until the next look at one that was silent for longer and was let be. Room that another one gave back may be taken again at
-/// once, and others wait as before.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a client may take to send or to read what keeps memory from others that wait for it.
-const SLOWEST: Duration = Duration::from_secs(30);
-/// How long a client that asks for nothing, or is known by its certificate, outlasts its credential.
-const RECHECK_EVERY: Duration = Duration::from_secs(3);
-/// How long a connection to a node that is cut off lasts at least.
-const JUST_COME: Duration = Duration::from_secs(2);
-/// Kafka's -1 is "never"; a century is as good and fits every timer.
-const NEVER_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
-/// Why a client is not listened to any longer whose frame does not come while others wait.
-const WAITED_FOR: &str = "a frame comes too slowly, answers are not read, or a quota is exceeded, while others wait for queued.max.request.bytes";
+/// The inactivity after which a connection is closed if it ties up memory that other connections need, or if it is
+/// already closing.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval for rechecking a connection that is inactive beyond `STALL_TIMEOUT` but was left open. Memory can
+/// become contended again at any time.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest that a slow but active client may tie up request memory while other connections wait for it.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval at which a connection's SASL credential and TLS certificate are checked for expiry and revocation.
+const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The minimum age at which a client connection is closed because this node is isolated from the cluster.
+const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// The idle timeout used for `connections.max.idle.ms=-1` (never). A century is long enough and does not overflow the
+/// timer.
+const MAX_IDLE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
+/// The close reason for a client that ties up request memory while other connections wait for it.
+const SLOW_CLIENT_REASON: &str = "queued.max.request.bytes is exhausted and this client is tying up request memory: it is sending too slowly, not \
+     reading its responses, or throttled by a quota";
 
-/// Why a connection ended.
-enum Ended {
-    /// Only its time in the lobby has: the client has said who it is.
-    Introduced,
-    /// Its client is to ask other nodes: this one is cut off from them, or they serve in its place. That is logged once for all.
-    SentAway,
-    ByPeer,
+/// The reason that a connection's event loop stopped.
+enum StopReason {
+    /// The client has authenticated. The connection stays open and moves from the handshake thread to a worker.
+    Authenticated,
+    /// This node is isolated or fenced for disk, so the client is disconnected to make it use other brokers. The cause
+    /// is logged once elsewhere, not per connection.
+    BrokerUnavailable,
+    ClosedByPeer,
     Idle,
     ShuttingDown,
-    /// Something the peer did; the text names it.
-    Refused(String),
+    /// The client violated the protocol, failed authentication or exceeded a limit. The string is the reason to log.
+    Rejected(String),
     Failed(io::Error),
 }
 
@@ -67,30 +73,32 @@ pub(super) struct Connection {
     network: Arc<Network>,
     origin: Origin,
     stream: Box<dyn Stream>,
-    input: Input,
+    input: FrameReader,
     requests: Pipeline,
-    output: Output,
-    /// There where clients have to say who they are.
-    authentication: Option<Arc<Authentication>>,
-    /// Counts the connection as long as it lasts.
-    guard: Guard,
-    /// Whether it is another node's. Elections wait for nobody's memory.
+    output: ResponseWriter,
+    /// The SASL state, or `None` if the listener does not use SASL.
+    authentication: Option<Arc<SaslAuthenticator>>,
+    /// The guard that counts this connection against the connection limits.
+    guard: ConnectionGuard,
+    /// Whether the peer has sent an inter-node request. Such connections are exempt from the request memory limit, so
+    /// that clients cannot block elections.
     is_node: bool,
-    is_in_lobby: bool,
-    /// Bytes of requests that are counted as held.
-    held_bytes: usize,
-    /// Why nothing more comes; the requests before it are still answered.
-    last: Option<Ended>,
-    /// Why the connection ends once `output` is written.
-    closing: Option<Ended>,
-    /// Whether the last answer tells the client why.
-    is_told_why: bool,
-    /// Whether the client was read from when last looked at, as far as it had something to say.
+    is_on_handshake_thread: bool,
+    /// The bytes that this connection has charged against `queued.max.request.bytes`.
+    charged_bytes: usize,
+    /// The reason that no more input will be read. Requests that were already received are still handled.
+    end_of_input: Option<StopReason>,
+    /// The reason to close the connection once `output` has been written.
+    closing: Option<StopReason>,
+    /// Whether the final response reports an error, in which case the client gets a moment to read it before the socket
+    /// closes.
+    should_linger: bool,
+    /// Whether reading from the socket was enabled at the last poll.
     reading: bool,
-    /// Since when the client keeps memory that others wait for.
-    pressed: Option<Instant>,
-    /// Until then nothing more is read or begun: the client is above a quota.
-    mute: Option<Pin<Box<Sleep>>>,
+    /// The time since which this client has tied up request memory that other connections are waiting for.
+    blocking_since: Option<Instant>,
+    /// The quota throttle timer. No requests are read or started until it fires (KIP-219).
+    throttle: Option<Pin<Box<Sleep>>>,
     idle: Pin<Box<Sleep>>,
     last_activity: Instant,
     idle_timeout: Duration,
@@ -102,28 +110,30 @@ impl Connection {
         stream: Box<dyn Stream>,
         origin: Origin,
         pool: BlockPool,
-        guard: Guard,
+        guard: ConnectionGuard,
     ) -> Box<Self> {
         let config = network.settings.config();
-        let idle_timeout = Duration::from_millis(config.connections_max_idle_ms.unwrap_or(NEVER_MS).min(NEVER_MS));
+        let idle_timeout = Duration::from_millis(
+            config.connections_max_idle_ms.unwrap_or(MAX_IDLE_TIMEOUT_MS).min(MAX_IDLE_TIMEOUT_MS),
+        );
         let sasl = config.listeners.get(origin.listener).and_then(|listener| listener.sasl.as_ref());
         let max_frame = sasl.map_or(config.socket_request_max_bytes, |sasl| sasl.max_receive_bytes) as usize;
         Box::new(Connection {
-            input: Input::new(pool, max_frame),
-            authentication: sasl.map(|_| Authentication::new(network.clone(), origin.listener)),
+            input: FrameReader::new(pool, max_frame),
+            authentication: sasl.map(|_| SaslAuthenticator::new(network.clone(), origin.listener)),
             guard,
             stream,
             requests: Pipeline::default(),
-            output: Output::new(network.responses.clone()),
+            output: ResponseWriter::new(network.responses.clone()),
             is_node: false,
-            is_in_lobby: false,
-            held_bytes: 0,
-            last: None,
+            is_on_handshake_thread: false,
+            charged_bytes: 0,
+            end_of_input: None,
             closing: None,
-            is_told_why: false,
+            should_linger: false,
             reading: true,
-            pressed: None,
-            mute: None,
+            blocking_since: None,
+            throttle: None,
             idle: Box::pin(tokio::time::sleep(idle_timeout)),
             last_activity: Instant::now(),
             idle_timeout,
@@ -132,105 +142,119 @@ impl Connection {
         })
     }
 
-    /// Serves it in the lobby until its client has said who it is, and has a worker go on.
-    pub(super) async fn hand_to(mut self: Box<Self>, worker: usize, mut chain: ClientChain) {
-        self.is_in_lobby = true;
+    /// Serves the connection on the handshake thread until the client has authenticated, then moves it to `worker`.
+    pub(super) async fn authenticate_and_hand_off(mut self: Box<Self>, worker: usize, mut chain: ClientChain) {
+        self.is_on_handshake_thread = true;
         match self.run(&mut chain).await {
-            Ended::Introduced => self.is_in_lobby = false,
-            ended => return self.end(ended).await,
+            StopReason::Authenticated => self.is_on_handshake_thread = false,
+            stop_reason => return self.finish(stop_reason).await,
         }
         let tasks = self.network.env.tasks.clone();
         let served = async move {
-            // Sockets and timers belong to the runtime on which they were made.
+            // Sockets and timers are bound to the runtime that created them, so both must be registered with the
+            // worker's runtime.
             self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
-            if let Err(e) = self.stream.adopt() {
-                debug!(peer = %self.origin.peer, "the lobby goes on watching a connection: {e}");
+            if let Err(e) = self.stream.move_to_current_runtime() {
+                debug!(peer = %self.origin.peer, "failed to move the socket to a worker thread; the handshake thread keeps polling it: {e}");
             }
             self.serve(chain).await;
         };
         tasks.spawn_on(worker, Box::pin(served));
     }
 
-    /// Serves it until it ends.
+    /// Serves the connection until it closes.
     pub(super) async fn serve(mut self: Box<Self>, mut chain: ClientChain) {
-        let ended = match self.run(&mut chain).await {
-            Ended::SentAway if self.is_node => self.run(&mut chain).await,
-            ended => ended,
+        let stop_reason = match self.run(&mut chain).await {
+            StopReason::BrokerUnavailable if self.is_node => self.run(&mut chain).await,
+            stop_reason => stop_reason,
         };
-        self.end(ended).await;
+        self.finish(stop_reason).await;
     }
 
-    async fn run(&mut self, chain: &mut ClientChain) -> Ended {
+    async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
         let (network, authentication) = (self.network.clone(), self.authentication.clone());
         let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
-        // Requests that are under way then are given up. Who comes later is sent away at the first one: until then it may be a node.
-        let mut is_relieved = network.is_relieved.clone();
-        is_relieved.mark_unchanged();
+        // Existing clients are disconnected, and their in-flight requests dropped, when the broker becomes fenced for
+        // disk. A connection opened later is closed at its first client request, because until then it could be from
+        // another node.
+        let mut is_fenced_for_disk = network.is_fenced_for_disk.clone();
+        is_fenced_for_disk.mark_unchanged();
         tokio::select! {
             biased;
-            // First: a busy connection leaves nothing of its task's budget to timers behind it.
-            reason = revoked(&network, listener, authentication.as_deref(), chain) => Ended::Refused(reason),
-            () = stays_unknown(authentication.as_deref()) => Ended::Refused("its client has not authenticated in time".to_owned()),
-            ended = poll_fn(|cx| self.poll(cx)) => ended,
-            () = stop.wait() => Ended::ShuttingDown,
-            () = cut_off(&network), if !self.is_node => Ended::SentAway,
-            Ok(()) = is_relieved.changed(), if !self.is_node => Ended::SentAway,
+            // Poll the timers first, because a busy connection would use up the task's cooperative budget and starve
+            // them.
+            reason = wait_for_revocation(&network, listener, authentication.as_deref(), chain) => StopReason::Rejected(reason),
+            () = authentication_timeout(authentication.as_deref()) => StopReason::Rejected("the client did not complete SASL authentication within 10 seconds".to_owned()),
+            stop_reason = poll_fn(|cx| self.poll(cx)) => stop_reason,
+            () = stop.wait() => StopReason::ShuttingDown,
+            () = wait_for_isolation(&network), if !self.is_node => StopReason::BrokerUnavailable,
+            Ok(()) = is_fenced_for_disk.changed(), if !self.is_node => StopReason::BrokerUnavailable,
         }
     }
 
-    async fn end(mut self: Box<Self>, ended: Ended) {
+    async fn finish(mut self: Box<Self>, stop_reason: StopReason) {
         let peer = self.origin.peer;
-        match ended {
-            Ended::Introduced | Ended::SentAway | Ended::ByPeer | Ended::ShuttingDown => {
+        match stop_reason {
+            StopReason::Authenticated
+            | StopReason::BrokerUnavailable
+            | StopReason::ClosedByPeer
+            | StopReason::ShuttingDown => {
                 debug!(%peer, "connection closed")
             }
-            Ended::Idle => {
-                info!(%peer, "connection closed: idle for connections.max.idle.ms={}", self.idle_timeout.as_millis())
+            StopReason::Idle => {
+                info!(%peer, "connection closed: idle for longer than connections.max.idle.ms={}", self.idle_timeout.as_millis())
             }
-            Ended::Refused(reason) => match self.authentication.as_ref().filter(|own| !own.is_known()) {
-                // Until this broker has started it is the client that waits.
-                Some(_) if self.network.api.api().is_none() => debug!(%peer, "connection closed: {reason}"),
-                Some(stranger) => stranger.refuse(&self.origin, None, &reason),
-                None => warn!(%peer, "connection closed: {reason}"),
-            },
-            Ended::Failed(e) => debug!(%peer, "connection lost: {e}"),
+            StopReason::Rejected(reason) => {
+                match self.authentication.as_ref().filter(|authenticator| !authenticator.is_authenticated()) {
+                    // While the broker is starting, the client is waiting for the broker, so this is not audited as an
+                    // authentication failure.
+                    Some(_) if self.network.api.api().is_none() => debug!(%peer, "connection closed: {reason}"),
+                    Some(authenticator) => authenticator.log_failure(&self.origin, None, &reason),
+                    None => warn!(%peer, "connection closed: {reason}"),
+                }
+            }
+            StopReason::Failed(e) => debug!(%peer, "connection lost: {e}"),
         }
-        if self.is_told_why {
+        if self.should_linger {
             linger(&mut *self.stream).await;
         }
     }
 }
 
-/// Ends once a client is to ask other nodes, which it does when it loses its connection, and otherwise after minutes. One that has just
-/// come is served: this node may be all that is left.
-async fn cut_off(network: &Network) {
-    let (mut cut_off, came) = (network.cut_off.clone(), Instant::now());
-    if cut_off.wait_for(|is_cut_off| *is_cut_off && came.elapsed() >= JUST_COME).await.is_err() {
+/// Completes when this node is isolated from the cluster and the client should be disconnected.
+///
+/// A disconnect makes the client refresh its metadata immediately instead of minutes later. New connections get a grace
+/// period, because this node may be the only one that the client can reach.
+async fn wait_for_isolation(network: &Network) {
+    let (mut isolation, connected_at) = (network.is_isolated.clone(), Instant::now());
+    if isolation.wait_for(|is_isolated| *is_isolated && connected_at.elapsed() >= ISOLATION_GRACE_PERIOD).await.is_err()
+    {
         pending().await
     }
 }
 
-/// Ends once a client that has to say who it is has taken too long.
-async fn stays_unknown(authentication: Option<&Authentication>) {
+/// Completes if a client on a SASL listener has not authenticated within `AUTHENTICATION_TIMEOUT`. Otherwise never
+/// completes.
+async fn authentication_timeout(authentication: Option<&SaslAuthenticator>) {
     if let Some(authentication) = authentication {
-        tokio::time::sleep(authentication::PATIENCE).await;
-        if !authentication.is_known() {
+        tokio::time::sleep(authentication::AUTHENTICATION_TIMEOUT).await;
+        if !authentication.is_authenticated() {
             return;
         }
     }
     pending().await
 }
 
-/// Ends, with the reason, once what a client was let in by has expired or is revoked.
-async fn revoked(
+/// Completes with the reason when the client's SASL credential or TLS certificate expires or is revoked.
+async fn wait_for_revocation(
     network: &Network,
     listener: usize,
-    authentication: Option<&Authentication>,
+    authentication: Option<&SaslAuthenticator>,
     chain: &mut ClientChain,
 ) -> String {
     while authentication.is_some() || !chain.is_empty() {
-        tokio::time::sleep(RECHECK_EVERY).await;
-        if let Some(Err(error)) = authentication.map(Authentication::check_revocation) {
+        tokio::time::sleep(REVOCATION_CHECK_INTERVAL).await;
+        if let Some(Err(error)) = authentication.map(SaslAuthenticator::check_revocation) {
             return error.to_string();
         }
         if let Err(error) = network.tls.recheck(listener, chain, network.env.clock.wall_ms()) {
@@ -242,21 +266,23 @@ async fn revoked(
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.network.requests.forget(self.origin.connection_id, self.held_bytes);
+        self.network.requests.remove_connection(self.origin.connection_id, self.charged_bytes);
     }
 }
 
 impl Connection {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
-        let turn = Turn::begin(&*self.network.env.clock);
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StopReason> {
+        let time_slice = TimeSlice::start(&*self.network.env.clock);
         loop {
-            if self.is_in_lobby && self.authentication.as_ref().is_none_or(|own| own.is_known()) {
-                return Poll::Ready(Ended::Introduced);
+            if self.is_on_handshake_thread
+                && self.authentication.as_ref().is_none_or(|authenticator| authenticator.is_authenticated())
+            {
+                return Poll::Ready(StopReason::Authenticated);
             }
-            let mut progress = self.poll_mute(cx);
-            while self.poll_answers(cx) | self.begin_next(cx) {
+            let mut progress = self.poll_throttle(cx);
+            while self.poll_responses(cx) | self.start_next_request(cx) {
                 progress = true;
-                if turn.is_over(&*self.network.env.clock) {
+                if time_slice.is_expired(&*self.network.env.clock) {
                     break;
                 }
             }
@@ -266,281 +292,312 @@ impl Connection {
                     progress = true;
                     self.last_activity = Instant::now();
                 }
-                Err(e) => return Poll::Ready(Ended::Failed(e)),
+                Err(e) => return Poll::Ready(StopReason::Failed(e)),
             }
             if self.output.is_empty()
-                && let Some(ended) = self.closing.take()
+                && let Some(stop_reason) = self.closing.take()
             {
-                return Poll::Ready(ended);
+                return Poll::Ready(stop_reason);
             }
-            self.account();
-            if self.listens(cx) {
+            self.update_memory_usage();
+            if self.update_read_interest(cx) {
                 match self.poll_read(cx) {
                     Ok(read) => progress |= read,
-                    Err(e) => return Poll::Ready(Ended::Failed(e)),
+                    Err(e) => return Poll::Ready(StopReason::Failed(e)),
                 }
             }
             if !progress {
                 return self.poll_idle(cx);
             }
-            if turn.is_over(&*self.network.env.clock) {
-                wake_after_others(cx);
+            if time_slice.is_expired(&*self.network.env.clock) {
+                defer_wake(cx);
                 return Poll::Pending;
             }
         }
     }
 
-    /// Whether the client is to be read from now.
-    fn listens(&mut self, cx: &Context<'_>) -> bool {
+    /// Returns whether to read from the socket, and updates the stall and memory contention timestamps.
+    fn update_read_interest(&mut self, cx: &Context<'_>) -> bool {
         let reading = if self.may_read() {
             self.has_memory(cx)
         } else {
-            // Its frame does not go on now: others take their turn.
-            self.network.requests.step_aside(self.origin.connection_id);
+            // This connection is not reading, so let another connection finish its partial frame.
+            self.network.requests.release_slot(self.origin.connection_id);
             false
         };
         if reading && !self.reading {
-            // A client that was not listened to was not silent.
+            // The time during which the broker was not reading does not count as client inactivity.
             self.last_activity = Instant::now();
         }
         self.reading = reading;
-        let presses = self.keeps_memory() && self.network.requests.is_waited_for();
-        self.pressed = presses.then(|| self.pressed.unwrap_or_else(Instant::now));
+        let is_blocking = self.is_pinning_memory() && self.network.requests.is_contended();
+        self.blocking_since = is_blocking.then(|| self.blocking_since.unwrap_or_else(Instant::now));
         reading
     }
 
-    /// Reads once. Whether anything came, be it the end.
+    /// Reads from the socket once. Returns whether it made progress, which includes reaching the end of the stream.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        if self.guard.is_stranger() && self.authentication.as_ref().is_some_and(|own| own.is_known()) {
-            self.input.allow(self.network.settings.config().socket_request_max_bytes as usize);
-            self.guard.introduced();
+        if self.guard.is_unauthenticated()
+            && self.authentication.as_ref().is_some_and(|authenticator| authenticator.is_authenticated())
+        {
+            self.input.set_max_frame(self.network.settings.config().socket_request_max_bytes as usize);
+            self.guard.mark_authenticated();
         }
-        // Where memory is short the next frame takes its turn after those of others.
-        let rest_only = self.network.requests.is_exhausted();
-        match self.input.poll_fill(cx, &mut *self.stream, rest_only) {
+        // If request memory is exhausted, read only the rest of the current frame, so that other connections can finish
+        // theirs first.
+        let current_frame_only = self.network.requests.is_exhausted();
+        match self.input.poll_fill(cx, &mut *self.stream, current_frame_only) {
             Poll::Pending => return Ok(false),
-            Poll::Ready(Ok(Read::End)) => {
-                // What it asked while this broker starts it has given up, and must not come after what it has done elsewhere since.
+            Poll::Ready(Ok(ReadStatus::Eof)) => {
+                // Drop the requests of a client that disconnects during broker startup. It may have retried on another
+                // broker, and running them later would reorder its operations.
                 if !self.is_node && self.network.api.api().is_none() {
                     self.requests = Pipeline::default();
                 }
-                self.last = Some(Ended::ByPeer);
+                self.end_of_input = Some(StopReason::ClosedByPeer);
             }
-            Poll::Ready(Ok(Read::Some)) => {
-                let taken = self.input.frames(|frame| self.requests.push(frame));
-                self.last = taken.err().map(|e| Ended::Refused(e.to_string()));
-                self.account();
+            Poll::Ready(Ok(ReadStatus::Data)) => {
+                let result = self.input.drain_frames(|frame| self.requests.push(frame));
+                self.end_of_input = result.err().map(|e| StopReason::Rejected(e.to_string()));
+                self.update_memory_usage();
             }
             Poll::Ready(Err(InputError::Io(e))) => return Err(e),
-            Poll::Ready(Err(e)) => self.last = Some(Ended::Refused(e.to_string())),
+            Poll::Ready(Err(e)) => self.end_of_input = Some(StopReason::Rejected(e.to_string())),
         }
         self.last_activity = Instant::now();
         Ok(true)
     }
 
-    /// Counts what is held now. Strangers have limits of their own, and keep nobody else waiting.
-    fn account(&mut self) {
-        let held = if self.guard.is_stranger() { 0 } else { self.requests.bytes() + self.input.held() };
-        if held != self.held_bytes {
-            self.network.requests.change(self.held_bytes, held);
-            self.held_bytes = held;
+    /// Updates this connection's charge against `queued.max.request.bytes`. Unauthenticated connections are not
+    /// charged: they have separate limits and must not block authenticated clients.
+    fn update_memory_usage(&mut self) {
+        let bytes =
+            if self.guard.is_unauthenticated() { 0 } else { self.requests.bytes() + self.input.buffered_bytes() };
+        if bytes != self.charged_bytes {
+            self.network.requests.update_usage(self.charged_bytes, bytes);
+            self.charged_bytes = bytes;
         }
     }
 
-    /// Whether there is memory for more bytes.
+    /// Returns whether the request memory limit allows this connection to read. Inter-node and unauthenticated
+    /// connections are exempt.
     fn has_memory(&self, cx: &Context<'_>) -> bool {
         self.is_node
-            || self.guard.is_stranger()
-            || self.network.requests.has_room(self.origin.connection_id, self.input.held() > 0, cx)
+            || self.guard.is_unauthenticated()
+            || self.network.requests.may_read(self.origin.connection_id, self.input.buffered_bytes() > 0, cx)
     }
 
-    /// Whether memory is taken for long: until the client sends the rest of a frame, reads its answers, or may speak again.
-    fn keeps_memory(&self) -> bool {
-        let is_silent = self.mute.is_some() || !self.output.is_read();
-        (self.reading && self.input.held() > 0) || (is_silent && self.held_bytes > 0)
+    /// Returns whether releasing this connection's request memory depends on the client: it has sent a partial frame,
+    /// is not reading its responses, or is throttled.
+    fn is_pinning_memory(&self) -> bool {
+        let is_blocked = self.throttle.is_some() || !self.output.has_capacity();
+        (self.reading && self.input.buffered_bytes() > 0) || (is_blocked && self.charged_bytes > 0)
     }
 
     fn may_read(&self) -> bool {
-        // Behind a request that the next one has to wait for, one read tells whether the client is still there. A frame that takes
-        // more waits outside: it would be held as long as the other takes, which may be for as long as the client likes.
-        let soon = self.input.held() == 0 || !self.requests.is_in_turn();
-        self.closing.is_none() && self.last.is_none() && !self.requests.has_waiting() && self.may_begin() && soon
+        // Behind a request that blocks the pipeline, read only once, to detect a disconnect. The rest of a partial
+        // frame stays in the socket, because it would use memory for as long as the client makes the earlier request
+        // wait.
+        let can_buffer = self.input.buffered_bytes() == 0 || !self.requests.is_blocked();
+        self.closing.is_none()
+            && self.end_of_input.is_none()
+            && !self.requests.has_waiting()
+            && self.may_start_request()
+            && can_buffer
     }
 
-    fn may_begin(&self) -> bool {
+    fn may_start_request(&self) -> bool {
         let max_in_flight = self.network.settings.config().max_in_flight_requests;
-        self.requests.has_room(max_in_flight) && self.mute.is_none() && self.output.is_read()
+        self.requests.has_capacity(max_in_flight) && self.throttle.is_none() && self.output.has_capacity()
     }
 
-    /// Moves answers from the front of the queue to the output. Whether or not the peer reads: a request goes on once it has begun,
-    /// for others may wait for what it holds.
-    fn poll_answers(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Moves completed responses from the pipeline to the output queue and returns whether there were any.
+    ///
+    /// Started requests are polled even if the client is not reading, because they may own resources that other clients
+    /// are waiting for.
+    fn poll_responses(&mut self, cx: &mut Context<'_>) -> bool {
         let mut progress = false;
         while self.closing.is_none()
-            && let Some(handled) = self.requests.poll_answer(cx)
+            && let Some(handled) = self.requests.poll_response(cx)
         {
             progress = true;
             if !handled.mute.is_zero() {
-                self.mute_for(handled.mute);
+                self.throttle_for(handled.mute);
             }
             match handled.reply {
-                Reply::Response(answer) => self.output.push(answer),
-                Reply::Close(reason) => self.close(Ended::Refused(reason)),
-                Reply::Silence => {}
-                Reply::Last(answer, reason) => {
-                    self.is_told_why = true;
-                    self.output.push(answer);
-                    self.close(Ended::Refused(reason));
+                Reply::Response(response) => self.output.push(response),
+                Reply::Close(reason) => self.close(StopReason::Rejected(reason)),
+                Reply::NoResponse => {}
+                Reply::RespondAndClose(response, reason) => {
+                    self.should_linger = true;
+                    self.output.push(response);
+                    self.close(StopReason::Rejected(reason));
                 }
             }
         }
         progress
     }
 
-    /// Nothing more is answered: the connection ends once its output is written.
-    fn close(&mut self, ended: Ended) {
-        self.closing = Some(ended);
+    /// Drops all outstanding requests and closes the connection once the queued responses are written.
+    fn close(&mut self, stop_reason: StopReason) {
+        self.closing = Some(stop_reason);
         self.requests = Pipeline::default();
     }
 
-    fn mute_for(&mut self, time: Duration) {
-        let until = Instant::now() + time;
-        match &mut self.mute {
-            Some(mute) if mute.deadline() >= until => {}
-            Some(mute) => mute.as_mut().reset(until),
-            None => self.mute = Some(Box::pin(tokio::time::sleep_until(until))),
+    fn throttle_for(&mut self, duration: Duration) {
+        let until = Instant::now() + duration;
+        match &mut self.throttle {
+            Some(throttle) if throttle.deadline() >= until => {}
+            Some(throttle) => throttle.as_mut().reset(until),
+            None => self.throttle = Some(Box::pin(tokio::time::sleep_until(until))),
         }
     }
 
-    /// Whether the client may speak again.
-    fn poll_mute(&mut self, cx: &mut Context<'_>) -> bool {
-        let over = self.mute.as_mut().is_some_and(|mute| mute.as_mut().poll(cx).is_ready());
-        if over {
-            self.mute = None;
+    /// Returns true if the throttle period has just ended.
+    fn poll_throttle(&mut self, cx: &mut Context<'_>) -> bool {
+        let expired = self.throttle.as_mut().is_some_and(|throttle| throttle.as_mut().poll(cx).is_ready());
+        if expired {
+            self.throttle = None;
             self.last_activity = Instant::now();
         }
-        over
+        expired
     }
 
-    /// Begins the next frame, if it is here and may begin. After the last one of all, the connection is to end.
-    fn begin_next(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Starts the next buffered request if it may start, or begins closing if the input has ended and no requests
+    /// remain. Returns whether it did either.
+    fn start_next_request(&mut self, cx: &mut Context<'_>) -> bool {
         if self.closing.is_some() {
             return false;
         }
         if self.requests.is_empty() {
-            self.closing = self.last.take();
+            self.closing = self.end_of_input.take();
             return self.closing.is_some();
         }
-        if !self.may_begin() {
+        if !self.may_start_request() {
             return false;
         }
-        let Some(frame) = self.requests.next(self.origin.is_beginning.load(Ordering::Relaxed)) else { return false };
+        let Some(frame) = self.requests.pop_startable(self.origin.has_pending_effects.load(Ordering::Relaxed)) else {
+            return false;
+        };
         let bytes = frame.len();
-        let (answer, flow) = match (self.authenticate(&frame), PeerRequest::decode(&frame)) {
-            (Some(answer), _) => (answer, Flow::InTurn),
+        let (response, flow) = match (self.authenticate(&frame), PeerRequest::decode(&frame)) {
+            (Some(response), _) => (response, Scheduling::Sequential),
             (None, Some(request)) => {
                 self.is_node = true;
-                (self.answer_node(request), Flow::AtOnce)
+                (self.handle_peer_request(request), Scheduling::Pipelined)
             }
-            (None, None) if !self.is_node && *self.network.is_relieved.borrow() => {
-                self.close(Ended::SentAway);
+            (None, None) if !self.is_node && *self.network.is_fenced_for_disk.borrow() => {
+                self.close(StopReason::BrokerUnavailable);
                 return true;
             }
-            (None, None) => self.answer_client(frame),
+            (None, None) => self.handle_client_request(frame),
         };
-        self.requests.begin(answer, bytes, flow, cx);
+        self.requests.push_started(response, bytes, flow, cx);
         true
     }
 
-    /// The answer to a frame that is about who the client is, or that it may not send. `None`: it may, and is the origin's principal.
-    fn authenticate(&mut self, frame: &Bytes) -> Option<Answer> {
+    /// Returns the response if the frame is part of SASL authentication or the session is no longer valid. Otherwise
+    /// sets the request's principal and returns `None`.
+    fn authenticate(&mut self, frame: &Bytes) -> Option<PendingResponse> {
         let authentication = self.authentication.as_ref()?;
-        if authentication.takes(frame) {
-            return Some(Answer::Running(Box::pin(authentication.clone().answer(self.origin.clone(), frame.clone()))));
+        if authentication.intercepts(frame) {
+            return Some(PendingResponse::Running(Box::pin(
+                authentication.clone().handle_frame(self.origin.clone(), frame.clone()),
+            )));
         }
-        let error = authentication.identify(&mut self.origin).err()?;
-        Some(Answer::Ready(Reply::Close(error.to_string()).into()))
+        let error = authentication.set_principal(&mut self.origin).err()?;
+        Some(PendingResponse::Ready(Reply::Close(error.to_string()).into()))
     }
 
-    fn answer_client(&self, frame: Bytes) -> (Answer, Flow) {
+    fn handle_client_request(&self, frame: Bytes) -> (PendingResponse, Scheduling) {
         match frame::parse_request(frame) {
             Ok(Frame::Request(request)) => {
                 let (header, body) = *request;
-                let flow = of(header.api_key).map_or(Flow::InTurn, |api| api.flow);
+                let flow = by_key(header.api_key).map_or(Scheduling::Sequential, |api| api.scheduling);
                 let origin = self.origin.clone();
                 match self.network.api.api() {
-                    Some(api) => (Answer::Running(api.clone().handle(origin, header, body)), flow),
+                    Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), flow),
                     None => {
                         let network = self.network.clone();
-                        let answer = async move { network.api.wait().await.handle(origin, header, body).await };
-                        // Nothing takes effect before its turn, since it may begin at any time.
-                        (Answer::Running(Box::pin(answer)), Flow::InTurn)
+                        let response = async move { network.api.wait().await.handle(origin, header, body).await };
+                        // A request that waits for broker startup has not taken effect yet, so later requests must not
+                        // start before it completes.
+                        (PendingResponse::Running(Box::pin(response)), Scheduling::Sequential)
                     }
                 }
             }
             Ok(Frame::NewerApiVersions { correlation_id }) => {
-                (Answer::Ready(api::newer_api_versions(correlation_id).into()), Flow::InTurn)
+                (PendingResponse::Ready(api::unsupported_api_versions(correlation_id).into()), Scheduling::Sequential)
             }
-            // Answers to what came before it still go out.
-            Err(e) => (Answer::Ready(Reply::Close(e.to_string()).into()), Flow::InTurn),
+            // The close is queued like a response, so responses to earlier requests are still sent.
+            Err(e) => (PendingResponse::Ready(Reply::Close(e.to_string()).into()), Scheduling::Sequential),
         }
     }
 
-    /// Another node of the cluster asks.
-    fn answer_node(&self, request: Result<PeerRequest, PeerError>) -> Answer {
+    /// Handles an inter-node request, or closes the connection if the peer is not authorized as a node.
+    fn handle_peer_request(&self, request: Result<PeerRequest, PeerError>) -> PendingResponse {
         let config = self.network.settings.config();
         if !is_node(&config, &self.network.peers.image(), &config.inter_broker.controllers, &self.origin) {
-            return Answer::Ready(Reply::Close(self.network.audit.posed_as_node(&self.origin)).into());
+            return PendingResponse::Ready(
+                Reply::Close(self.network.audit.log_node_impersonation(&self.origin)).into(),
+            );
         }
         let request = match request {
             Ok(request) => request,
-            Err(e) => return Answer::Ready(Reply::Close(e.to_string()).into()),
+            Err(e) => return PendingResponse::Ready(Reply::Close(e.to_string()).into()),
         };
         let correlation_id = request.correlation_id;
-        let answer = self.network.peers.serve(request);
-        Answer::Running(Box::pin(async move { api::answer_node(correlation_id, answer.await).into() }))
+        let response = self.network.peers.serve(request);
+        PendingResponse::Running(Box::pin(async move { api::respond_to_peer(correlation_id, response.await).into() }))
     }
 
-    /// Ends a connection that neither sends nor reads for too long, as Kafka also one that waits for an answer.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<Ended> {
-        if self.pressed.is_some_and(|since| since + SLOWEST <= Instant::now()) {
-            return Poll::Ready(Ended::Refused(WAITED_FOR.into()));
+    /// Completes when the connection is idle or stalled for too long. As in Kafka, time spent waiting for a response
+    /// counts as idle.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<StopReason> {
+        if self.blocking_since.is_some_and(|since| since + SLOW_CLIENT_TIMEOUT <= Instant::now()) {
+            return Poll::Ready(StopReason::Rejected(SLOW_CLIENT_REASON.into()));
         }
-        let is_watched = self.last.is_some() || !self.output.is_empty() || self.held_bytes > 0;
-        let soon = self.last_activity + STALLED;
-        // Never in the past: the timer would wake this task at once, for ever.
-        let next_look = |now| if soon > now { soon } else { now + LOOK_AGAIN };
-        let next = next_look(Instant::now());
-        if is_watched && self.idle.deadline() > next {
+        let may_stall = self.end_of_input.is_some() || !self.output.is_empty() || self.charged_bytes > 0;
+        let stall_deadline = self.last_activity + STALL_TIMEOUT;
+        // The next check must be in the future, or the timer would wake this task in a busy loop.
+        let next_check = |now| if stall_deadline > now { stall_deadline } else { now + STALL_CHECK_INTERVAL };
+        let next = next_check(Instant::now());
+        if may_stall && self.idle.deadline() > next {
             self.idle.as_mut().reset(next);
         }
         while self.idle.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             let deadline = self.last_activity + self.idle_timeout;
             if deadline <= now {
-                return Poll::Ready(Ended::Idle);
+                return Poll::Ready(StopReason::Idle);
             }
-            if soon <= now
-                && let Some(ended) = self.stalled()
+            if stall_deadline <= now
+                && let Some(stop_reason) = self.stall_reason()
             {
-                return Poll::Ready(ended);
+                return Poll::Ready(stop_reason);
             }
-            self.idle.as_mut().reset(if is_watched { deadline.min(next_look(now)) } else { deadline });
+            self.idle.as_mut().reset(if may_stall { deadline.min(next_check(now)) } else { deadline });
         }
         Poll::Pending
     }
 
-    /// Why a client that did nothing of late is not waited for any longer.
-    fn stalled(&mut self) -> Option<Ended> {
-        let is_behind_a_wait = self.held_bytes > 0 && self.requests.is_behind_a_wait();
-        if (self.keeps_memory() || is_behind_a_wait) && self.network.requests.is_waited_for() {
-            let behind = "frames come behind a request that waits, while others wait for queued.max.request.bytes";
-            return Some(Ended::Refused(if is_behind_a_wait { behind } else { WAITED_FOR }.into()));
+    /// Returns the reason to close a connection that has been inactive for `STALL_TIMEOUT`, or `None` if it may stay
+    /// open.
+    fn stall_reason(&mut self) -> Option<StopReason> {
+        let is_behind_delayed_request = self.charged_bytes > 0 && self.requests.is_behind_delayed_request();
+        if (self.is_pinning_memory() || is_behind_delayed_request) && self.network.requests.is_contended() {
+            let pipelined_reason = "queued.max.request.bytes is exhausted and this client is tying up request memory with requests \
+                 pipelined behind a long-running request";
+            return Some(StopReason::Rejected(
+                if is_behind_delayed_request { pipelined_reason } else { SLOW_CLIENT_REASON }.into(),
+            ));
         }
-        if !self.output.is_empty() && self.network.responses.is_too_much() {
-            return Some(Ended::Refused("answers are not read, and those of all clients take too much memory".into()));
+        if !self.output.is_empty() && self.network.responses.exceeds_hard_limit() {
+            return Some(StopReason::Rejected(
+                "the client stopped reading its responses while the broker's unsent responses exceed 512 MiB".into(),
+            ));
         }
-        self.last.take().or_else(|| self.closing.take())
+        self.end_of_input.take().or_else(|| self.closing.take())
     }
 }
 

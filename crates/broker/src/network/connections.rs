@@ -1,4 +1,5 @@
-//! Who is connected, and who else may be.
+//! Connection counting and admission control: enforces the broker, listener and per-IP connection limits and the limits
+//! on unauthenticated connections.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -9,42 +10,46 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_config::BrokerConfig;
 use parking_lot::Mutex;
 
-use super::Debtors;
-use super::debtors::host_of;
+use super::AuthRateLimiter;
+use super::auth_rate_limiter::host_key;
 
-/// Connections that are kept for other nodes, and for whoever is on this machine: an administrator gets in while a flood lasts.
-const RESERVED: usize = 64;
-/// Connections from one address whose clients may at the same time have yet to say who they are. Where that is asked it takes them some
-/// milliseconds, and costs more than all that follows.
-const MAX_STRANGERS_PER_IP: usize = 256;
-/// The same from all addresses. Each may hold a frame of `sasl.server.max.receive.size`.
-const MAX_STRANGERS: usize = 16_384;
-/// Open files that are neither connections nor segments.
+/// The number of connection slots reserved for inter-node listeners and loopback clients, so that nodes and
+/// administrators can connect during a connection flood.
+const RESERVED_CONNECTIONS: usize = 64;
+/// The maximum number of concurrent unauthenticated connections per IP address. A legitimate handshake takes
+/// milliseconds but is the most expensive part of a connection.
+const MAX_UNAUTHENTICATED_PER_IP: usize = 256;
+/// The maximum number of concurrent unauthenticated connections on the broker. Each may buffer a frame of
+/// `sasl.server.max.receive.size` bytes.
+const MAX_UNAUTHENTICATED: usize = 16_384;
+/// The number of file descriptors set aside for uses other than connections and log segments.
 const OTHER_FILES: usize = 256;
 
-/// Shared by all listeners of a broker.
+/// The connection counts of a broker, shared by all its listeners.
 pub(crate) struct Connections {
-    counts: Mutex<Counts>,
-    /// How many there ever were.
+    counts: Mutex<ConnectionCounts>,
+    /// The last connection ID assigned. IDs start at 1.
     last_id: AtomicU64,
-    /// How many the process may have besides the files of its logs.
-    most: usize,
+    /// The maximum number of connections that the file descriptor limit allows after descriptors are set aside for
+    /// logs.
+    fd_budget: usize,
 }
 
 #[derive(Default)]
-struct Counts {
+struct ConnectionCounts {
     total: usize,
-    strangers: usize,
+    unauthenticated: usize,
     by_ip: BTreeMap<IpAddr, usize>,
     by_listener: BTreeMap<usize, usize>,
-    /// By whether they are at a listener for nodes alone, as are `debtors`.
-    strangers_by_host: BTreeMap<(bool, IpAddr), usize>,
-    /// Of the listeners for clients, and of those for nodes alone: a node pays for no client on its host.
-    debtors: [Debtors; 2],
+    /// The number of unauthenticated connections, keyed by (whether the listener is inter-node only, host address).
+    unauthenticated_by_host: BTreeMap<(bool, IpAddr), usize>,
+    /// The authentication rate limiters for client listeners (index 0) and inter-node listeners (index 1). They are
+    /// separate so that a misbehaving client cannot lock out a node on the same host.
+    rate_limiters: [AuthRateLimiter; 2],
 }
 
-/// Counts one less, and forgets what has none.
-fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
+/// Decrements the count for `key` and removes the entry when it reaches zero.
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
     match counts.entry(key) {
         Entry::Occupied(mut count) if *count.get() > 1 => *count.get_mut() -= 1,
         Entry::Occupied(count) => drop(count.remove()),
@@ -52,90 +57,100 @@ fn count_down<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) {
     }
 }
 
-/// What is known of a connection before it is let in.
+/// The properties of a new connection that admission control needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(super) struct ConnectionAttempt {
     pub(super) ip: IpAddr,
-    /// The index of its listener in the configuration.
+    /// The index of the accepting listener in the configuration.
     pub(super) listener: usize,
-    /// Whether its listener is for other nodes alone.
-    pub(super) is_of_nodes: bool,
-    /// Whether its listener asks who it is.
-    pub(super) is_stranger: bool,
+    /// Whether the listener is used only for inter-node traffic.
+    pub(super) is_inter_node: bool,
+    /// Whether the connection has yet to complete a TLS or SASL handshake.
+    pub(super) is_unauthenticated: bool,
 }
 
-/// Counts one connection until dropped.
-pub(super) struct Guard {
+/// A guard that counts one connection against the limits until it is dropped.
+pub(super) struct ConnectionGuard {
     connections: Arc<Connections>,
     ip: IpAddr,
     listener: usize,
-    is_of_nodes: bool,
-    is_stranger: bool,
+    is_inter_node: bool,
+    is_unauthenticated: bool,
 }
 
 impl Connections {
-    /// `open_files`: how many the process may have.
+    /// Creates empty counts. `open_files` is the process's file descriptor limit.
     pub(crate) fn new(open_files: u64, config: &BrokerConfig) -> Self {
         let open_files = usize::try_from(open_files).unwrap_or(usize::MAX);
-        // Logs open theirs as they need them; few are enough where there are few.
-        let of_logs = (config.max_open_files + OTHER_FILES).min(open_files / 2);
-        Connections { counts: Mutex::default(), last_id: AtomicU64::new(0), most: open_files - of_logs }
+        // Logs open their files on demand and can work with few descriptors, so they get at most half of the limit.
+        let log_fds = (config.max_open_files + OTHER_FILES).min(open_files / 2);
+        Connections { counts: Mutex::default(), last_id: AtomicU64::new(0), fd_budget: open_files - log_fds }
     }
 
     pub(crate) fn total(&self) -> usize {
         self.counts.lock().total
     }
 
-    /// Counts a connection, unless a limit is reached; the text names it.
-    pub(super) fn admit(self: &Arc<Self>, arrival: Arrival, config: &BrokerConfig) -> Result<Guard, String> {
-        let Arrival { ip, listener, is_of_nodes, is_stranger } = arrival;
+    /// Admits and counts a connection, or returns a message that names the limit it would exceed.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        attempt: ConnectionAttempt,
+        config: &BrokerConfig,
+    ) -> Result<ConnectionGuard, String> {
+        let ConnectionAttempt { ip, listener, is_inter_node, is_unauthenticated } = attempt;
         let mut counts = self.counts.lock();
-        // As Kafka has it, nodes reach each other whatever clients do.
-        if counts.total >= config.max_connections && !is_of_nodes {
-            return Err(format!("max.connections={} is reached", config.max_connections));
+        // As in Kafka, inter-node listeners are exempt from `max.connections`, so that clients cannot lock out brokers.
+        if counts.total >= config.max_connections && !is_inter_node {
+            return Err(format!("too many connections (max.connections={})", config.max_connections));
         }
-        if let Some(own) = config.listeners.get(listener)
-            && let Some(most) = own.max_connections
-            && counts.by_listener.get(&listener).copied().unwrap_or_default() >= most
+        if let Some(listener_config) = config.listeners.get(listener)
+            && let Some(limit) = listener_config.max_connections
+            && counts.by_listener.get(&listener).copied().unwrap_or_default() >= limit
         {
-            return Err(format!("max.connections={most} of listener {} is reached", own.name));
+            return Err(format!("too many connections on listener {} (max.connections={limit})", listener_config.name));
         }
-        let reserved = if is_of_nodes || ip.is_loopback() { 0 } else { RESERVED };
-        if counts.total + reserved >= self.most {
-            return Err("the process may not open many more files (ulimit -n)".to_owned());
+        let reserved = if is_inter_node || ip.is_loopback() { 0 } else { RESERVED_CONNECTIONS };
+        if counts.total + reserved >= self.fd_budget {
+            return Err(
+                "too many connections for the process's file descriptor limit; raise it with ulimit -n".to_owned()
+            );
         }
-        let of_ip = counts.by_ip.get(&ip).copied().unwrap_or_default();
+        let ip_count = counts.by_ip.get(&ip).copied().unwrap_or_default();
         let overridden = config.max_connections_by_ip.get(&ip).copied();
-        let by_default = if ip.is_loopback() { self.most } else { self.most / 2 };
-        let most_of_ip = overridden.or(config.max_connections_per_ip).unwrap_or(by_default);
-        if of_ip >= most_of_ip {
-            return Err(format!("max.connections.per.ip={most_of_ip} is reached"));
+        let default_limit = if ip.is_loopback() { self.fd_budget } else { self.fd_budget / 2 };
+        let ip_limit = overridden.or(config.max_connections_per_ip).unwrap_or(default_limit);
+        if ip_count >= ip_limit {
+            return Err(format!("too many connections from this IP address (max.connections.per.ip={ip_limit})"));
         }
-        if is_stranger && counts.strangers + reserved >= MAX_STRANGERS {
-            return Err("too many connections have yet to say who they are".to_owned());
+        if is_unauthenticated && counts.unauthenticated + reserved >= MAX_UNAUTHENTICATED {
+            return Err(format!("too many unauthenticated connections (limit {MAX_UNAUTHENTICATED})"));
         }
-        if is_stranger && overridden.is_none() {
+        if is_unauthenticated && overridden.is_none() {
             if counts
-                .strangers_by_host
-                .get(&(is_of_nodes, host_of(ip)))
-                .is_some_and(|count| *count >= MAX_STRANGERS_PER_IP)
+                .unauthenticated_by_host
+                .get(&(is_inter_node, host_key(ip)))
+                .is_some_and(|count| *count >= MAX_UNAUTHENTICATED_PER_IP)
             {
                 return Err(format!(
-                    "{MAX_STRANGERS_PER_IP} connections from its address have yet to say who they are"
+                    "too many unauthenticated connections from this IP address (limit {MAX_UNAUTHENTICATED_PER_IP})"
                 ));
             }
-            if counts.debtors[usize::from(is_of_nodes)].owes_too_much(ip) {
-                return Err("too many connections from its address have not authenticated of late".to_owned());
+            if counts.rate_limiters[usize::from(is_inter_node)].is_limited(ip) {
+                return Err(
+                    "this IP address is rate-limited because too many of its recent connections closed without \
+                     authenticating"
+                        .to_owned(),
+                );
             }
         }
-        if is_stranger {
-            counts.strangers += 1;
-            *counts.strangers_by_host.entry((is_of_nodes, host_of(ip))).or_default() += 1;
+        if is_unauthenticated {
+            counts.unauthenticated += 1;
+            *counts.unauthenticated_by_host.entry((is_inter_node, host_key(ip))).or_default() += 1;
         }
         *counts.by_ip.entry(ip).or_default() += 1;
         *counts.by_listener.entry(listener).or_default() += 1;
         counts.total += 1;
-        Ok(Guard { connections: self.clone(), ip, listener, is_of_nodes, is_stranger })
+        Ok(ConnectionGuard { connections: self.clone(), ip, listener, is_inter_node, is_unauthenticated })
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -143,31 +158,31 @@ impl Connections {
     }
 }
 
-impl Guard {
-    pub(super) fn is_stranger(&self) -> bool {
-        self.is_stranger
+impl ConnectionGuard {
+    pub(super) fn is_unauthenticated(&self) -> bool {
+        self.is_unauthenticated
     }
 
-    /// The client has said who it is.
-    pub(super) fn introduced(&mut self) {
-        if std::mem::take(&mut self.is_stranger) {
+    /// Stops counting this connection as unauthenticated. Further calls have no effect.
+    pub(super) fn mark_authenticated(&mut self) {
+        if std::mem::take(&mut self.is_unauthenticated) {
             let mut counts = self.connections.counts.lock();
-            counts.strangers -= 1;
-            count_down(&mut counts.strangers_by_host, (self.is_of_nodes, host_of(self.ip)));
+            counts.unauthenticated -= 1;
+            decrement(&mut counts.unauthenticated_by_host, (self.is_inter_node, host_key(self.ip)));
         }
     }
 }
 
-impl Drop for Guard {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        if self.is_stranger {
-            self.connections.counts.lock().debtors[usize::from(self.is_of_nodes)].charge(self.ip);
+        if self.is_unauthenticated {
+            self.connections.counts.lock().rate_limiters[usize::from(self.is_inter_node)].charge(self.ip);
         }
-        self.introduced();
+        self.mark_authenticated();
         let mut counts = self.connections.counts.lock();
         counts.total -= 1;
-        count_down(&mut counts.by_ip, self.ip);
-        count_down(&mut counts.by_listener, self.listener);
+        decrement(&mut counts.by_ip, self.ip);
+        decrement(&mut counts.by_listener, self.listener);
     }
 }
 
@@ -177,31 +192,36 @@ mod tests {
 
     fn config(settings: &[(&str, &str)]) -> BrokerConfig {
         let settings = chronik_config::Settings::defaults().with_dynamic(settings.iter().copied(), []);
-        BrokerConfig::resolve(&settings).expect("allowed")
+        BrokerConfig::resolve(&settings).expect("settings should be valid")
     }
 
-    fn from(ip: &str) -> Arrival {
-        Arrival { ip: ip.parse().expect("an address"), listener: 0, is_of_nodes: false, is_stranger: false }
+    fn attempt_from(ip: &str) -> ConnectionAttempt {
+        ConnectionAttempt {
+            ip: ip.parse().expect("IP address should parse"),
+            listener: 0,
+            is_inter_node: false,
+            is_unauthenticated: false,
+        }
     }
 
     #[test]
-    fn nodes_and_administrators_get_in_while_a_flood_lasts() {
+    fn nodes_and_local_clients_can_connect_during_a_flood() {
         let config = config(&[]);
         let connections = Arc::new(Connections::new(400, &config));
         let mut flood = Vec::new();
-        for (ip, so_far) in [("10.0.0.1", 100), ("10.0.0.3", 200 - RESERVED)] {
-            flood.extend(std::iter::from_fn(|| connections.admit(from(ip), &config).ok()));
-            assert_eq!(flood.len(), so_far);
+        for (ip, expected_total) in [("10.0.0.1", 100), ("10.0.0.3", 200 - RESERVED_CONNECTIONS)] {
+            flood.extend(std::iter::from_fn(|| connections.admit(attempt_from(ip), &config).ok()));
+            assert_eq!(flood.len(), expected_total);
         }
-        let here = connections.admit(from("127.0.0.1"), &config);
-        let node = connections.admit(Arrival { is_of_nodes: true, ..from("10.0.0.2") }, &config);
-        assert!(here.is_ok() && node.is_ok());
-        drop((flood, here, node));
+        let local = connections.admit(attempt_from("127.0.0.1"), &config);
+        let node = connections.admit(ConnectionAttempt { is_inter_node: true, ..attempt_from("10.0.0.2") }, &config);
+        assert!(local.is_ok() && node.is_ok());
+        drop((flood, local, node));
         assert_eq!((connections.total(), connections.counts.lock().by_ip.len()), (0, 0));
     }
 
     #[test]
-    fn the_limits_that_are_set_hold() {
+    fn configured_connection_limits_are_enforced() {
         let config = config(&[
             ("max.connections", "3"),
             ("max.connections.per.ip", "1"),
@@ -209,64 +229,75 @@ mod tests {
         ]);
         let connections = Arc::new(Connections::new(10_000, &config));
         let mut admitted = Vec::new();
-        let mut admit = |arrival| match connections.admit(arrival, &config) {
+        let mut admit = |attempt| match connections.admit(attempt, &config) {
             Ok(guard) => {
                 admitted.push(guard);
                 Ok(())
             }
             Err(reason) => Err(reason),
         };
-        assert_eq!(admit(from("10.0.0.1")), Ok(()));
-        assert_eq!(admit(from("10.0.0.1")), Err("max.connections.per.ip=1 is reached".to_owned()));
-        assert_eq!((admit(from("10.0.0.2")), admit(from("10.0.0.2"))), (Ok(()), Ok(())));
-        assert_eq!(admit(from("10.0.0.3")), Err("max.connections=3 is reached".to_owned()));
-        assert_eq!(admit(Arrival { is_of_nodes: true, ..from("10.0.0.3") }), Ok(()));
+        assert_eq!(admit(attempt_from("10.0.0.1")), Ok(()));
+        assert_eq!(
+            admit(attempt_from("10.0.0.1")),
+            Err("too many connections from this IP address (max.connections.per.ip=1)".to_owned())
+        );
+        assert_eq!((admit(attempt_from("10.0.0.2")), admit(attempt_from("10.0.0.2"))), (Ok(()), Ok(())));
+        assert_eq!(admit(attempt_from("10.0.0.3")), Err("too many connections (max.connections=3)".to_owned()));
+        assert_eq!(admit(ConnectionAttempt { is_inter_node: true, ..attempt_from("10.0.0.3") }), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_address_wastes_a_hundred_handshakes_a_second_and_logs_in_as_often_as_it_likes() {
+    async fn only_failed_handshakes_are_rate_limited_per_ip() {
         let config = config(&[("max.connections.per.ip.overrides", "10.0.0.3:5")]);
         let connections = Arc::new(Connections::new(100_000, &config));
-        let admit = |ip| connections.admit(Arrival { is_stranger: true, ..from(ip) }, &config);
-        let wasted = |ip| (0..5_000).filter(|_| admit(ip).is_ok()).count();
-        assert_eq!((wasted("10.0.0.1"), wasted("10.0.0.3")), (1_000, 5_000));
+        let admit = |ip| connections.admit(ConnectionAttempt { is_unauthenticated: true, ..attempt_from(ip) }, &config);
+        let count_admitted = |ip| (0..5_000).filter(|_| admit(ip).is_ok()).count();
+        assert_eq!((count_admitted("10.0.0.1"), count_admitted("10.0.0.3")), (1_000, 5_000));
         tokio::time::advance(std::time::Duration::from_secs(1)).await;
-        assert_eq!(wasted("10.0.0.1"), 100);
-        let node = Arrival { is_stranger: true, is_of_nodes: true, ..from("10.0.0.1") };
+        assert_eq!(count_admitted("10.0.0.1"), 100);
+        let node = ConnectionAttempt { is_unauthenticated: true, is_inter_node: true, ..attempt_from("10.0.0.1") };
         assert!(connections.admit(node, &config).is_ok());
-        (0..5_000).for_each(|_| admit("10.0.0.2").expect("it owes nothing").introduced());
-        assert_eq!(connections.counts.lock().strangers, 0);
+        (0..5_000).for_each(|_| {
+            admit("10.0.0.2").expect("successful authentications should not be rate-limited").mark_authenticated()
+        });
+        assert_eq!(connections.counts.lock().unauthenticated, 0);
     }
 
     #[test]
-    fn strangers_from_one_address_are_few_until_they_say_who_they_are() {
+    fn unauthenticated_connections_are_limited_per_ip() {
         let config = config(&[]);
         let connections = Arc::new(Connections::new(100_000, &config));
-        let stranger = |ip: &str| Arrival { is_stranger: true, ..from(ip) };
-        let admit = |ip| connections.admit(stranger(ip), &config);
-        let mut strangers: Vec<Guard> =
-            (0..MAX_STRANGERS_PER_IP).map(|_| admit("10.0.0.1").expect("below the limit")).collect();
+        let unauthenticated_from = |ip: &str| ConnectionAttempt { is_unauthenticated: true, ..attempt_from(ip) };
+        let admit = |ip| connections.admit(unauthenticated_from(ip), &config);
+        let mut unauthenticated: Vec<ConnectionGuard> = (0..MAX_UNAUTHENTICATED_PER_IP)
+            .map(|_| admit("10.0.0.1").expect("connection below the limit should be admitted"))
+            .collect();
         assert!(admit("10.0.0.1").is_err());
         assert!(admit("10.0.0.2").is_ok());
-        strangers[0].introduced();
-        strangers[0].introduced();
+        unauthenticated[0].mark_authenticated();
+        unauthenticated[0].mark_authenticated();
         let one_more = admit("10.0.0.1");
         assert!(one_more.is_ok() && admit("10.0.0.1").is_err());
-        let of_one_host = (0..1_000).map(|last| connections.admit(stranger(&format!("2001:db8::{last}")), &config));
-        let of_one_host: Vec<_> = of_one_host.flatten().collect();
-        assert_eq!(of_one_host.len(), MAX_STRANGERS_PER_IP);
-        assert!(connections.admit(Arrival { is_of_nodes: true, ..stranger("2001:db8::1:1") }, &config).is_ok());
+        let same_prefix =
+            (0..1_000).map(|last| connections.admit(unauthenticated_from(&format!("2001:db8::{last}")), &config));
+        let same_prefix: Vec<_> = same_prefix.flatten().collect();
+        assert_eq!(same_prefix.len(), MAX_UNAUTHENTICATED_PER_IP);
+        assert!(
+            connections
+                .admit(ConnectionAttempt { is_inter_node: true, ..unauthenticated_from("2001:db8::1:1") }, &config)
+                .is_ok()
+        );
     }
 
     #[test]
-    fn a_listener_has_a_limit_of_its_own() {
+    fn per_listener_connection_limit_is_enforced() {
         let config = config(&[("listener.name.plaintext.max.connections", "1")]);
         let connections = Arc::new(Connections::new(10_000, &config));
-        let first = connections.admit(from("10.0.0.1"), &config);
-        let refused = connections.admit(from("10.0.0.2"), &config).err();
-        assert_eq!(refused.as_deref(), Some("max.connections=1 of listener PLAINTEXT is reached"));
-        assert!(connections.admit(Arrival { listener: 1, ..from("10.0.0.2") }, &config).is_ok());
+        let first = connections.admit(attempt_from("10.0.0.1"), &config);
+        let rejection = connections.admit(attempt_from("10.0.0.2"), &config).err();
+        assert_eq!(rejection.as_deref(), Some("too many connections on listener PLAINTEXT (max.connections=1)"));
+        assert!(connections.admit(ConnectionAttempt { listener: 1, ..attempt_from("10.0.0.2") }, &config).is_ok());
         drop(first);
-        assert!(connections.admit(from("10.0.0.2"), &config).is_ok());
+        assert!(connections.admit(attempt_from("10.0.0.2"), &config).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! What clients ask while the broker starts waits here.
+//! Delays client requests until the broker has finished starting.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,32 +7,32 @@ use tokio::sync::Notify;
 use crate::api::Api;
 
 #[derive(Default)]
-pub(crate) struct Gate {
+pub(crate) struct StartupGate {
     api: OnceLock<Arc<Api>>,
-    /// Wakes who waits in the order in which they came.
+    /// The signal that wakes the waiting requests, in arrival order, when the gate opens.
     opened: Notify,
 }
 
-impl Gate {
-    /// From now on requests are handled.
+impl StartupGate {
+    /// Installs the request handler and releases all waiting requests.
     pub(crate) fn open(&self, api: Arc<Api>) {
-        // A broker starts once.
+        // `set` cannot fail, because a broker starts only once.
         let _ = self.api.set(api);
         self.opened.notify_waiters();
     }
 
-    /// Who handles requests; `None` before the broker has started.
+    /// Returns the request handler, or `None` if the broker is still starting.
     pub(super) fn api(&self) -> Option<&Arc<Api>> {
         self.api.get()
     }
 
-    /// Waits until the broker has started.
+    /// Waits until the broker has started and returns the request handler.
     pub(super) async fn wait(&self) -> Arc<Api> {
         loop {
             let opened = self.opened.notified();
             match self.api.get() {
                 Some(api) => return api.clone(),
-                // It counts from when it was made.
+                // No wakeup is lost, because `opened` receives notifications from the moment it was created.
                 None => opened.await,
             }
         }

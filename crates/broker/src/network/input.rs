@@ -1,7 +1,7 @@
-//! Bytes from a socket, cut into frames.
+//! Reads bytes from a socket and splits them into length-prefixed request frames.
 //!
-//! Frames are slices of pooled page-aligned blocks. A block never grows beyond what has arrived times two, or what this
-//! connection has proven to send: a length field alone allocates nothing.
+//! Frames are slices of pooled, page-aligned blocks. A block grows only to twice the bytes received or to the size of
+//! the largest complete frame on this connection, so a length prefix cannot force a large allocation.
 
 use std::io;
 use std::pin::Pin;
@@ -12,89 +12,99 @@ use chronik_env::block::{Block, BlockPool};
 use chronik_env::net::Stream;
 use tokio::io::ReadBuf;
 
-/// The block a connection reads into while frames are small, in bytes.
-const READ_BLOCK: usize = 64 * 1024;
-/// The length field before each frame.
-const LENGTH: usize = 4;
+/// The initial size of a connection's read buffer, in bytes.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// The size of the length prefix of each frame, in bytes.
+const LENGTH_PREFIX_BYTES: usize = 4;
 
-/// As which a client of TLS begins: no frame is so long by default.
+/// The first two bytes of a TLS ClientHello record. Read as a length prefix, they exceed the default maximum frame
+/// size.
 const TLS_HELLO: [u8; 2] = [22, 3];
 
-/// Why the connection cannot go on reading.
+/// An error that prevents any further reads from a connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
-    #[error("the frame length {0} is negative")]
-    Negative(i32),
+    #[error("invalid request size {0}: the size is negative")]
+    NegativeSize(i32),
     #[error(
-        "a frame of {size} bytes is above socket.request.max.bytes={max} (until a client has authenticated: sasl.server.max.receive.size)"
+        "request of {size} bytes exceeds the limit of {max} bytes (socket.request.max.bytes, or \
+         sasl.server.max.receive.size before authentication)"
     )]
     TooLarge { size: usize, max: usize },
-    #[error("its client speaks TLS, which this listener does not")]
+    #[error(
+        "the client started a TLS handshake on a listener that does not use TLS; check the client's security.protocol"
+    )]
     Tls,
-    #[error("the connection ended inside a frame, after {have} bytes")]
-    EndInsideFrame { have: usize },
-    #[error("cannot read: {0}")]
+    #[error("the client closed the connection after sending {received} bytes of an incomplete request")]
+    TruncatedFrame { received: usize },
+    #[error("failed to read from the socket: {0}")]
     Io(io::Error),
 }
 
-/// What one read brought.
-pub(crate) enum Read {
-    /// Bytes arrived; ask for frames.
-    Some,
-    /// The peer closed between frames.
-    End,
+/// The result of one successful socket read.
+pub(crate) enum ReadStatus {
+    /// Bytes arrived. Call [`FrameReader::drain_frames`] to extract any complete frames.
+    Data,
+    /// The peer closed the connection at a frame boundary.
+    Eof,
 }
 
-/// The read side of one connection.
-pub(crate) struct Input {
+/// The read side of one connection, which buffers bytes until they form complete frames.
+pub(crate) struct FrameReader {
     pool: BlockPool,
-    /// Taken when bytes may come, given back when none did and none are left: an idle connection holds none.
+    /// The read buffer. It is returned to the pool whenever it is empty, so an idle connection has none.
     block: Option<Block>,
-    /// Bytes of `block` that hold data, from 0. No complete frame is among them after [`Input::frames`].
+    /// The number of valid bytes at the start of `block`. After [`FrameReader::drain_frames`], they contain at most a
+    /// partial frame.
     filled: usize,
-    /// The largest frame that has arrived whole, length included.
-    proven: usize,
+    /// The size in bytes of the largest complete frame received, including its length prefix.
+    largest_frame: usize,
     max_frame: usize,
 }
 
-impl Input {
+impl FrameReader {
     pub(crate) fn pool(&self) -> &BlockPool {
         &self.pool
     }
 
     pub(crate) fn new(pool: BlockPool, max_frame: usize) -> Self {
-        Input { pool, block: None, filled: 0, proven: 0, max_frame }
+        FrameReader { pool, block: None, filled: 0, largest_frame: 0, max_frame }
     }
 
-    /// Frames may have so many bytes from now on.
-    pub(crate) fn allow(&mut self, max_frame: usize) {
+    /// Sets the maximum frame size in bytes, excluding the length prefix.
+    pub(crate) fn set_max_frame(&mut self, max_frame: usize) {
         self.max_frame = max_frame;
     }
 
-    /// Reads once. Of a large frame no more than its rest is read, so that it stays alone in its block; with `rest_only` neither of
-    /// another frame.
+    /// Reads from the socket once. The read stops at the end of the current frame if `current_frame_only` is set or the
+    /// frame is larger than the initial buffer, so a large frame has a block to itself.
     pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut dyn Stream,
-        rest_only: bool,
-    ) -> Poll<Result<Read, InputError>> {
-        let whole = self.size_of(self.data())?;
-        let mut block = self.roomy(whole.unwrap_or(0));
-        let is_alone = rest_only || whole.is_some_and(|whole| whole > READ_BLOCK);
-        let limit = if is_alone { whole.unwrap_or(LENGTH).min(block.capacity()) } else { block.capacity() };
+        current_frame_only: bool,
+    ) -> Poll<Result<ReadStatus, InputError>> {
+        let frame_size = self.parse_frame_size(self.data())?;
+        let mut block = self.take_buffer(frame_size.unwrap_or(0));
+        let stop_at_frame_end =
+            current_frame_only || frame_size.is_some_and(|frame_size| frame_size > READ_BUFFER_BYTES);
+        let limit = if stop_at_frame_end {
+            frame_size.unwrap_or(LENGTH_PREFIX_BYTES).min(block.capacity())
+        } else {
+            block.capacity()
+        };
         let filled = self.filled;
         let mut buf = ReadBuf::new(&mut block.first_mut(limit)[filled..]);
         let result = match Pin::new(stream).poll_read(cx, &mut buf) {
             Poll::Pending => Poll::Pending,
             Poll::Ready(Err(e)) => Poll::Ready(Err(InputError::Io(e))),
-            Poll::Ready(Ok(())) if buf.filled().is_empty() && filled == 0 => Poll::Ready(Ok(Read::End)),
+            Poll::Ready(Ok(())) if buf.filled().is_empty() && filled == 0 => Poll::Ready(Ok(ReadStatus::Eof)),
             Poll::Ready(Ok(())) if buf.filled().is_empty() => {
-                Poll::Ready(Err(InputError::EndInsideFrame { have: filled }))
+                Poll::Ready(Err(InputError::TruncatedFrame { received: filled }))
             }
             Poll::Ready(Ok(())) => {
                 self.filled += buf.filled().len();
-                Poll::Ready(Ok(Read::Some))
+                Poll::Ready(Ok(ReadStatus::Data))
             }
         };
         if self.filled > 0 {
@@ -103,8 +113,8 @@ impl Input {
         result
     }
 
-    /// Bytes that have arrived of a frame under way.
-    pub(crate) fn held(&self) -> usize {
+    /// Returns the number of bytes received for the current partial frame.
+    pub(crate) fn buffered_bytes(&self) -> usize {
         self.filled
     }
 
@@ -112,26 +122,27 @@ impl Input {
         self.block.as_ref().map_or(&[], |block| &block.as_ref()[..self.filled])
     }
 
-    /// The block to go on reading into, with room for a frame of `whole` bytes as far as its sender has earned it.
-    fn roomy(&mut self, whole: usize) -> Block {
-        let Some(block) = self.block.take() else { return self.pool.take(READ_BLOCK) };
-        let earned = whole.min(self.proven.max(self.filled * 2));
-        if whole <= block.capacity() || (self.filled < block.capacity() && earned <= block.capacity()) {
+    /// Takes the buffer for the next read. It grows toward `frame_size` bytes only as far as the bytes that the client
+    /// has actually sent justify.
+    fn take_buffer(&mut self, frame_size: usize) -> Block {
+        let Some(block) = self.block.take() else { return self.pool.take(READ_BUFFER_BYTES) };
+        let allowed = frame_size.min(self.largest_frame.max(self.filled * 2));
+        if frame_size <= block.capacity() || (self.filled < block.capacity() && allowed <= block.capacity()) {
             return block;
         }
-        let mut larger = self.pool.take(earned.max(self.filled + 1));
+        let mut larger = self.pool.take(allowed.max(self.filled + 1));
         larger.first_mut(self.filled).copy_from_slice(&block.as_ref()[..self.filled]);
         larger
     }
 
-    /// Takes all complete frames (without their length) out of what has been read.
-    pub(crate) fn frames(&mut self, mut take: impl FnMut(Bytes)) -> Result<(), InputError> {
+    /// Removes all complete frames from the buffer and passes each to `on_frame` without its length prefix.
+    pub(crate) fn drain_frames(&mut self, mut on_frame: impl FnMut(Bytes)) -> Result<(), InputError> {
         let mut end = 0;
         let mut malformed = None;
         loop {
-            let have = &self.data()[end..];
-            match self.size_of(have) {
-                Ok(Some(size)) if size <= have.len() => end += size,
+            let data = &self.data()[end..];
+            match self.parse_frame_size(data) {
+                Ok(Some(size)) if size <= data.len() => end += size,
                 Ok(_) => break,
                 Err(e) => {
                     malformed = Some(e);
@@ -145,37 +156,37 @@ impl Input {
             let full = block.freeze(self.filled);
             let rest = &full[end..];
             if !rest.is_empty() {
-                let mut next = self.pool.take(rest.len().max(READ_BLOCK));
+                let mut next = self.pool.take(rest.len().max(READ_BUFFER_BYTES));
                 next.first_mut(rest.len()).copy_from_slice(rest);
                 self.block = Some(next);
             }
             self.filled = rest.len();
             let mut at = 0;
             while at < end {
-                let size = LENGTH + length_at(&full, at).unwrap_or_default() as usize;
-                self.proven = self.proven.max(size);
-                take(full.slice(at + LENGTH..at + size));
+                let size = LENGTH_PREFIX_BYTES + length_at(&full, at).unwrap_or_default() as usize;
+                self.largest_frame = self.largest_frame.max(size);
+                on_frame(full.slice(at + LENGTH_PREFIX_BYTES..at + size));
                 at += size;
             }
         }
         malformed.map_or(Ok(()), Err)
     }
 
-    fn size_of(&self, have: &[u8]) -> Result<Option<usize>, InputError> {
-        let Some(len) = length_at(have, 0) else { return Ok(None) };
-        let len = usize::try_from(len).map_err(|_| InputError::Negative(len))?;
-        if len > self.max_frame && have.starts_with(&TLS_HELLO) {
+    fn parse_frame_size(&self, data: &[u8]) -> Result<Option<usize>, InputError> {
+        let Some(len) = length_at(data, 0) else { return Ok(None) };
+        let len = usize::try_from(len).map_err(|_| InputError::NegativeSize(len))?;
+        if len > self.max_frame && data.starts_with(&TLS_HELLO) {
             return Err(InputError::Tls);
         }
         if len > self.max_frame {
             return Err(InputError::TooLarge { size: len, max: self.max_frame });
         }
-        Ok(Some(LENGTH + len))
+        Ok(Some(LENGTH_PREFIX_BYTES + len))
     }
 }
 
 fn length_at(bytes: &[u8], at: usize) -> Option<i32> {
-    let field: [u8; LENGTH] = bytes.get(at..at + LENGTH)?.try_into().ok()?;
+    let field: [u8; LENGTH_PREFIX_BYTES] = bytes.get(at..at + LENGTH_PREFIX_BYTES)?.try_into().ok()?;
     Some(i32::from_be_bytes(field))
 }
 
@@ -187,10 +198,14 @@ mod tests {
 
     use super::*;
 
-    async fn next(input: &mut Input, stream: &mut dyn Stream, frames: &mut Vec<Bytes>) -> Result<bool, InputError> {
+    async fn next(
+        input: &mut FrameReader,
+        stream: &mut dyn Stream,
+        frames: &mut Vec<Bytes>,
+    ) -> Result<bool, InputError> {
         let read = poll_fn(|cx| input.poll_fill(cx, stream, false)).await?;
-        input.frames(|frame| frames.push(frame))?;
-        Ok(matches!(read, Read::Some))
+        input.drain_frames(|frame| frames.push(frame))?;
+        Ok(matches!(read, ReadStatus::Data))
     }
 
     fn framed(body: &[u8]) -> Vec<u8> {
@@ -198,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_of_any_size_arrive_whole_however_they_are_cut() {
+    async fn frames_of_any_size_are_reassembled_from_any_chunking() {
         let bodies: Vec<Vec<u8>> = [0, 1, 70_000, 3, 65_532, 65_536, 1_000_000, 2, 300_000, 64 * 1024 - 4]
             .iter()
             .map(|&n| (0..n).map(|i| (i * 7) as u8).collect())
@@ -207,51 +222,54 @@ mod tests {
             let (mut ours, mut theirs) = tokio::io::duplex(chunk);
             let wire: Vec<u8> = bodies.iter().flat_map(|b| framed(b)).collect();
             let writer = tokio::spawn(async move {
-                theirs.write_all(&wire).await.expect("the reader lives");
+                theirs.write_all(&wire).await.expect("reader should still be open");
             });
-            let (mut input, mut frames) = (Input::new(BlockPool::default(), 1 << 20), Vec::new());
-            while next(&mut input, &mut ours, &mut frames).await.expect("well formed") {}
-            writer.await.expect("written");
+            let (mut input, mut frames) = (FrameReader::new(BlockPool::default(), 1 << 20), Vec::new());
+            while next(&mut input, &mut ours, &mut frames).await.expect("frames should be valid") {}
+            writer.await.expect("writer task should finish");
             assert!(frames.iter().map(|f| &f[..]).eq(bodies.iter().map(|b| &b[..])));
         }
     }
 
     #[tokio::test]
-    async fn the_rest_of_a_frame_comes_without_the_next_one() {
+    async fn current_frame_only_does_not_read_into_the_next_frame() {
         let (mut ours, mut theirs) = tokio::io::duplex(1 << 16);
-        let mut input = Input::new(BlockPool::default(), 1 << 20);
-        theirs.write_all(&framed(b"value").repeat(2)).await.expect("written");
-        for held in [LENGTH, 0] {
-            poll_fn(|cx| input.poll_fill(cx, &mut ours, true)).await.expect("well formed");
-            input.frames(|frame| assert_eq!(&frame[..], b"value")).expect("well formed");
-            assert_eq!(input.held(), held);
+        let mut input = FrameReader::new(BlockPool::default(), 1 << 20);
+        theirs.write_all(&framed(b"value").repeat(2)).await.expect("write should succeed");
+        for expected in [LENGTH_PREFIX_BYTES, 0] {
+            poll_fn(|cx| input.poll_fill(cx, &mut ours, true)).await.expect("read should succeed");
+            input.drain_frames(|frame| assert_eq!(&frame[..], b"value")).expect("frame should be valid");
+            assert_eq!(input.buffered_bytes(), expected);
         }
     }
 
     #[tokio::test]
-    async fn a_length_alone_allocates_nothing() {
+    async fn length_prefix_does_not_allocate_the_announced_size() {
         let (mut ours, mut theirs) = tokio::io::duplex(1 << 16);
-        let (mut input, mut frames) = (Input::new(BlockPool::default(), 100 << 20), Vec::new());
-        theirs.write_all(&(90i32 << 20).to_be_bytes()).await.expect("written");
-        next(&mut input, &mut ours, &mut frames).await.expect("a large frame may come");
-        theirs.write_all(&[0; 100]).await.expect("written");
-        next(&mut input, &mut ours, &mut frames).await.expect("still coming");
-        assert_eq!(input.block.as_ref().map(Block::capacity), Some(READ_BLOCK));
+        let (mut input, mut frames) = (FrameReader::new(BlockPool::default(), 100 << 20), Vec::new());
+        theirs.write_all(&(90i32 << 20).to_be_bytes()).await.expect("write should succeed");
+        next(&mut input, &mut ours, &mut frames).await.expect("size within the limit should be accepted");
+        theirs.write_all(&[0; 100]).await.expect("write should succeed");
+        next(&mut input, &mut ours, &mut frames).await.expect("partial frame should be accepted");
+        assert_eq!(input.block.as_ref().map(Block::capacity), Some(READ_BUFFER_BYTES));
         drop(theirs);
         assert!(matches!(
             next(&mut input, &mut ours, &mut frames).await,
-            Err(InputError::EndInsideFrame { have: 104 })
+            Err(InputError::TruncatedFrame { received: 104 })
         ));
     }
 
     #[tokio::test]
-    async fn impossible_lengths_are_refused() {
-        for (len, what) in [(-1i32, "negative"), (i32::MIN, "negative"), (i32::MAX, "above"), (1025, "above")] {
+    async fn negative_and_oversized_lengths_are_rejected() {
+        for (len, expected) in [(-1i32, "negative"), (i32::MIN, "negative"), (i32::MAX, "exceeds"), (1025, "exceeds")] {
             let (mut ours, mut theirs) = tokio::io::duplex(64);
-            let mut input = Input::new(BlockPool::default(), 1024);
-            theirs.write_all(&len.to_be_bytes()).await.expect("written");
-            let error = next(&mut input, &mut ours, &mut Vec::new()).await.expect_err("refused").to_string();
-            assert!(error.contains(what), "{error}");
+            let mut input = FrameReader::new(BlockPool::default(), 1024);
+            theirs.write_all(&len.to_be_bytes()).await.expect("write should succeed");
+            let error = next(&mut input, &mut ours, &mut Vec::new())
+                .await
+                .expect_err("invalid length should be rejected")
+                .to_string();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

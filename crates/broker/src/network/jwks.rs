@@ -1,4 +1,4 @@
-//! The keys of identity providers, for the listeners that offer OAUTHBEARER: read at the start, and again while the broker runs.
+//! Loads and refreshes the identity provider's signing keys (JWKS) for each listener that enables OAUTHBEARER.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -19,38 +19,42 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::cluster::reach;
+use crate::cluster::connect_to_host;
 use crate::error::StartError;
 use crate::stop::Stop;
 
-/// The least time between two readings, however many tokens name keys that are not known.
-const PAUSE: Duration = Duration::from_secs(2);
-/// For one reading.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The minimum interval between JWKS loads, no matter how many tokens reference unknown keys.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// The time limit for one JWKS load.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_BYTES: usize = 1 << 20;
 
-/// All come to the same: the keys stay as they are, and the log says why.
-type Failure = Box<dyn Error + Send + Sync>;
+/// Any error while refreshing the JWKS. The variants are not distinguished because they are only reported to the
+/// operator.
+type JwksError = Box<dyn Error + Send + Sync>;
 
-/// In the order of the configured listeners.
+/// The identity provider of each listener, by listener index. The entry is `None` if the listener does not use
+/// OAUTHBEARER.
 pub(crate) struct IdentityProviders(Vec<Option<Arc<IdentityProvider>>>);
 
 pub(super) struct IdentityProvider {
     env: Env,
     listener: String,
     config: OAuthConfig,
-    /// There where its address is of HTTPS.
+    /// The TLS connector, if the JWKS URL uses HTTPS.
     tls: Option<Connector>,
-    /// Sent after each reading, whatever came of it.
+    /// The current keys. Subscribers are notified after every load attempt, including failed ones.
     keys: watch::Sender<Arc<Jwks>>,
-    wanted: Notify,
+    refresh_requested: Notify,
 }
 
 impl IdentityProviders {
-    /// A provider that does not answer keeps no broker from starting: until it does, no token is taken.
+    /// Starts a JWKS refresh task for each OAUTHBEARER listener. An unreachable provider does not block startup, but
+    /// all tokens are rejected until its keys are loaded.
     ///
     /// # Errors
-    /// A file of keys, or the truststore, cannot be used.
+    ///
+    /// Fails if a local JWKS file or the truststore cannot be loaded.
     pub(crate) async fn start(env: &Env, config: &BrokerConfig, stop: &Stop) -> Result<Self, StartError> {
         let mut providers = Vec::new();
         for listener in &config.listeners {
@@ -62,18 +66,19 @@ impl IdentityProviders {
         Ok(IdentityProviders(providers))
     }
 
-    pub(super) fn of(&self, listener: usize) -> Option<&IdentityProvider> {
+    pub(super) fn get(&self, listener: usize) -> Option<&IdentityProvider> {
         self.0.get(listener)?.as_deref()
     }
 
-    /// Where a token names a key that is not known, waits until they were read again: it may be a new one, and clients do not try twice.
-    pub(crate) async fn look_for_key_of(&self, listener: usize, token: &str) {
-        let Some(provider) = self.of(listener) else { return };
-        let mut readings = provider.keys.subscribe();
-        if provider.keys().lacks_key_of(token) {
-            provider.wanted.notify_one();
-            // The sender is here, so there is no error.
-            let _ = readings.changed().await;
+    /// Refreshes the JWKS and waits for the result if the token references an unknown key. The key may have just been
+    /// rotated in, and clients do not retry a failed authentication.
+    pub(crate) async fn refresh_if_key_unknown(&self, listener: usize, token: &str) {
+        let Some(provider) = self.get(listener) else { return };
+        let mut updates = provider.keys.subscribe();
+        if provider.keys().is_missing_key_for(token) {
+            provider.refresh_requested.notify_one();
+            // `changed` fails only if the sender is dropped, and `provider` owns the sender.
+            let _ = updates.changed().await;
         }
     }
 }
@@ -82,7 +87,8 @@ impl IdentityProvider {
     async fn start(env: &Env, listener: &str, config: &OAuthConfig, mut stop: Stop) -> Result<Arc<Self>, StartError> {
         let error = |reason: String| StartError::Jwks { listener: listener.to_owned(), reason };
         let versions = TlsVersions { v1_2: true, v1_3: true };
-        let client = ClientTls { truststore: config.truststore.clone(), keystore: None, checks_name: true, versions };
+        let client =
+            ClientTls { truststore: config.truststore.clone(), keystore: None, verify_hostname: true, versions };
         let tls = matches!(config.jwks, Url::Http { has_tls: true, .. }).then(|| Connector::load(&client, &*env.disk));
         let provider = Arc::new(IdentityProvider {
             env: env.clone(),
@@ -90,7 +96,7 @@ impl IdentityProvider {
             config: config.clone(),
             tls: tls.transpose().map_err(|e| error(e.to_string()))?,
             keys: watch::Sender::default(),
-            wanted: Notify::new(),
+            refresh_requested: Notify::new(),
         });
         if let Url::File(path) = &config.jwks {
             provider.refresh().await.map_err(|e| error(format!("{}: {e}", path.display())))?;
@@ -100,7 +106,7 @@ impl IdentityProvider {
             tokio::select! {
                 biased;
                 () = stop.wait() => {}
-                () = shared.keep_fresh() => {}
+                () = shared.refresh_loop() => {}
             }
         }));
         Ok(provider)
@@ -110,67 +116,75 @@ impl IdentityProvider {
         self.keys.borrow().clone()
     }
 
-    async fn keep_fresh(&self) {
-        let mut told = None;
+    async fn refresh_loop(&self) {
+        let mut last_failure = None;
         loop {
             let failure = self.refresh().await.err().map(|failure| failure.to_string());
-            if let Some(failure) = failure.as_ref().filter(|_| failure != told) {
-                warn!(listener = self.listener, "sasl.oauthbearer.jwks.endpoint.url: {failure}");
+            if let Some(failure) = failure.as_ref().filter(|_| failure != last_failure) {
+                warn!(
+                    listener = self.listener,
+                    "failed to refresh the OAUTHBEARER signing keys from sasl.oauthbearer.jwks.endpoint.url; \
+                     retrying: {failure}"
+                );
             }
-            told = failure;
-            sleep(PAUSE).await;
-            if told.is_none() && matches!(self.config.jwks, Url::Http { .. }) {
-                let due = Duration::from_millis(self.config.refresh_ms).saturating_sub(PAUSE);
-                // Whichever comes first.
-                let _ = timeout(due, self.wanted.notified()).await;
+            last_failure = failure;
+            sleep(MIN_REFRESH_INTERVAL).await;
+            if last_failure.is_none() && matches!(self.config.jwks, Url::Http { .. }) {
+                let due = Duration::from_millis(self.config.refresh_ms).saturating_sub(MIN_REFRESH_INTERVAL);
+                // Wait until the next refresh is due or an unknown key triggers one.
+                let _ = timeout(due, self.refresh_requested.notified()).await;
             }
         }
     }
 
-    /// A provider that names no key has revoked all.
-    async fn refresh(&self) -> Result<(), Failure> {
-        let read = timeout(PATIENCE, self.read()).await.unwrap_or_else(|_| Err("no answer in time".into()));
+    /// Reloads the keys. A failed load keeps the previous keys, but a JWKS without usable keys revokes all of them.
+    async fn refresh(&self) -> Result<(), JwksError> {
+        let read = timeout(LOAD_TIMEOUT, self.read()).await.unwrap_or_else(|_| Err("timed out after 5 seconds".into()));
         let keys = read.as_ref().map_or_else(|_| self.keys(), |keys| Arc::new(keys.clone()));
         if self.keys.send_replace(keys.clone()) != keys {
-            info!(listener = self.listener, "tokens are verified by the keys that the identity provider has now");
+            info!(listener = self.listener, "loaded a changed set of OAUTHBEARER signing keys from the JWKS endpoint");
         }
         match read?.is_empty() {
-            true => Err("there is no public key for signatures: RSA of 2048 bits or more, EC or Ed25519".into()),
+            true => Err(
+                "the JWKS contains no usable public signing key (RSA with at least 2048 bits, EC or Ed25519), so all \
+                 tokens are rejected"
+                    .into(),
+            ),
             false => Ok(()),
         }
     }
 
-    async fn read(&self) -> Result<Jwks, Failure> {
+    async fn read(&self) -> Result<Jwks, JwksError> {
         let json = match &self.config.jwks {
             Url::Http { authority, address, path, .. } => self.get(address, authority, path).await?,
             Url::File(path) => {
                 let (disk, path) = (self.env.disk.clone(), path.clone());
                 let read = blocking(&*self.env.tasks, move || read_file(&*disk, &path, MAX_BYTES as u64)).await;
-                read.ok_or("the broker stops")??.ok_or("there is no such file")?.into()
+                read.ok_or("the broker is shutting down")??.ok_or("file not found")?.into()
             }
         };
         Ok(Jwks::parse(&json)?)
     }
 
-    /// No redirection is followed: the broker asks the address that its operator wrote, and no other.
-    async fn get(&self, address: &HostPort, authority: &str, path: &str) -> Result<Bytes, Failure> {
-        let mut stream = reach(&self.env, address).await?;
+    /// Downloads the JWKS. Redirects are not followed, so the broker contacts only the configured address.
+    async fn get(&self, address: &HostPort, authority: &str, path: &str) -> Result<Bytes, JwksError> {
+        let mut stream = connect_to_host(&self.env, address).await?;
         if let Some(tls) = &self.tls {
             stream = tls.connect(stream, &address.host).await?;
         }
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let request = Request::get(path).header(header::HOST, authority).header(header::USER_AGENT, "chronik");
         let request = request.header(header::ACCEPT, "application/json").body(Empty::<Bytes>::new())?;
-        let answer = async {
+        let body = async {
             let response = sender.send_request(request).await?;
             if response.status() != StatusCode::OK {
-                return Err(format!("the answer is {}", response.status()).into());
+                return Err(format!("the server returned HTTP status {}", response.status()).into());
             }
             Ok(Limited::new(response.into_body(), MAX_BYTES).collect().await?.to_bytes())
         };
         tokio::select! {
             biased;
-            answer = answer => answer,
+            body = body => body,
             Err(error) = connection => Err(error.into()),
         }
     }

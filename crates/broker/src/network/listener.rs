@@ -1,4 +1,5 @@
-//! Listening sockets: bound at the start, and accepting within the limits on connections.
+//! Binds the listener sockets and accepts connections, subject to the connection limits and connection creation rate
+//! quotas.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::connection::Connection;
-use super::connections::{Arrival, Connections};
-use super::gate::Gate;
+use super::connections::{ConnectionAttempt, Connections};
+use super::gate::StartupGate;
 use super::jwks::IdentityProviders;
 use super::node_accounts::NodeAccounts;
 use super::tls::{self, TlsListeners};
@@ -27,11 +28,11 @@ use crate::quotas::ClientQuotas;
 use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
-/// How long accepting rests after an error such as "too many open files".
+/// The delay before accepting again after an error such as "too many open files".
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A bound socket that does not accept yet.
-pub(crate) struct Bound {
+/// A listener socket that is bound but not yet accepting connections.
+pub(crate) struct BoundListener {
     /// The index of the listener in the configuration.
     listener: usize,
     pub(crate) address: SocketAddr,
@@ -39,7 +40,7 @@ pub(crate) struct Bound {
 }
 
 /// Binds every configured listener.
-pub(crate) async fn bind_all(env: &Env, config: &BrokerConfig) -> Result<Vec<Bound>, StartError> {
+pub(crate) async fn bind_all(env: &Env, config: &BrokerConfig) -> Result<Vec<BoundListener>, StartError> {
     let mut bound = Vec::with_capacity(config.listeners.len());
     for (index, listener) in config.listeners.iter().enumerate() {
         let options = ListenOptions {
@@ -48,12 +49,12 @@ pub(crate) async fn bind_all(env: &Env, config: &BrokerConfig) -> Result<Vec<Bou
             receive_buffer_bytes: config.socket_receive_buffer_bytes,
         };
         let (address, socket) = bind(env, "listeners", &listener.address, options).await?;
-        bound.push(Bound { listener: index, address, socket });
+        bound.push(BoundListener { listener: index, address, socket });
     }
     Ok(bound)
 }
 
-/// Binds the HTTP listener, if there is to be one.
+/// Binds the HTTP listener. Returns `None` if it is disabled.
 pub(crate) async fn bind_http(
     env: &Env,
     config: &BrokerConfig,
@@ -70,31 +71,33 @@ async fn bind(
     address: &HostPort,
     options: ListenOptions,
 ) -> Result<(SocketAddr, Box<dyn net::Listener>), StartError> {
-    let unknown = |source| StartError::Address { key, address: address.to_string(), source };
+    let address_error = |source| StartError::Address { key, address: address.to_string(), source };
     let error = |source: std::io::Error| match source.kind() {
-        std::io::ErrorKind::AddrNotAvailable => unknown(source),
+        std::io::ErrorKind::AddrNotAvailable => address_error(source),
         _ => StartError::Bind { key, address: address.to_string(), source },
     };
-    let resolved = (address.host.as_str(), address.port).to_socket_addrs().map_err(unknown)?;
-    let first = resolved.into_iter().next().ok_or_else(|| unknown(std::io::ErrorKind::AddrNotAvailable.into()))?;
+    let resolved = (address.host.as_str(), address.port).to_socket_addrs().map_err(address_error)?;
+    let first =
+        resolved.into_iter().next().ok_or_else(|| address_error(std::io::ErrorKind::AddrNotAvailable.into()))?;
     let socket = env.net.bind(first, options).await.map_err(error)?;
     Ok((socket.local_addr().map_err(error)?, socket))
 }
 
-/// What all connections of a broker share.
+/// The state shared by all connections of a broker.
 pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
-    /// Whether this node is cut off from the others: said every few seconds while it is.
-    pub(crate) cut_off: watch::Receiver<bool>,
-    /// Whether others serve in place of this broker, whatever its metadata say: they are on its full disk, and stand still. A client that
-    /// stayed would wait for them, or for records that never come.
-    pub(crate) is_relieved: watch::Receiver<bool>,
+    /// Whether this node is isolated from the rest of the cluster. While it is, the value is sent again every few
+    /// seconds.
+    pub(crate) is_isolated: watch::Receiver<bool>,
+    /// Whether this broker is fenced because its disk is full. Its metadata image cannot advance without disk space, so
+    /// clients are disconnected instead of being left to wait for metadata or records that never arrive.
+    pub(crate) is_fenced_for_disk: watch::Receiver<bool>,
     pub(crate) node_accounts: NodeAccounts,
     pub(crate) identity_providers: IdentityProviders,
     pub(crate) audit: Arc<Audit>,
-    pub(crate) api: Gate,
+    pub(crate) api: StartupGate,
     pub(crate) peers: Arc<Peers>,
     pub(crate) quotas: Arc<ClientQuotas>,
     pub(crate) requests: Arc<RequestMemory>,
@@ -103,8 +106,8 @@ pub(crate) struct Network {
     pub(crate) stop: Stop,
 }
 
-/// Accepts connections from now on and spreads them over the workers in turn.
-pub(crate) fn accept(network: &Arc<Network>, mut bound: Bound) {
+/// Spawns a task that accepts connections on `bound` and assigns them to the workers round-robin.
+pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
     let pools: Arc<Vec<BlockPool>> = Arc::new((0..network.env.tasks.workers()).map(|_| BlockPool::default()).collect());
     let tasks = network.env.tasks.clone();
     let network = network.clone();
@@ -119,7 +122,7 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: Bound) {
             match accepted {
                 Ok(incoming) => admit(&network, incoming, bound.listener, &pools),
                 Err(e) => {
-                    warn!(listener = %bound.address, "cannot accept a connection: {e}");
+                    warn!(listener = %bound.address, "failed to accept a connection; retrying in 100 ms: {e}");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
@@ -127,44 +130,50 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: Bound) {
     }));
 }
 
-/// How long a new connection from an address is to be kept waiting; 0 when it may come in.
-fn throttle_ms(network: &Network, config: &BrokerConfig, arrival: Arrival) -> i64 {
-    let (now_ms, Arrival { ip, listener, .. }) = (network.env.clock.monotonic_ms() as i64, arrival);
-    // As Kafka has it, nodes reach each other whatever clients do.
-    let of_broker = config.max_connection_creation_rate.filter(|_| !arrival.is_of_nodes).map(|rate| (None, rate));
-    let of_listener = config.listeners.get(listener).and_then(|own| own.max_connection_creation_rate);
-    let rates = of_broker.into_iter().chain(of_listener.map(|rate| (Some(listener), rate)));
-    let of_all = rates.map(|(by, rate)| network.quotas.connect_any(by, rate.into(), now_ms)).max().unwrap_or(0);
-    let Some(image) = network.api.api().map(|api| api.image()) else { return of_all };
+/// Records a new connection against the broker, listener and per-IP creation rate quotas (KIP-612). Returns the
+/// throttle time in milliseconds, or 0 if the connection is within all of them.
+fn throttle_ms(network: &Network, config: &BrokerConfig, attempt: ConnectionAttempt) -> i64 {
+    let (now_ms, ConnectionAttempt { ip, listener, .. }) = (network.env.clock.monotonic_ms() as i64, attempt);
+    // As in Kafka, inter-node listeners are exempt from the broker-wide rate, so that clients cannot lock out brokers.
+    let broker_rate = config.max_connection_creation_rate.filter(|_| !attempt.is_inter_node).map(|rate| (None, rate));
+    let listener_rate =
+        config.listeners.get(listener).and_then(|listener_config| listener_config.max_connection_creation_rate);
+    let rates = broker_rate.into_iter().chain(listener_rate.map(|rate| (Some(listener), rate)));
+    let shared_throttle_ms = rates
+        .map(|(scope, rate)| network.quotas.charge_shared_connection(scope, rate.into(), now_ms))
+        .max()
+        .unwrap_or(0);
+    let Some(image) = network.api.api().map(|api| api.image()) else { return shared_throttle_ms };
     if image.quotas().is_empty() {
-        return of_all;
+        return shared_throttle_ms;
     }
-    of_all.max(network.quotas.connect(image.quotas(), &ip.to_string(), now_ms))
+    shared_throttle_ms.max(network.quotas.charge_ip_connection(image.quotas(), &ip.to_string(), now_ms))
 }
 
 fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usize, pools: &Arc<Vec<BlockPool>>) {
     let (peer, config) = (incoming.peer(), network.settings.config());
-    let arrival = Arrival {
+    let attempt = ConnectionAttempt {
         ip: peer.ip().to_canonical(),
         listener,
-        is_of_nodes: config.is_for_nodes_alone(listener),
-        is_stranger: config
+        is_inter_node: config.is_internal_listener(listener),
+        is_unauthenticated: config
             .listeners
             .get(listener)
             .is_some_and(|listener| listener.sasl.is_some() || listener.tls.is_some()),
     };
-    let mut guard = match network.connections.admit(arrival, &config) {
+    let mut guard = match network.connections.admit(attempt, &config) {
         Ok(guard) => guard,
         Err(reason) => {
             let actor = Actor { principal: None, host: peer.ip() };
-            network.audit.refused("connection.refused", &actor, || json!({ "reason": reason }));
+            network.audit.log_rejection("connection.refused", &actor, || json!({ "reason": reason }));
             return;
         }
     };
-    let throttle_ms = throttle_ms(network, &config, arrival);
+    let throttle_ms = throttle_ms(network, &config, attempt);
     if throttle_ms > 0 {
-        debug!(%peer, throttle_ms, "connection refused: connection_creation_rate is reached");
-        // Held for a while and counted meanwhile, as Kafka does, so that a client that tries again at once gains nothing.
+        debug!(%peer, throttle_ms, "connection rejected: the connection creation rate limit is exceeded");
+        // As in Kafka, the connection stays open and counted during the throttle time, so a client gains nothing by
+        // reconnecting immediately.
         network.env.tasks.spawn_control(Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(throttle_ms as u64)).await;
             drop((incoming, guard));
@@ -175,25 +184,25 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
     let worker = origin.connection_id as usize;
     let pool = pools[worker % pools.len()].clone();
     let shared = network.clone();
-    // Elections do not wait in line with a flood.
-    let in_lobby = arrival.is_stranger && !arrival.is_of_nodes;
+    // Inter-node connections bypass the handshake thread, so that a flood of client handshakes cannot delay elections.
+    let use_handshake_thread = attempt.is_unauthenticated && !attempt.is_inter_node;
     let served = Box::pin(async move {
         let stream = match incoming.into_stream() {
             Ok(stream) => stream,
-            Err(e) => return warn!(%peer, "connection lost: {e}"),
+            Err(e) => return warn!(%peer, "failed to set up the socket of an accepted connection: {e}"),
         };
-        let Some((stream, chain)) = tls::secure(&shared, stream, &mut origin).await else { return };
+        let Some((stream, chain)) = tls::tls_handshake(&shared, stream, &mut origin).await else { return };
         if config.listeners[listener].sasl.is_none() {
-            guard.introduced();
+            guard.mark_authenticated();
         }
         let connection = Connection::new(shared, stream, origin, pool, guard);
-        match in_lobby {
-            true => connection.hand_to(worker, chain).await,
+        match use_handshake_thread {
+            true => connection.authenticate_and_hand_off(worker, chain).await,
             false => connection.serve(chain).await,
         }
     });
-    match in_lobby {
-        true => network.env.tasks.spawn_in_lobby(served),
+    match use_handshake_thread {
+        true => network.env.tasks.spawn_handshake(served),
         false => network.env.tasks.spawn_on(worker, served),
     }
 }

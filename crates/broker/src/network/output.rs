@@ -1,4 +1,4 @@
-//! Answers on their way to one client, from memory and from files.
+//! Queues the responses of one connection and writes them to the socket, from memory or directly from segment files.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -13,56 +13,57 @@ use chronik_env::net::Stream;
 use crate::api::Outgoing;
 use crate::backpressure::ResponseMemory;
 
-/// Bytes of answers waiting for the client to read them, above which no more requests are begun.
-pub(super) const MAX_UNREAD_BYTES: usize = 1024 * 1024;
-/// The same for small answers, in frames.
-const MAX_UNREAD_FRAMES: usize = 1024;
-/// Bytes of a file that are read for one write, where the stream cannot take them from there.
-const COPIED_AT_ONCE: usize = 64 * 1024;
-/// The most slices one write hands to the kernel.
+/// The number of unsent response bytes at which a connection stops starting new requests.
+pub(super) const MAX_UNSENT_BYTES: usize = 1024 * 1024;
+/// The number of unsent responses at which a connection stops starting new requests, however small they are.
+const MAX_UNSENT_RESPONSES: usize = 1024;
+/// The number of bytes copied from a file per write if the stream does not support `sendfile`, as with TLS.
+const COPY_CHUNK_BYTES: usize = 64 * 1024;
+/// The maximum number of buffers in one vectored write.
 const MAX_SLICES: usize = 64;
 
 /// The write side of one connection.
-pub(super) struct Output {
-    /// Those that are not written to their end: until then they are held whole.
-    answers: VecDeque<Outgoing>,
-    /// Bytes of `answers`.
-    unread_bytes: usize,
-    /// What those of all connections take.
+pub(super) struct ResponseWriter {
+    /// The responses that are not completely written. Each counts with its full size until it is.
+    responses: VecDeque<Outgoing>,
+    /// The total size of `responses` in bytes.
+    unsent_bytes: usize,
+    /// The broker-wide total of unsent response bytes.
     memory: Arc<ResponseMemory>,
-    /// Whether the stream took bytes that it has yet to send: a secured one keeps some.
-    is_unsent: bool,
+    /// Whether the stream has buffered bytes that still need to be flushed, as a TLS stream can.
+    needs_flush: bool,
 }
 
-impl Drop for Output {
+impl Drop for ResponseWriter {
     fn drop(&mut self) {
-        self.memory.remove(self.unread_bytes);
+        self.memory.remove(self.unsent_bytes);
     }
 }
 
-impl Output {
+impl ResponseWriter {
     pub(super) fn new(memory: Arc<ResponseMemory>) -> Self {
-        Output { answers: VecDeque::new(), unread_bytes: 0, memory, is_unsent: false }
+        ResponseWriter { responses: VecDeque::new(), unsent_bytes: 0, memory, needs_flush: false }
     }
 
-    /// Whether all is sent.
+    /// Returns whether all responses have been written and flushed.
     pub(super) fn is_empty(&self) -> bool {
-        self.answers.is_empty() && !self.is_unsent
+        self.responses.is_empty() && !self.needs_flush
     }
 
-    /// Whether the client reads its answers: all of them once those of all connections take much.
-    pub(super) fn is_read(&self) -> bool {
-        let most = if self.memory.is_much() { 1 } else { MAX_UNREAD_BYTES };
-        self.unread_bytes < most && self.answers.len() < MAX_UNREAD_FRAMES
+    /// Returns whether the backlog of unsent responses is small enough to start another request. Above the broker-wide
+    /// soft limit, the backlog must be empty.
+    pub(super) fn has_capacity(&self) -> bool {
+        let limit = if self.memory.exceeds_soft_limit() { 1 } else { MAX_UNSENT_BYTES };
+        self.unsent_bytes < limit && self.responses.len() < MAX_UNSENT_RESPONSES
     }
 
-    pub(super) fn push(&mut self, answer: Outgoing) {
-        self.unread_bytes += answer.size;
-        self.memory.add(answer.size);
-        self.answers.push_back(answer);
+    pub(super) fn push(&mut self, response: Outgoing) {
+        self.unsent_bytes += response.size;
+        self.memory.add(response.size);
+        self.responses.push_back(response);
     }
 
-    /// Writes as much as the client takes. Whether that was anything.
+    /// Writes responses until the socket would block. Returns whether any bytes were written.
     pub(super) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -70,20 +71,20 @@ impl Output {
         pool: &BlockPool,
     ) -> io::Result<bool> {
         let mut wrote = false;
-        while let Some(first) = self.answers.front() {
+        while let Some(first) = self.responses.front() {
             let written = match first.next_in_file() {
                 Some(bytes) => match stream.poll_send_file(cx, bytes) {
                     Some(sent) => sent,
                     None => copy_file(stream, cx, bytes, pool),
                 },
-                None => write_slices(stream, cx, &self.answers),
+                None => write_slices(stream, cx, &self.responses),
             };
             match written {
                 Poll::Pending => break,
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(Err(e)) => {
                     if first.next_in_file().is_some_and(|bytes| !is_readable(bytes)) {
-                        self.memory.distrust_files(&e);
+                        self.memory.disable_zero_copy(&e);
                     }
                     return Err(e);
                 }
@@ -91,8 +92,8 @@ impl Output {
             }
             wrote = true;
         }
-        if wrote || self.is_unsent {
-            self.is_unsent = match Pin::new(stream).poll_flush(cx) {
+        if wrote || self.needs_flush {
+            self.needs_flush = match Pin::new(stream).poll_flush(cx) {
                 Poll::Pending => true,
                 Poll::Ready(flushed) => flushed.map(|()| false)?,
             };
@@ -101,26 +102,26 @@ impl Output {
     }
 
     fn advance(&mut self, mut written: usize) {
-        while let Some(answer) = self.answers.front_mut() {
-            written -= answer.advance(written);
-            if !answer.is_sent() {
+        while let Some(response) = self.responses.front_mut() {
+            written -= response.advance(written);
+            if !response.is_sent() {
                 break;
             }
-            self.unread_bytes -= answer.size;
-            self.memory.remove(answer.size);
-            self.answers.pop_front();
+            self.unsent_bytes -= response.size;
+            self.memory.remove(response.size);
+            self.responses.pop_front();
         }
     }
 }
 
-/// Writes what is in memory, up to the first bytes that are in a file.
+/// Writes the in-memory buffers of the queued responses, up to the first file region.
 fn write_slices(stream: &mut dyn Stream, cx: &mut Context<'_>, output: &VecDeque<Outgoing>) -> Poll<io::Result<usize>> {
     let mut slices = [IoSlice::new(&[]); MAX_SLICES];
     let mut count = 0;
-    for answer in output {
-        let (added, is_whole) = answer.slices(&mut slices[count..]);
+    for response in output {
+        let (added, is_complete) = response.slices(&mut slices[count..]);
         count += added;
-        if !is_whole {
+        if !is_complete {
             break;
         }
     }
@@ -131,14 +132,14 @@ fn is_readable(bytes: &FileSlice) -> bool {
     read_exact_at(&*bytes.file, &mut [0], bytes.offset).is_ok()
 }
 
-/// Reads and writes bytes of a file that the stream cannot take from there.
+/// Copies one chunk of a file region to a stream that does not support `sendfile`.
 fn copy_file(
     stream: &mut dyn Stream,
     cx: &mut Context<'_>,
     bytes: &FileSlice,
     pool: &BlockPool,
 ) -> Poll<io::Result<usize>> {
-    let len = bytes.len.min(COPIED_AT_ONCE);
+    let len = bytes.len.min(COPY_CHUNK_BYTES);
     let mut block = pool.take(len);
     let block = block.first_mut(len);
     read_exact_at(&*bytes.file, block, bytes.offset)?;

@@ -1,48 +1,49 @@
-//! The requests of one client, from their frame to their answer, in order.
+//! The request queue of one connection, which keeps responses in request order.
 //!
-//! A request begins once those before it are answered. One whose effects take place when it begins, such as a produce, need not wait for
-//! others of its kind: so pipelined produces share a sync.
+//! A request normally starts only after all earlier requests have completed. Requests that take effect as soon as they
+//! start, such as Produce, may overlap with each other, so pipelined Produce requests can share an fsync.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use chronik_env::net::BoxFuture;
-use chronik_protocol::api::{Flow, of};
+use chronik_protocol::api::{Scheduling, by_key};
 use chronik_protocol::{frame, peer};
 
-use crate::api::Handled;
+use crate::api::HandledRequest;
 
-/// Bytes of requests of one connection that may wait for their answer before no more are begun.
+/// The total size of in-flight requests at which a connection stops starting new ones.
 const MAX_PENDING_BYTES: usize = 16 * 1024 * 1024;
 
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// Frames read and not yet begun.
+    /// The frames that have been read but not yet started.
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
-    /// Requests begun and not yet answered.
-    pending: VecDeque<Pending>,
+    /// The requests that have started and whose responses have not been taken yet, oldest first.
+    pending: VecDeque<InFlightRequest>,
     pending_bytes: usize,
 }
 
-struct Pending {
-    answer: Answer,
-    /// Of the request's frame, which is held until the answer; 0 where that may wait for other clients.
+struct InFlightRequest {
+    response: PendingResponse,
+    /// The request's frame size in bytes, which is charged until it completes. It is 0 for a request that may wait for
+    /// other clients.
     bytes: usize,
-    flow: Flow,
+    flow: Scheduling,
 }
 
-pub(super) enum Answer {
-    Ready(Handled),
-    Running(BoxFuture<'static, Handled>),
+pub(super) enum PendingResponse {
+    Ready(HandledRequest),
+    Running(BoxFuture<'static, HandledRequest>),
 }
 
-impl Pending {
+impl InFlightRequest {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Answer::Running(future) = &mut self.answer {
+        if let PendingResponse::Running(future) = &mut self.response {
             match future.as_mut().poll(cx) {
-                Poll::Ready(handled) => self.answer = Answer::Ready(handled),
+                Poll::Ready(handled) => self.response = PendingResponse::Ready(handled),
                 Poll::Pending => return Poll::Pending,
             }
         }
@@ -50,16 +51,16 @@ impl Pending {
     }
 }
 
-/// How the API of a frame goes with others; an unknown one in turn.
-fn flow(frame: &[u8]) -> Flow {
+/// Returns the pipelining mode of a frame's API. Unknown APIs are handled sequentially.
+fn flow(frame: &[u8]) -> Scheduling {
     match frame::api_key(frame) {
-        Some(peer::API_KEY) => Flow::AtOnce,
-        key => key.and_then(of).map_or(Flow::InTurn, |api| api.flow),
+        Some(peer::API_KEY) => Scheduling::Pipelined,
+        key => key.and_then(by_key).map_or(Scheduling::Sequential, |api| api.scheduling),
     }
 }
 
 impl Pipeline {
-    /// Bytes of requests held.
+    /// Returns the total size of the queued and in-flight requests in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.waiting_bytes + self.pending_bytes
     }
@@ -69,65 +70,79 @@ impl Pipeline {
         self.waiting.push_back(frame);
     }
 
-    /// Whether all that came is answered.
+    /// Returns whether there are no queued or in-flight requests.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.pending.is_empty()
     }
 
-    /// Whether a frame waits for its turn.
+    /// Returns whether a frame has been read but not yet started.
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether one more may begin, where `max_in_flight` may be begun and unanswered.
-    pub(super) fn has_room(&self, max_in_flight: usize) -> bool {
-        let room = self.pending_bytes < MAX_PENDING_BYTES && self.pending.len() < max_in_flight;
-        room || self.pending.is_empty()
+    /// Returns whether the in-flight requests are below `max_in_flight` and `MAX_PENDING_BYTES`. One request is always
+    /// allowed.
+    pub(super) fn has_capacity(&self, max_in_flight: usize) -> bool {
+        let below_limits = self.pending_bytes < MAX_PENDING_BYTES && self.pending.len() < max_in_flight;
+        below_limits || self.pending.is_empty()
     }
 
-    /// Whether the last request begun keeps others from beginning.
-    pub(super) fn is_in_turn(&self) -> bool {
-        self.pending.back().is_some_and(|before| before.flow != Flow::AtOnce)
+    /// Returns whether the most recently started request must complete before another can start.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.pending.back().is_some_and(|previous| previous.flow != Scheduling::Pipelined)
     }
 
-    /// Whether what comes next is held up by a request that may wait for other clients.
-    pub(super) fn is_behind_a_wait(&self) -> bool {
-        self.pending.front().is_some_and(|request| request.flow == Flow::Waits)
+    /// Returns whether the oldest in-flight request is of a type that may wait indefinitely for other clients.
+    pub(super) fn is_behind_delayed_request(&self) -> bool {
+        self.pending.front().is_some_and(|request| request.flow == Scheduling::LongPoll)
     }
 
-    /// The next frame, if it may begin. `is_beginning` says that the effects of the one before have yet to take place.
-    pub(super) fn next(&mut self, is_beginning: bool) -> Option<Bytes> {
-        let is_next = match self.pending.back() {
+    /// Removes and returns the next frame if it may start. `previous_not_applied` is true if the previous request has
+    /// started but not yet taken effect.
+    pub(super) fn pop_startable(&mut self, previous_not_applied: bool) -> Option<Bytes> {
+        let may_start = match self.pending.back() {
             None => true,
-            Some(before) => before.flow == Flow::AtOnce && !is_beginning && flow(self.waiting.front()?) == Flow::AtOnce,
+            Some(previous) => {
+                previous.flow == Scheduling::Pipelined
+                    && !previous_not_applied
+                    && flow(self.waiting.front()?) == Scheduling::Pipelined
+            }
         };
-        let frame = if is_next { self.waiting.pop_front() } else { None }?;
+        let frame = if may_start { self.waiting.pop_front() } else { None }?;
         self.waiting_bytes -= frame.len();
         Some(frame)
     }
 
-    /// A request has begun, whose frame had so many bytes.
-    pub(super) fn begin(&mut self, answer: Answer, bytes: usize, flow: Flow, cx: &mut Context<'_>) {
-        // One that waits keeps nothing of its frame.
-        let mut pending = Pending { answer, bytes: if flow == Flow::Waits { 0 } else { bytes }, flow };
-        if flow == Flow::AtOnce {
-            // Appends now; the answer is taken when it comes to the front.
+    /// Adds a started request whose frame was `bytes` long to the in-flight queue.
+    pub(super) fn push_started(
+        &mut self,
+        response: PendingResponse,
+        bytes: usize,
+        flow: Scheduling,
+        cx: &mut Context<'_>,
+    ) {
+        // A request that may wait for other clients does not retain its frame, so it is not charged.
+        let mut pending =
+            InFlightRequest { response, bytes: if flow == Scheduling::LongPoll { 0 } else { bytes }, flow };
+        if flow == Scheduling::Pipelined {
+            // Poll once so that the request takes effect in order. Its response is collected when it reaches the front
+            // of the queue.
             let _ = pending.poll(cx);
         }
         self.pending_bytes += pending.bytes;
         self.pending.push_back(pending);
     }
 
-    /// The next answer in order, if it is there.
-    pub(super) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Option<Handled> {
+    /// Polls the oldest in-flight request and returns its response if it has completed.
+    pub(super) fn poll_response(&mut self, cx: &mut Context<'_>) -> Option<HandledRequest> {
         if self.pending.front_mut()?.poll(cx).is_pending() {
             return None;
         }
         let done = self.pending.pop_front()?;
         self.pending_bytes -= done.bytes;
-        match done.answer {
-            Answer::Ready(handled) => Some(handled),
-            Answer::Running(_) => None,
+        match done.response {
+            PendingResponse::Ready(handled) => Some(handled),
+            PendingResponse::Running(_) => None,
         }
     }
 }

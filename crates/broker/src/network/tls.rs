@@ -1,4 +1,4 @@
-//! TLS on the listeners that have it: the handshake before anything else, and certificates that change while the broker runs.
+//! TLS for listeners: performs the handshake on new connections and reloads changed certificates without a restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use chronik_env::Env;
 use chronik_env::net::Stream;
 use chronik_env::task::blocking;
 use chronik_security::Principal;
-use chronik_tls::{Accepted, ClientChain, HandshakeError, Server};
+use chronik_tls::{AcceptedClient, ClientChain, HandshakeError, TlsServer};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -18,60 +18,65 @@ use crate::cluster::Peers;
 use crate::error::StartError;
 use crate::origin::Origin;
 
-/// How long a handshake may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long new certificates go unnoticed.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The time limit for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which keystores and truststores are checked for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// In the order of the configured listeners; `None` where there is no TLS.
-pub(crate) struct TlsListeners(Vec<Option<ArcSwap<Server>>>);
+/// The TLS server of each listener, by listener index. The entry is `None` if the listener does not use TLS.
+pub(crate) struct TlsListeners(Vec<Option<ArcSwap<TlsServer>>>);
 
 impl TlsListeners {
+    /// Loads the keystore and truststore of every TLS listener.
+    ///
     /// # Errors
-    /// A keystore or truststore cannot be used.
+    ///
+    /// Fails if a keystore or truststore cannot be loaded.
     pub(crate) fn load(env: &Env, config: &BrokerConfig) -> Result<Self, StartError> {
         let servers = config.listeners.iter().map(|listener| {
             let Some(tls) = &listener.tls else { return Ok(None) };
-            let server = Server::load(tls, &*env.disk);
+            let server = TlsServer::load(tls, &*env.disk);
             let server = server.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
             Ok(Some(ArcSwap::from_pointee(server)))
         });
         Ok(TlsListeners(servers.collect::<Result<_, StartError>>()?))
     }
 
-    /// See [`Server::recheck`].
+    /// Verifies a client's certificate chain again. See [`TlsServer::recheck`].
     pub(super) fn recheck(&self, listener: usize, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
         self.0.get(listener).and_then(Option::as_ref).map_or(Ok(()), |server| server.load().recheck(chain, now_ms))
     }
 
-    /// Takes up what has changed on disk or in the settings, for connections to come. Returns what cannot be taken up.
-    fn renew(&self, env: &Env, peers: &Peers, config: &BrokerConfig) -> Vec<String> {
-        let (mut complaints, mut changed) = (Vec::new(), Vec::new());
+    /// Reloads the keystores, truststores and TLS settings that have changed, for use by new connections. Returns a
+    /// message for each failure.
+    fn reload(&self, env: &Env, peers: &Peers, config: &BrokerConfig) -> Vec<String> {
+        let (mut failures, mut changed) = (Vec::new(), Vec::new());
         for (server, listener) in self.0.iter().zip(&config.listeners) {
             let (Some(server), Some(tls)) = (server, &listener.tls) else { continue };
-            match server.load().renewed(tls, &*env.disk) {
+            match server.load().reload_if_changed(tls, &*env.disk) {
                 Ok(None) => {}
-                Ok(Some(renewed)) => changed.push((server, renewed, &listener.name)),
-                Err(e) => complaints.push(format!("listener {}: {e}", listener.name)),
+                Ok(Some(reloaded)) => changed.push((server, reloaded, &listener.name)),
+                Err(e) => failures.push(format!("listener {}: {e}", listener.name)),
             }
         }
-        // First, so that it is tried again with them where it fails.
+        // Reload the inter-node connectors first. If that fails, the listeners stay unchanged, so the next check
+        // retries both.
         if !changed.is_empty()
             && let Err(e) = peers.renew_certificates(config)
         {
-            complaints.push(format!("towards other nodes: {e}"));
-            return complaints;
+            failures.push(format!("outgoing inter-node connections: {e}"));
+            return failures;
         }
-        for (server, renewed, listener) in changed {
-            server.store(Arc::new(renewed));
-            info!(listener, "new connections get the new certificate");
+        for (server, reloaded, listener) in changed {
+            server.store(Arc::new(reloaded));
+            info!(listener, "reloaded the TLS keystore and truststore; new connections use the new certificates");
         }
-        complaints
+        failures
     }
 }
 
-/// Looks for new certificates until the broker stops.
-pub(crate) fn renew_certificates(network: &Arc<Network>) {
+/// Spawns a task that reloads changed certificates until the broker stops.
+pub(crate) fn spawn_certificate_reloader(network: &Arc<Network>) {
     if network.tls.0.iter().all(Option::is_none) {
         return;
     }
@@ -79,67 +84,69 @@ pub(crate) fn renew_certificates(network: &Arc<Network>) {
     let network = network.clone();
     tasks.spawn_control(Box::pin(async move {
         let mut stop = network.stop.clone();
-        let mut told = Vec::new();
+        let mut last_failures = Vec::new();
         loop {
             tokio::select! {
                 biased;
                 () = stop.wait() => return,
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(RELOAD_INTERVAL) => {}
             }
             let shared = network.clone();
-            let renew = move || shared.tls.renew(&shared.env, &shared.peers, &shared.settings.config());
-            let complaints = blocking(&*network.env.tasks, renew).await.unwrap_or_default();
-            for complaint in complaints.iter().filter(|complaint| !told.contains(*complaint)) {
-                warn!("the old certificate stays in use: {complaint}");
+            let reload = move || shared.tls.reload(&shared.env, &shared.peers, &shared.settings.config());
+            let failures = blocking(&*network.env.tasks, reload).await.unwrap_or_default();
+            for failure in failures.iter().filter(|failure| !last_failures.contains(*failure)) {
+                warn!("failed to reload TLS certificates; the previous ones remain in use: {failure}");
             }
-            told = complaints;
+            last_failures = failures;
         }
     }));
 }
 
-/// The stream to serve a client on; `None` where it does not shake hands as its listener wants it. Whoever shows a certificate is known by
-/// it where nothing else is asked for.
-pub(crate) async fn secure(
+/// Performs the TLS handshake if the listener uses TLS, and returns the stream and the client's certificate chain.
+/// Returns `None` if the handshake fails or the certificate is rejected.
+///
+/// On a listener without SASL, a client certificate also sets the principal in `origin`.
+pub(crate) async fn tls_handshake(
     network: &Network,
     stream: Box<dyn Stream>,
     origin: &mut Origin,
 ) -> Option<(Box<dyn Stream>, ClientChain)> {
     let Some(Some(server)) = network.tls.0.get(origin.listener) else { return Some((stream, ClientChain::default())) };
     let (server, peer) = (server.load_full(), origin.peer);
-    let refused = |reason: &str| {
-        network.audit.not_authenticated(peer.ip(), None, reason);
+    let reject = |reason: &str| {
+        network.audit.log_authentication_failure(peer.ip(), None, reason);
         None
     };
     let mut stop = network.stop.clone();
     let accepted = tokio::select! {
         biased;
         () = stop.wait() => return None,
-        accepted = timeout(PATIENCE, server.accept(stream)) => accepted,
+        accepted = timeout(HANDSHAKE_TIMEOUT, server.accept(stream)) => accepted,
     };
-    let Accepted { stream, subject, mut chain } = match accepted {
+    let AcceptedClient { stream, subject, mut chain } = match accepted {
         Ok(Ok(accepted)) => accepted,
-        // Whoever only looks whether the port is open.
-        Ok(Err(HandshakeError::Ended)) => {
+        // A peer that disconnects during the handshake is usually a port probe, so this is not audited.
+        Ok(Err(HandshakeError::Disconnected)) => {
             debug!(%peer, "connection closed");
             return None;
         }
-        Ok(Err(e)) => return refused(&e.to_string()),
-        Err(_) => return refused("its client has not finished the TLS handshake in time"),
+        Ok(Err(e)) => return reject(&e.to_string()),
+        Err(_) => return reject("the client did not complete the TLS handshake within 10 seconds"),
     };
-    // Of a session that is resumed the handshake does not look at the certificate.
+    // A resumed TLS session skips certificate verification, so check for expiry and revocation here.
     if let Err(e) = network.tls.recheck(origin.listener, &mut chain, network.env.clock.wall_ms()) {
-        return refused(&e.to_string());
+        return reject(&e.to_string());
     }
     let config = network.settings.config();
     let listener = config.listeners.get(origin.listener)?;
     if let (None, Some(tls), Some(subject)) = (&listener.sasl, &listener.tls, subject) {
-        let Some(user) = tls.principals.user(&subject) else {
-            return refused(&format!(
-                "no rule of ssl.principal.mapping.rules fits its client's certificate, {subject}"
+        let Some(user) = tls.principals.map_subject(&subject) else {
+            return reject(&format!(
+                "no rule in ssl.principal.mapping.rules matches the client certificate's subject {subject}"
             ));
         };
         let principal = Principal::user(user);
-        info!(%peer, %principal, "authenticated by certificate");
+        info!(%peer, %principal, "client authenticated with a TLS certificate");
         origin.principal = Arc::new(principal);
         origin.own_principal = network.peers.principal_on(&config, origin.listener).map(Arc::new);
     }

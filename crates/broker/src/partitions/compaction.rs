@@ -1,4 +1,4 @@
-//! Which partitions are compacted, and by what settings.
+//! Selects the partitions to compact and builds their compaction options.
 
 use chronik_config::TopicConfig;
 use chronik_storage::compaction::CompactionOptions;
@@ -7,38 +7,41 @@ use super::Partitions;
 use crate::partitions::Partition;
 
 impl Partitions {
-    /// Compacts the open partitions whose policy says so; one that is closed has nothing to compact. Blocks.
+    /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs are skipped because a log is
+    /// not evicted while it has data to compact. Blocks.
     pub(crate) fn compact(&self) {
         let keys: Vec<_> = self.all_open().iter().map(|partition| partition.key).collect();
         for key in keys {
-            let goes_on = || !self.is_stopping() && !self.dir.has_failed();
-            if !goes_on() || !self.settings.config().log_cleaner_enable {
+            let should_continue = || !self.is_stopping() && !self.dir.has_failed();
+            if !should_continue() || !self.settings.config().log_cleaner_enable {
                 return;
             }
-            // One at a time: whoever holds a partition keeps it from being closed.
+            // Partitions are looked up one at a time, because holding a reference prevents a partition from being
+            // evicted.
             let open = self.open.read().get(&key).cloned();
             let Some(partition) = open.filter(|open| open.config().cleanup_policy.compact) else { continue };
             let (topic, index) = (partition.topic.as_str(), partition.key.index);
             let first_dirty = self.checkpoints.first_dirty_offset(topic, index);
             let (options, now_ms) = (self.compaction_options(&partition.config()), self.env.clock.wall_ms());
-            let Some(compacted) = partition.compact(first_dirty, options, now_ms, &goes_on) else {
+            let Some(compacted) = partition.compact(first_dirty, options, now_ms, &should_continue) else {
                 continue;
             };
-            // Not of a partition that was deleted meanwhile: its name may be another topic's.
+            // The checkpoint is not updated if the partition was deleted meanwhile, because another topic may use its
+            // name.
             let _opening = self.opening.lock();
-            if self.open.read().holds(&partition) {
-                self.checkpoints.note_compacted(topic, index, compacted);
+            if self.open.read().contains_instance(&partition) {
+                self.checkpoints.set_first_dirty_offset(topic, index, compacted);
             }
         }
     }
 
-    pub(super) fn awaits_compaction(&self, partition: &Partition) -> bool {
+    pub(super) fn needs_compaction(&self, partition: &Partition) -> bool {
         let config = partition.config();
         if !config.cleanup_policy.compact || !self.settings.config().log_cleaner_enable {
             return false;
         }
         let first_dirty = self.checkpoints.first_dirty_offset(partition.topic.as_str(), partition.key.index);
-        partition.awaits_compaction(first_dirty, self.compaction_options(&config))
+        partition.needs_compaction(first_dirty, self.compaction_options(&config))
     }
 
     fn compaction_options(&self, config: &TopicConfig) -> CompactionOptions {

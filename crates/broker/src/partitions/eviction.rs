@@ -1,9 +1,9 @@
-//! Closing logs: those that nobody has used for a while, so that the open ones are few, and all of them when the broker stops. And
-//! the checkpoints, which say how far each of them is durable, so that a crash leaves little to scan.
+//! Closes logs and writes checkpoints. Idle logs are evicted to keep the number of open logs low, and all logs are
+//! closed at shutdown. Checkpointed recovery points limit how much recovery has to scan after a crash.
 
 use std::sync::Arc;
 
-use chronik_env::fs::is_shortage;
+use chronik_env::fs::is_resource_exhausted;
 use parking_lot::RwLock;
 use tracing::{error, warn};
 
@@ -11,38 +11,40 @@ use super::open_partitions::OpenPartitions;
 use super::{Partition, Partitions};
 use crate::topics::META;
 
-/// Ends the closing of a partition, also where that panics: then whoever wants it opens it anew.
-struct Closing<'a> {
+/// Guard that clears a partition's closing state when it is dropped. After a panic, the partition is removed from the
+/// open set, so the next request reopens it.
+struct ClosingGuard<'a> {
     open: &'a RwLock<OpenPartitions>,
     is_closed: bool,
 }
 
-impl Drop for Closing<'_> {
+impl Drop for ClosingGuard<'_> {
     fn drop(&mut self) {
         self.open.write().end_closing(self.is_closed);
     }
 }
 
 impl Partitions {
-    /// Makes everything appended durable, closes what nobody has used since the last time, and writes down how far all
-    /// that is. Blocks.
+    /// Flushes all open logs, evicts those that have not been used since the previous call, and writes the checkpoint
+    /// files. Blocks.
     pub(crate) fn checkpoint(&self) {
         for partition in self.all_open() {
             if self.is_stopping() {
-                // The stop syncs all and writes the checkpoints.
+                // Shutdown flushes all logs and writes the checkpoints itself.
                 return;
             }
             partition.flush();
             if !partition.was_used() && self.evict(&partition) {
                 continue;
             }
-            // Not of a partition that was deleted meanwhile: its name may be another topic's.
+            // The checkpoint is not updated if the partition was deleted meanwhile, because another topic may use its
+            // name.
             let _opening = self.opening.lock();
-            if self.open.read().holds(&partition) {
-                self.note(&partition);
+            if self.open.read().contains_instance(&partition) {
+                self.update_checkpoint(&partition);
             }
         }
-        self.note_metadata();
+        self.update_metadata_checkpoint();
         self.write_checkpoints();
     }
 
@@ -51,90 +53,103 @@ impl Partitions {
             return;
         }
         if let Err(e) = self.checkpoints.write() {
-            return warn!("cannot write the checkpoints: {e}");
+            return warn!("cannot write the checkpoint files: {e}");
         }
-        // A partition is open before it is marked, so none that is being marked now is missed.
+        // A partition is added to the open set before it is marked unclean, so this cannot clear a mark that is being
+        // set concurrently.
         match self.dir.unclean().retain(|key| self.open.read().is_open(&key)) {
             Ok(()) => {}
-            Err(e) if is_shortage(&e) => {
-                warn!("cannot unmark the partitions that were closed: {e}")
+            Err(e) if is_resource_exhausted(&e) => {
+                warn!(
+                    "cannot remove closed partitions from the unclean partition list; retrying at the next \
+                     checkpoint: {e}"
+                )
             }
-            Err(e) => self.dir.fail(&format!("the list of unclean partitions: {e}")),
+            Err(e) => self.dir.fail(&format!("cannot write the unclean partition list: {e}")),
         }
     }
 
-    /// Applies retention to an open partition that nobody else uses and closes it; whether it did. A log that cannot be closed now
-    /// stays open. Blocks.
+    /// Applies retention to an idle partition and closes its log. Returns `false` if the log stays open because it is
+    /// in use or cannot be closed now. Blocks.
     pub(super) fn evict(&self, partition: &Arc<Partition>) -> bool {
-        // The map's and the caller's.
-        let is_wanted = || Arc::strong_count(partition) > 2 || partition.has_waiters();
-        // An age that only the open log knows would begin anew, and nobody compacts a closed one.
+        // An idle partition has exactly two references: the map's and the caller's.
+        let is_in_use = || Arc::strong_count(partition) > 2 || partition.has_waiters();
+        // A log stays open if its age is tracked only in memory, because reopening would reset the age, or if it has
+        // data to compact, because closed logs are not compacted.
         if self.dir.has_failed()
-            || is_wanted()
+            || is_in_use()
             || partition.oldest_expires_ms().is_none()
-            || self.awaits_compaction(partition)
+            || self.needs_compaction(partition)
         {
             return false;
         }
-        // Nearly always that is all there is to write, and nobody who wants another partition waits for it.
-        self.retain(partition);
-        if !partition.write_out() {
+        // Retention and the flush run before the lock is taken, so that opening other partitions does not wait for this
+        // I/O. Usually nothing is left to write afterward.
+        self.apply_retention_to(partition);
+        if !partition.prepare_close() {
             return false;
         }
         let _opening = self.opening.lock();
-        // Opened again, it would show what was never known to be durable. When the broker stops, all are closed, and whether
-        // each was has to be known there.
+        // After a directory failure, reopening the log could expose records that were never flushed. During shutdown,
+        // `Partitions::close` must close the log itself to learn whether that succeeded.
         if self.is_stopping() || self.dir.has_failed() {
             return false;
         }
         {
             let mut open = self.open.write();
-            // Whoever else wants it now must take `opening` first.
-            if is_wanted() || !open.holds(partition) {
+            // After `begin_closing`, any other user of the partition has to acquire `opening` first.
+            if is_in_use() || !open.contains_instance(partition) {
                 return false;
             }
             open.begin_closing(partition.key);
         }
-        let mut closing = Closing { open: &self.open, is_closed: true };
-        self.retain(partition);
+        let mut closing = ClosingGuard { open: &self.open, is_closed: true };
+        self.apply_retention_to(partition);
         closing.is_closed = partition.close();
         if closing.is_closed {
-            self.note(partition);
+            self.update_checkpoint(partition);
             let expires_ms = partition.oldest_expires_ms().unwrap_or(i64::MIN);
-            self.resting.lock().insert(partition.key, expires_ms);
+            self.retention_due_ms.lock().insert(partition.key, expires_ms);
         }
         closing.is_closed
     }
 
-    /// Closes every log, after [`Partitions::set_stopping`]. Whether everything is durable, so that the stop was clean. Blocks.
+    /// Closes every open log. Returns whether all data is durable, which a clean shutdown requires. Call
+    /// [`Partitions::set_stopping`] first. Blocks.
     pub(crate) fn close(&self) -> bool {
-        // Held to the end: none is closed by others, or deleted, before it was seen to be closed.
+        // The lock is held throughout, so that no log is evicted or deleted before its close result is known.
         let _opening = self.opening.lock();
         let mut clean = true;
         for partition in self.all_open() {
             clean &= partition.close();
-            self.note(&partition);
+            self.update_checkpoint(&partition);
         }
         clean && !self.dir.has_failed()
     }
 
-    /// Notes how far a log is durable, for the checkpoints and for whoever asks for its size once it is closed.
-    pub(super) fn note(&self, partition: &Partition) {
+    /// Updates a partition's in-memory checkpoint entries and caches its size for use after it is closed.
+    pub(super) fn update_checkpoint(&self, partition: &Partition) {
         if partition.has_files() {
             partition.checkpoint();
             self.closed_bytes.lock().insert(partition.key, partition.size_bytes());
         }
     }
 
-    /// Writes down how far the metadata log is durable, and the others: the next start misses what lacks of it. Whether that
-    /// worked. Blocks.
+    /// Updates the metadata log's recovery point and writes the checkpoint files, so that the next start can detect
+    /// missing metadata. Returns whether the write succeeded. Blocks.
     pub(crate) fn checkpoint_metadata(&self) -> bool {
-        self.note_metadata();
-        self.checkpoints.write().inspect_err(|e| error!("cannot write the checkpoints: {e}")).is_ok()
+        self.update_metadata_checkpoint();
+        self.checkpoints.write().inspect_err(|e| error!("cannot write the checkpoint files: {e}")).is_ok()
     }
 
-    /// The next start misses metadata that ends before this.
-    fn note_metadata(&self) {
-        self.checkpoints.note(META, 0, self.controller.end_offset(), self.controller.reader().log_start_offset());
+    /// Updates the metadata log's in-memory checkpoint entries. The next start treats a metadata log that ends before
+    /// this recovery point as incomplete.
+    fn update_metadata_checkpoint(&self) {
+        self.checkpoints.set_offsets(
+            META,
+            0,
+            self.controller.end_offset(),
+            self.controller.reader().log_start_offset(),
+        );
     }
 }

@@ -1,14 +1,14 @@
-//! All partitions this broker holds: opened on first use, recovered after an unclean stop, deleted with their topic.
+//! Manages this broker's partition replicas, like Kafka's `ReplicaManager` and `LogManager`. Logs are opened on first
+//! use, recovered after an unclean shutdown, and deleted with their topic.
 //!
-//! A partition nobody has used costs nothing here: no task, no timer, no open file, no entry.
+//! A partition that has never been used needs no task, timer, open file or map entry.
 
+mod apply_image;
 mod compaction;
 mod eviction;
-mod follow;
-mod leftovers;
-mod mending;
 mod open_partitions;
 mod opening;
+mod orphans;
 mod partition;
 mod produce_rules;
 mod purgatory;
@@ -16,6 +16,7 @@ mod readable;
 mod recovery;
 mod replicas;
 mod retention;
+mod scrub;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -34,7 +35,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId, TopicName};
 use chronik_quorum::ControllerHandle;
 use chronik_storage::partition_metadata::encode_id;
-use chronik_storage::{DEFAULT_INDEX_BYTES, Files};
+use chronik_storage::{DEFAULT_INDEX_BYTES, FileCache};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tracing::{error, warn};
@@ -44,37 +45,41 @@ use self::readable::MetaPartition;
 use crate::directory::{Checkpoints, DataDir, LogDirs, Strays};
 use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
-use crate::topics::Found;
+use crate::topics::ResolvedTopic;
 
-pub(crate) use self::partition::{Followed, FromLeader, Offsets, Partition, ProduceError};
+pub(crate) use self::partition::{LeaderResponse, NextFetch, Offsets, Partition, ProduceError};
 pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]
 pub(crate) use self::purgatory::Watches;
 pub(crate) use self::purgatory::{Waiter, Watch};
-pub(crate) use self::readable::{NO_EPOCH, Readable, headers};
+pub(crate) use self::readable::{NO_EPOCH, Readable, batch_headers};
 pub(crate) use self::recovery::recover;
-pub(crate) use self::throttle::{Side, Throttle};
+pub(crate) use self::throttle::{ReplicationThrottle, ThrottleSide};
 
+/// The set of partition replicas on this broker.
 pub(crate) struct Partitions {
     env: Env,
     dir: Arc<DataDir>,
     directories: LogDirs,
     strays: Strays,
     checkpoints: Arc<Checkpoints>,
-    files: Files,
+    files: FileCache,
     settings: Arc<LiveSettings>,
     controller: ControllerHandle,
     metrics: Arc<LogMetrics>,
     open: RwLock<OpenPartitions>,
-    /// Held while a log is opened or closed, or a directory changes hands. Requests wait for it. Taken before `open`.
+    /// Lock held while a log is opened or closed, or while a partition directory is moved or deleted. Requests that
+    /// need to open a log wait for it. It must be acquired before `open`.
     opening: Mutex<()>,
-    /// The broker stops: no more logs are opened, and maintenance ends at the next partition.
+    /// Whether the broker is shutting down. If set, no more logs are opened and maintenance stops at the next
+    /// partition.
     stopping: AtomicBool,
-    /// Partitions that are not open and which retention has nothing to do with before this time, in milliseconds.
-    resting: Mutex<HashMap<PartitionKey, i64, foldhash::fast::FixedState>>,
-    /// Bytes of logs as they were closed, or found closed.
+    /// For closed partitions, the wall-clock time in milliseconds until which retention has nothing to delete and can
+    /// skip the partition.
+    retention_due_ms: Mutex<HashMap<PartitionKey, i64, foldhash::fast::FixedState>>,
+    /// Cached size in bytes of each closed log.
     closed_bytes: Mutex<HashMap<PartitionKey, u64, foldhash::fast::FixedState>>,
-    damage_found: Notify,
+    corruption_found: Notify,
 }
 
 impl Partitions {
@@ -87,7 +92,7 @@ impl Partitions {
         pool: BlockPool,
     ) -> Self {
         Partitions {
-            files: Files::with_limits(
+            files: FileCache::with_limits(
                 env.disk.clone(),
                 pool,
                 settings.config().max_open_files as u64,
@@ -104,29 +109,31 @@ impl Partitions {
             open: RwLock::default(),
             opening: Mutex::default(),
             stopping: AtomicBool::new(false),
-            resting: Mutex::default(),
+            retention_due_ms: Mutex::default(),
             closed_bytes: Mutex::default(),
-            damage_found: Notify::new(),
+            corruption_found: Notify::new(),
         }
     }
 
-    /// The partition, if this broker leads it.
-    pub(crate) fn leader(&self, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
+    /// Returns a partition that this broker leads, opening its log if necessary, and marks it as recently used.
+    pub(crate) fn get_leader(&self, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
         let key = PartitionKey { topic_id: topic.id, index };
         let open = self.open.read().get(&key).cloned();
         let partition = open.map_or_else(|| self.open_replica(key, true), Ok)?;
         if !partition.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        partition.set_used();
+        partition.mark_used();
         Ok(partition)
     }
 
-    /// Opens the log of a partition that this broker `leads`, or of one that it follows.
-    fn open_replica(&self, key: PartitionKey, leads: bool) -> Result<Arc<Partition>, ErrorCode> {
-        // Whoever recovers a log has it alone.
-        let is_recovered = self.dir.unclean().is_settled();
-        // Before the lock, which a stop holds until all logs are closed, and with it: none is opened after them.
+    /// Opens the log of a local replica. Fails with `NotLeaderOrFollower` if this broker has no replica or its role in
+    /// the metadata does not match `as_leader`.
+    fn open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Arc<Partition>, ErrorCode> {
+        // Startup recovery needs exclusive access to the logs.
+        let is_recovered = self.dir.unclean().is_recovery_finished();
+        // Shutdown is checked before taking the lock, which shutdown holds until all logs are closed, and again under
+        // the lock, so that no log is opened afterward.
         if !is_recovered || self.is_stopping() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -137,51 +144,65 @@ impl Partitions {
         if self.is_stopping() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        // The caller's look at the metadata may be old: a deleted topic must not be opened again.
+        // The caller's metadata image may be stale, and a deleted topic must not be reopened.
         let image = self.controller.image();
         let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-        let known = topic.partition(key.index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let own = self.settings.node_id();
-        if (known.leader == own) != leads || !known.is_held_by(own) {
+        let metadata = topic.partition(key.index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let node_id = self.settings.node_id();
+        if (metadata.leader == node_id) != as_leader || !metadata.has_replica_on(node_id) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let name = TopicName::new(topic.name()).map_err(|_| ErrorCode::InvalidTopicException)?;
-        let partition = self.open_log(&image, key, &name, known).map_err(|e| {
-            error!(topic = %name, partition = key.index, "cannot open the log: {e}");
+        let partition = self.open_log(&image, key, &name, metadata).map_err(|e| {
+            error!(topic = %name, partition = key.index, "cannot open the partition's log, so the replica is unavailable: {e}");
             ErrorCode::KafkaStorageError
         })?;
         let partition = Arc::new(partition);
-        if leads && partition.log_epoch() > known.leader_epoch {
-            // The metadata is older than the log. Clients come again, and find the partition under an epoch above both.
-            self.raise_epoch(key, partition.log_epoch());
+        if as_leader && partition.log_epoch() > metadata.leader_epoch {
+            // The log has a newer leader epoch than the metadata. The client retries and succeeds once the controller
+            // has bumped the epoch above both.
+            self.request_epoch_bump(key, partition.log_epoch());
             partition.close();
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        self.resting.lock().remove(&key);
+        self.retention_due_ms.lock().remove(&key);
         self.open.write().insert(partition.clone());
         Ok(partition)
     }
 
-    fn epochs_to_raise(&self, keys: &[PartitionKey], above: LeaderEpoch) -> RaiseLeaderEpochs {
+    fn epoch_bump_request(&self, keys: &[PartitionKey], above: LeaderEpoch) -> RaiseLeaderEpochs {
         let partitions = keys.iter().map(|key| (key.topic_id, key.index)).collect();
         let broker_id = self.settings.node_id();
         let broker_epoch = self.controller.image().broker(broker_id).map(|broker| broker.epoch);
-        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above, has_crashed: false, was_synced: false }
+        RaiseLeaderEpochs {
+            broker_id,
+            broker_epoch,
+            partitions,
+            above_epoch: above,
+            has_crashed: false,
+            was_flushed: false,
+        }
     }
 
-    /// Asks for a leader epoch above the one that a log has already.
-    fn raise_epoch(&self, key: PartitionKey, above: LeaderEpoch) {
-        let request = self.epochs_to_raise(&[key], above);
-        warn!(topic_id = %encode_id(key.topic_id), partition = key.index, above, "the log is of a later leader epoch than the metadata");
-        // It is queued by now, and takes effect whether or not anybody waits.
+    /// Requests that the controller bump a partition's leader epoch above `above`, the latest epoch in its log.
+    fn request_epoch_bump(&self, key: PartitionKey, above: LeaderEpoch) {
+        let request = self.epoch_bump_request(&[key], above);
+        warn!(topic_id = %encode_id(key.topic_id), partition = key.index, above, "the log has a newer leader epoch than the metadata; requesting an epoch bump from the controller before \
+             serving the partition");
+        // The request is already queued and takes effect even though its result is not awaited.
         drop(self.controller.queue(Request::RaiseLeaderEpochs(request)));
     }
 
-    /// The partition, whether of a topic or of the metadata log.
-    pub(crate) fn readable(&self, image: &Image, found: &Found<'_>, index: PartitionId) -> Result<Readable, ErrorCode> {
-        match found {
-            Found::Topic(topic) => self.leader(topic, index).map(Readable::Data),
-            Found::Meta if index == 0 => {
+    /// Returns a readable view of a topic partition that this broker leads, or of the metadata log.
+    pub(crate) fn readable(
+        &self,
+        image: &Image,
+        resolved: &ResolvedTopic<'_>,
+        index: PartitionId,
+    ) -> Result<Readable, ErrorCode> {
+        match resolved {
+            ResolvedTopic::Topic(topic) => self.get_leader(topic, index).map(Readable::Data),
+            ResolvedTopic::Meta if index == 0 => {
                 let log_end = image.offset() + 1;
                 let reader = self.controller.reader();
                 let offsets = Offsets {
@@ -192,11 +213,11 @@ impl Partitions {
                 };
                 Ok(Readable::Meta(MetaPartition { reader, offsets }))
             }
-            Found::Meta => Err(ErrorCode::UnknownTopicOrPartition),
+            ResolvedTopic::Meta => Err(ErrorCode::UnknownTopicOrPartition),
         }
     }
 
-    /// The broker is about to stop: no more logs are opened, and whatever runs over all partitions ends early.
+    /// Signals shutdown: no more logs are opened, and tasks that iterate over all partitions exit early.
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
@@ -211,7 +232,7 @@ impl Partitions {
         all
     }
 
-    /// Partitions whose topic the metadata does not know.
+    /// Returns the stray partitions in the data directory.
     pub(crate) fn strays(&self) -> &Strays {
         &self.strays
     }
@@ -220,43 +241,45 @@ impl Partitions {
         &self.metrics
     }
 
-    /// How many partitions are open.
+    /// Returns the number of open partitions.
     pub(crate) fn open_count(&self) -> usize {
         self.open.read().len()
     }
 
-    /// A partition, if it is open; it is not in use for that.
-    pub(crate) fn opened(&self, topic_id: TopicId, index: PartitionId) -> Option<Arc<Partition>> {
+    /// Returns a partition if it is open, without marking it as used.
+    pub(crate) fn get_if_open(&self, topic_id: TopicId, index: PartitionId) -> Option<Arc<Partition>> {
         self.open.read().get(&PartitionKey { topic_id, index }).cloned()
     }
 
-    /// First and next offset of a partition that this broker leads, which is not opened for it: of a closed one what was written
-    /// down as it was closed.
-    pub(crate) fn bounds(&self, topic: &Topic, index: PartitionId) -> Option<(Offset, Offset)> {
-        topic.partition(index).filter(|known| known.leader == self.settings.node_id())?;
-        if let Some(open) = self.opened(topic.id, index) {
+    /// Returns the log start offset and high watermark of a partition, or `None` if this broker does not lead it. A
+    /// closed log is not opened: its checkpointed log start offset and recovery point are returned instead.
+    pub(crate) fn offset_range(&self, topic: &Topic, index: PartitionId) -> Option<(Offset, Offset)> {
+        topic.partition(index).filter(|metadata| metadata.leader == self.settings.node_id())?;
+        if let Some(open) = self.get_if_open(topic.id, index) {
             let offsets = open.offsets();
             return Some((offsets.log_start, offsets.high_watermark));
         }
-        let known = self.checkpoints.get(topic.name(), index);
-        Some((known.log_start_offset, known.recovery_point.max(known.log_start_offset)))
+        let checkpointed = self.checkpoints.get(topic.name(), index);
+        Some((checkpointed.log_start_offset, checkpointed.recovery_point.max(checkpointed.log_start_offset)))
     }
 
-    /// Bytes of a partition's log, which is not opened for it. Blocks the first time it is asked of a closed one.
+    /// Returns the size of a partition's log in bytes without opening the log. The first call for a closed log blocks
+    /// on the disk.
     pub(crate) fn log_bytes(&self, topic: &Topic, index: PartitionId) -> io::Result<u64> {
         let key = PartitionKey { topic_id: topic.id, index };
-        if let Some(open) = self.opened(topic.id, index) {
+        if let Some(open) = self.get_if_open(topic.id, index) {
             return Ok(open.size_bytes());
         }
         if let Some(bytes) = self.closed_bytes.lock().get(&key) {
             return Ok(*bytes);
         }
-        if self.directories.stamp(topic.name(), index) != Some(topic.id) {
-            // No directory yet, or that of a deleted namesake, which is about to go.
+        if self.directories.read_topic_id(topic.name(), index) != Some(topic.id) {
+            // The directory does not exist yet, or it belongs to a deleted topic with the same name and is about to be
+            // removed.
             return Ok(0);
         }
         let bytes = self.directories.log_bytes(topic.name(), index)?;
-        // Who closed it meanwhile knows better.
+        // If the log was closed concurrently, the size that was cached at close is more recent and is kept.
         Ok(*self.closed_bytes.lock().entry(key).or_insert(bytes))
     }
 }

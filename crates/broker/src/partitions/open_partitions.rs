@@ -1,4 +1,4 @@
-//! The partitions whose logs are open.
+//! The index of partitions whose logs are open.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,33 +7,34 @@ use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
 
 use crate::partitions::Partition;
 
-/// Found by key, and by name: topics of one name follow each other, and a later one must not be served while an earlier one may
-/// still write to the directory of that name.
+/// Open partitions, indexed by topic ID and by topic name. The name index is needed because a recreated topic must not
+/// be served while the earlier topic with the same name can still write to their shared directory.
 #[derive(Default)]
 pub(super) struct OpenPartitions {
     by_key: HashMap<PartitionKey, Arc<Partition>, foldhash::fast::FixedState>,
     by_name: HashMap<(TopicName, PartitionId), TopicId, foldhash::fast::FixedState>,
-    /// The one that is about to be closed. Nobody finds it any more, but its log may still be written to.
+    /// The partition that is being closed. Lookups no longer return it, but its log may still be written to.
     closing: Option<PartitionKey>,
 }
 
 impl OpenPartitions {
-    /// The partition, if it is in service.
+    /// Returns the partition if it is open and not being closed.
     pub(super) fn get(&self, key: &PartitionKey) -> Option<&Arc<Partition>> {
         self.by_key.get(key).filter(|_| self.closing != Some(*key))
     }
 
-    /// The topic whose partition is open under this name.
-    pub(super) fn topic_of(&self, name: &TopicName, index: PartitionId) -> Option<TopicId> {
+    /// Returns the ID of the topic whose partition is open under this topic name and index.
+    pub(super) fn topic_id_of(&self, name: &TopicName, index: PartitionId) -> Option<TopicId> {
         self.by_name.get(&(name.clone(), index)).copied()
     }
 
-    /// Whether it is this very partition that is in service, not one that was opened again.
-    pub(super) fn holds(&self, partition: &Arc<Partition>) -> bool {
+    /// Returns whether this exact instance is open and not being closed. An instance that was closed and then reopened
+    /// does not match.
+    pub(super) fn contains_instance(&self, partition: &Arc<Partition>) -> bool {
         self.get(&partition.key).is_some_and(|open| Arc::ptr_eq(open, partition))
     }
 
-    /// Whether the log may be written to.
+    /// Returns whether the partition's log may still be written to, which includes a log that is being closed.
     pub(super) fn is_open(&self, key: &PartitionKey) -> bool {
         self.by_key.contains_key(key)
     }
@@ -49,13 +50,14 @@ impl OpenPartitions {
         Some(partition)
     }
 
-    /// Takes a partition out of service until [`OpenPartitions::end_closing`]. One at a time.
+    /// Hides a partition from lookups until [`OpenPartitions::end_closing`]. Only one partition can be closing at a
+    /// time.
     pub(super) fn begin_closing(&mut self, key: PartitionKey) {
         debug_assert!(self.closing.is_none());
         self.closing = Some(key);
     }
 
-    /// The partition is closed, or else in service again.
+    /// Removes the closing partition if `is_closed`, and otherwise makes it visible to lookups again.
     pub(super) fn end_closing(&mut self, is_closed: bool) {
         if let Some(key) = self.closing.take().filter(|_| is_closed) {
             self.remove(&key);

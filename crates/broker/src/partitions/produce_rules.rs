@@ -1,10 +1,10 @@
-//! What the settings of a topic ask of the batches that are produced to it.
+//! Derives the validation rules for produced batches from the topic and broker configuration.
 
 use chronik_config::{BrokerConfig, TopicConfig};
 use chronik_protocol::batch::Compression;
 use chronik_protocol::validate::{ProduceRules, TimestampType, TopicCompression};
 
-/// What a produced batch must obey.
+/// Returns the size, timestamp, compaction and compression rules for batches that are produced to a topic.
 pub(crate) fn produce_rules(broker: &BrokerConfig, config: &TopicConfig, request_version: i16) -> ProduceRules {
     let max_message_bytes = config.max_message_bytes as usize;
     ProduceRules {

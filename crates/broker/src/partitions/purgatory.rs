@@ -1,7 +1,7 @@
-//! How a fetch hears from its partitions: it is told which of them changed, each once however often it changes, and looks at no
-//! other.
+//! Notifies delayed fetches and fetch sessions of partition changes, like Kafka's fetch purgatory.
 //!
-//! The partitions know nobody but their watches, which last as long as the fetch, or its session, keeps them.
+//! A fetch receives the set of partitions that changed, each at most once, and reads only those. A partition holds weak
+//! references to its watches, which live as long as the fetch or its session keeps them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -9,70 +9,71 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What a fetch waits with, and a session keeps from one fetch to the next. One at a time takes from it and waits.
+/// The receiver of partition change notifications for one fetch or fetch session. Only one fetch may use it at a time.
 #[derive(Default)]
 pub(crate) struct Waiter {
-    /// Turns of the partitions that changed: as many as there are watches, and those that went since this was last taken.
+    /// Tokens of the partitions that changed. The length is bounded by the number of live watches plus those dropped
+    /// since the last `take_changed`.
     changed: Mutex<Vec<u64>>,
     woken: Notify,
-    /// How many fetches there were.
-    fetches: AtomicU64,
+    /// Number of fetches that have started on this waiter.
+    fetch_count: AtomicU64,
     is_fetching: AtomicBool,
 }
 
 impl Waiter {
-    /// A fetch begins.
-    pub(crate) fn begin(&self) {
-        self.fetches.fetch_add(1, Ordering::Relaxed);
+    /// Marks the start of a fetch.
+    pub(crate) fn begin_fetch(&self) {
+        self.fetch_count.fetch_add(1, Ordering::Relaxed);
         self.is_fetching.store(true, Ordering::Relaxed);
     }
 
-    /// The fetch is over, and its session stays.
-    pub(crate) fn end(&self) {
+    /// Marks the end of a fetch. The waiter remains usable for the session's next fetch.
+    pub(crate) fn end_fetch(&self) {
         self.is_fetching.store(false, Ordering::Relaxed);
     }
 
-    /// The turns of the partitions that changed since this was last asked.
+    /// Returns the tokens of the partitions that changed since the previous call.
     pub(crate) fn take_changed(&self) -> Vec<u64> {
         std::mem::take(&mut *self.changed.lock())
     }
 
-    /// Waits until there may be something to take.
-    pub(crate) async fn woken(&self) {
+    /// Waits until a watched partition may have changed. Spurious wakeups are possible.
+    pub(crate) async fn wait_for_change(&self) {
         self.woken.notified().await;
     }
 }
 
-/// That a waiter hears when a partition changes, until this is dropped.
+/// A waiter's subscription to the changes of one partition. Dropping it unsubscribes.
 pub(crate) struct Watch {
     watched: Weak<Watches>,
     waiter: Arc<Waiter>,
-    /// What the waiter knows the partition by.
-    turn: u64,
-    /// Whether it was told of a change and has not looked since.
-    is_told: AtomicBool,
-    /// How many fetches the partition knows of.
-    fetches: AtomicU64,
+    /// The value by which the waiter identifies the partition.
+    token: u64,
+    /// Whether the waiter has been notified and has not called `rearm` since.
+    is_notified: AtomicBool,
+    /// The waiter's fetch count when the partition last checked whether it is in use.
+    fetch_count: AtomicU64,
 }
 
 impl Watch {
-    /// To be called before a look at the partition: of what changes from now on the waiter is told anew. False where it is the
-    /// watch of another partition.
-    pub(crate) fn renew(&self, watched: &Arc<Watches>) -> bool {
-        self.is_told.swap(false, Ordering::AcqRel);
+    /// Enables the next notification. Call this before reading the partition. Returns `false` if the watch belongs to a
+    /// different partition instance than `watched`.
+    pub(crate) fn rearm(&self, watched: &Arc<Watches>) -> bool {
+        self.is_notified.swap(false, Ordering::AcqRel);
         self.watched.as_ptr() == Arc::as_ptr(watched)
     }
 
-    fn tell(&self) {
-        if !self.is_told.swap(true, Ordering::AcqRel) {
-            self.waiter.changed.lock().push(self.turn);
+    fn notify(&self) {
+        if !self.is_notified.swap(true, Ordering::AcqRel) {
+            self.waiter.changed.lock().push(self.token);
             self.waiter.woken.notify_one();
         }
     }
 
     fn was_used(&self) -> bool {
-        let fetches = self.waiter.fetches.load(Ordering::Relaxed);
-        self.fetches.swap(fetches, Ordering::Relaxed) != fetches
+        let fetch_count = self.waiter.fetch_count.load(Ordering::Relaxed);
+        self.fetch_count.swap(fetch_count, Ordering::Relaxed) != fetch_count
     }
 }
 
@@ -81,19 +82,20 @@ impl Watch {
 pub(crate) struct Watches(Mutex<Vec<Weak<Watch>>>);
 
 impl Watches {
-    /// Tells a waiter of each change from now on. The partition may have come to its end before: whoever finds it has to look for
-    /// it again once it is watched.
-    pub(crate) fn add(self: &Arc<Self>, waiter: &Arc<Waiter>, turn: u64) -> Arc<Watch> {
+    /// Subscribes a waiter to this partition's changes. The partition may have closed before the subscription, so the
+    /// caller must look it up again afterward.
+    pub(crate) fn add(self: &Arc<Self>, waiter: &Arc<Waiter>, token: u64) -> Arc<Watch> {
         let watch = Arc::new(Watch {
             watched: Arc::downgrade(self),
             waiter: waiter.clone(),
-            turn,
-            is_told: AtomicBool::new(false),
-            fetches: AtomicU64::new(waiter.fetches.load(Ordering::Relaxed)),
+            token,
+            is_notified: AtomicBool::new(false),
+            fetch_count: AtomicU64::new(waiter.fetch_count.load(Ordering::Relaxed)),
         });
         let mut watches = self.0.lock();
         if watches.len() == watches.capacity() {
-            // Fetches that are over leave dead entries. The next sweep is as many watches away as there are.
+            // Finished fetches leave dead entries. Reserving as many free slots as there are live entries keeps the
+            // amortized cost of this cleanup constant.
             watches.retain(|watch| watch.strong_count() > 0);
             let live = watches.len();
             watches.reserve(live + 1);
@@ -102,19 +104,19 @@ impl Watches {
         watch
     }
 
-    /// The partition changed, or has come to its end.
-    pub(crate) fn tell(&self) {
-        self.0.lock().retain(|watch| watch.upgrade().inspect(|watch| watch.tell()).is_some());
+    /// Notifies all waiters that the partition has changed or closed, and removes dead entries.
+    pub(crate) fn notify(&self) {
+        self.0.lock().retain(|watch| watch.upgrade().inspect(|watch| watch.notify()).is_some());
     }
 
-    /// Whether a fetch is under way that watches the partition.
+    /// Returns whether an in-progress fetch is watching the partition.
     pub(crate) fn has_fetches(&self) -> bool {
         self.0.lock().iter().filter_map(Weak::upgrade).any(|watch| watch.waiter.is_fetching.load(Ordering::Relaxed))
     }
 
-    /// Whether a fetch has begun that watches the partition since this was last asked.
+    /// Returns whether a fetch that watches the partition has started since the previous call.
     pub(crate) fn were_used(&self) -> bool {
-        // Each is asked, so that each knows.
+        // This uses `count` instead of `any` because `was_used` must update every watch.
         self.0.lock().iter().filter_map(Weak::upgrade).filter(|watch| watch.was_used()).count() > 0
     }
 }
@@ -124,46 +126,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_once_until_somebody_looks() {
+    fn change_is_notified_once_until_rearmed() {
         let waiter = Arc::new(Waiter::default());
         let [partition, other]: [Arc<Watches>; 2] = Default::default();
         let watches = [partition.add(&waiter, 3), other.add(&waiter, 5)];
         assert!(waiter.take_changed().is_empty());
-        (0..3).for_each(|_| partition.tell());
-        other.tell();
+        (0..3).for_each(|_| partition.notify());
+        other.notify();
         assert_eq!(waiter.take_changed(), [3, 5]);
-        partition.tell();
-        assert!(waiter.take_changed().is_empty(), "nobody has looked");
-        assert!(watches[0].renew(&partition) && !watches[0].renew(&other));
-        partition.tell();
+        partition.notify();
+        assert!(waiter.take_changed().is_empty(), "the watch has not been rearmed");
+        assert!(watches[0].rearm(&partition) && !watches[0].rearm(&other));
+        partition.notify();
         assert_eq!(waiter.take_changed(), [3]);
     }
 
     #[test]
-    fn watches_that_were_dropped_take_no_room() {
+    fn dropped_watches_do_not_accumulate() {
         let (waiter, partition) = (Arc::new(Waiter::default()), Arc::<Watches>::default());
-        let _kept: Vec<_> = (0..10).map(|turn| partition.add(&waiter, turn)).collect();
-        for turn in 10..10_000 {
-            drop(partition.add(&waiter, turn));
+        let _kept: Vec<_> = (0..10).map(|token| partition.add(&waiter, token)).collect();
+        for token in 10..10_000 {
+            drop(partition.add(&waiter, token));
         }
-        let room = partition.0.lock().capacity();
-        assert!(room < 100, "{room}");
-        partition.tell();
+        let capacity = partition.0.lock().capacity();
+        assert!(capacity < 100, "{capacity}");
+        partition.notify();
         assert_eq!(waiter.take_changed(), Vec::from_iter(0..10));
         assert_eq!(partition.0.lock().len(), 10);
     }
 
     #[test]
-    fn a_partition_is_in_use_while_a_session_that_watches_it_is() {
+    fn partition_is_in_use_while_a_watching_session_fetches() {
         let (waiter, partition) = (Arc::new(Waiter::default()), Arc::<Watches>::default());
-        waiter.begin();
+        waiter.begin_fetch();
         let _watches = [partition.add(&waiter, 0), partition.add(&Arc::default(), 0)];
         assert!(partition.has_fetches() && !partition.were_used());
-        waiter.end();
+        waiter.end_fetch();
         assert!(!partition.has_fetches());
-        waiter.begin();
-        waiter.end();
-        assert!(partition.were_used(), "a fetch looked at other partitions alone");
-        assert!(!partition.were_used(), "its client has gone away");
+        waiter.begin_fetch();
+        waiter.end_fetch();
+        assert!(partition.were_used(), "a fetch counts as use even if it read only other partitions");
+        assert!(!partition.were_used(), "no fetch has started since the previous check");
     }
 }

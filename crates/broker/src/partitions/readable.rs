@@ -1,4 +1,5 @@
-//! What can be read: a partition of a topic, or the metadata log as partition 0 of the topic `__meta`.
+//! A common read interface for topic partitions and for the metadata log, which is exposed as partition 0 of the topic
+//! `__meta`.
 
 use std::sync::Arc;
 
@@ -11,16 +12,16 @@ use chronik_storage::{LogReader, ReadError};
 
 use crate::metrics::TopicTraffic;
 use crate::partitions::{Offsets, Partition};
-use crate::turn::Turn;
+use crate::time_slice::TimeSlice;
 
-/// A client that does not know the leader epoch says this.
+/// The leader epoch that a client sends if it does not know the epoch.
 pub(crate) const NO_EPOCH: LeaderEpoch = -1;
 
-/// Bytes looked through at a time for the next record.
-const LOOK_BYTES: usize = 16 * 1024;
+/// Number of bytes read per step while searching for the next non-empty batch.
+const SCAN_BYTES: usize = 16 * 1024;
 
-/// The headers of whole batches.
-pub(crate) fn headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
+/// Iterates over the headers of consecutive record batches.
+pub(crate) fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
     std::iter::from_fn(move || {
         let header = BatchHeader::parse(batches)?;
         batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
@@ -28,13 +29,13 @@ pub(crate) fn headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
     })
 }
 
-/// A partition that can be read: one of a topic, or the metadata log.
+/// A readable log: a topic partition or the metadata log.
 pub(crate) enum Readable {
     Data(Arc<Partition>),
     Meta(MetaPartition),
 }
 
-/// The metadata log seen as partition 0 of the topic `__meta`.
+/// A view of the metadata log as partition 0 of the topic `__meta`.
 pub(crate) struct MetaPartition {
     pub(crate) reader: LogReader,
     pub(crate) offsets: Offsets,
@@ -48,7 +49,8 @@ impl Readable {
         }
     }
 
-    /// What [`Partition::readable_bytes`] says; of the metadata log the high watermark, which grows by less than bytes.
+    /// Returns a counter that increases as data becomes readable: [`Partition::readable_bytes`] for a topic partition,
+    /// and the high watermark for the metadata log, which underestimates the bytes.
     pub(crate) fn progress(&self) -> u64 {
         match self {
             Readable::Data(partition) => partition.readable_bytes(),
@@ -80,29 +82,37 @@ impl Readable {
         self.reader().read(from, max_bytes, at_least_one, offsets.high_watermark)
     }
 
-    /// The base offset of the first batch from `from` on that holds a record; `None` where there is none yet, or it cannot be read.
-    pub(crate) async fn next_record(&self, mut from: Offset, turn: &mut Turn, clock: &dyn Clock) -> Option<Offset> {
+    /// Returns the base offset of the first non-empty batch at or after `from`, or `None` if there is none yet or the
+    /// log cannot be read.
+    pub(crate) async fn next_record(
+        &self,
+        mut from: Offset,
+        time_slice: &mut TimeSlice,
+        clock: &dyn Clock,
+    ) -> Option<Offset> {
         loop {
-            let batches = self.read(from, LOOK_BYTES, true, &self.offsets()).ok()?;
-            if let Some(found) = headers(&batches).find(|header| header.records_count > 0) {
+            let batches = self.read(from, SCAN_BYTES, true, &self.offsets()).ok()?;
+            if let Some(found) = batch_headers(&batches).find(|header| header.records_count > 0) {
                 return Some(found.base_offset);
             }
-            from = headers(&batches).last()?.next_offset();
-            turn.share(clock).await;
+            from = batch_headers(&batches).last()?.next_offset();
+            time_slice.yield_if_expired(clock).await;
         }
     }
 
-    /// KIP-320: a client that knows an older epoch is fenced, one that knows a newer epoch has to wait; -1 asks for no check.
-    pub(crate) fn check_epoch(&self, known: LeaderEpoch) -> Result<(), ErrorCode> {
+    /// Validates the client's current leader epoch (KIP-320). Returns `FencedLeaderEpoch` if it is older than this
+    /// broker's and `UnknownLeaderEpoch` if it is newer. -1 skips the check.
+    pub(crate) fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         let current = self.offsets().leader_epoch;
-        match known {
-            known if known == NO_EPOCH || known == current => Ok(()),
-            known if known < current => Err(ErrorCode::FencedLeaderEpoch),
+        match client_epoch {
+            client_epoch if client_epoch == NO_EPOCH || client_epoch == current => Ok(()),
+            client_epoch if client_epoch < current => Err(ErrorCode::FencedLeaderEpoch),
             _ => Err(ErrorCode::UnknownLeaderEpoch),
         }
     }
 
-    /// The largest epoch not above `epoch` and its end offset (KIP-320); (-1, -1) when unknown.
+    /// Returns the largest leader epoch that is at most `epoch`, and its end offset (KIP-320), or (-1, -1) if there is
+    /// none.
     pub(crate) fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         match self {
             Readable::Data(partition) => partition.end_offset_for_epoch(epoch),
@@ -111,7 +121,7 @@ impl Readable {
         }
     }
 
-    /// The leader epoch under which the record at `offset` was written; -1 when there is none.
+    /// Returns the leader epoch of the batch that contains `offset`, or -1 if the batch cannot be read.
     pub(crate) fn epoch_of(&self, offset: Offset) -> LeaderEpoch {
         let batch = self.read(offset, 1, true, &self.offsets()).ok();
         batch.and_then(|batch| BatchHeader::parse(&batch)).map_or(-1, |header| header.partition_leader_epoch)

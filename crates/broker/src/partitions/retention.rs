@@ -1,4 +1,4 @@
-//! Which partitions retention looks at, open or not.
+//! Applies retention to all partition logs on disk, both open and closed.
 
 use chronik_metadata::Image;
 use chronik_protocol::types::PartitionKey;
@@ -7,48 +7,51 @@ use tracing::{info, warn};
 use super::{Partition, Partitions};
 
 impl Partitions {
-    /// Applies retention to every partition with files, opening for a moment those that are closed. Blocks.
+    /// Applies retention to every partition that has a directory, and cleans up orphaned directories. A closed log that
+    /// this broker leads is opened temporarily if it may have expired segments. Blocks.
     pub(crate) fn apply_retention(&self, image: &Image) {
         if self.dir.has_failed() {
             return;
         }
-        // What a lack of room or of open files put off.
-        let names = match self.directories.finish_removals().and_then(|()| self.directories.names()) {
+        // Deletions that failed for lack of disk space or file descriptors are resumed first.
+        let names = match self.directories.resume_removals().and_then(|()| self.directories.list_partitions()) {
             Ok(names) => names,
-            Err(e) => return warn!(directory = %self.directories.root().display(), "cannot list: {e}"),
+            Err(e) => {
+                return warn!(directory = %self.directories.root().display(), "skipping this retention run: cannot list the data directory: {e}");
+            }
         };
         for (name, index) in names {
             if self.is_stopping() {
                 return;
             }
             let Some(topic) = image.topic(name.as_str()).filter(|topic| topic.partition(index).is_some()) else {
-                if let Err(e) = self.clear(&name, index) {
-                    warn!(topic = %name, partition = index, "cannot clear away what belongs to no topic: {e}");
+                if let Err(e) = self.clean_up_orphan(&name, index) {
+                    warn!(topic = %name, partition = index, "cannot delete or move aside an orphaned log directory: {e}");
                 }
                 continue;
             };
             let key = PartitionKey { topic_id: topic.id, index };
             let now_ms = self.env.clock.wall_ms();
-            if self.resting.lock().get(&key).is_some_and(|expires_ms| now_ms <= *expires_ms) {
+            if self.retention_due_ms.lock().get(&key).is_some_and(|expires_ms| now_ms <= *expires_ms) {
                 continue;
             }
-            match self.opened(topic.id, index) {
-                Some(partition) => self.retain(&partition),
+            match self.get_if_open(topic.id, index) {
+                Some(partition) => self.apply_retention_to(&partition),
                 None => {
-                    let Ok(partition) = self.leader(topic, index) else { continue };
+                    let Ok(partition) = self.get_leader(topic, index) else { continue };
                     if !self.evict(&partition) {
-                        self.retain(&partition);
+                        self.apply_retention_to(&partition);
                     }
                 }
             }
         }
     }
 
-    pub(super) fn retain(&self, partition: &Partition) {
+    pub(super) fn apply_retention_to(&self, partition: &Partition) {
         let freed_bytes = partition.apply_retention(self.env.clock.wall_ms());
         if freed_bytes > 0 {
             let log_start = partition.offsets().log_start;
-            info!(topic = %partition.topic, partition = partition.key.index, freed_bytes, log_start, "removed expired segments");
+            info!(topic = %partition.topic, partition = partition.key.index, freed_bytes, log_start, "deleted segments that exceeded the retention limits");
         }
     }
 }

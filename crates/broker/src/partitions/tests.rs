@@ -1,4 +1,4 @@
-//! When partitions may be opened, on a broker that runs for something else.
+//! Tests of when partitions may be opened. A running broker supplies the controller and settings.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,9 +12,10 @@ use super::Partitions;
 use crate::directory::{Checkpoints, DataDir};
 use crate::testing::TestBroker;
 
-/// A scrape of the metrics comes as soon as they are served, which is before recovery is over.
+/// The metrics endpoint is available before recovery finishes, and a scrape must not open a log that is being
+/// recovered.
 #[test]
-fn a_log_that_may_be_under_recovery_is_opened_by_nobody_else() {
+fn logs_cannot_be_opened_until_recovery_finishes() {
     let running = TestBroker::start();
     let api = running.broker.api.clone();
     let controller = api.controller.clone();
@@ -22,17 +23,18 @@ fn a_log_that_may_be_under_recovery_is_opened_by_nobody_else() {
         let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
         let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
         let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
-        controller.create_topics(request).await.expect("submitted");
+        controller.create_topics(request).await.expect("the controller handles the request");
     });
     let (env, controller) = (api.data.env.clone(), api.controller.clone());
-    let dir = Arc::new(DataDir::open(env.clone(), Path::new("/other"), (1, true), None).expect("a new directory"));
-    let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("there are none"));
+    let dir =
+        Arc::new(DataDir::open(env.clone(), Path::new("/other"), (1, true), None).expect("the data directory opens"));
+    let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("the checkpoints load"));
     let settings = api.data.settings.clone();
     let partitions = Partitions::new(env, dir.clone(), checkpoints, settings, controller, BlockPool::default());
     let image = api.controller.image();
-    let topic = image.topic("t").expect("it was made");
-    assert_eq!(partitions.leader(topic, 0).err(), Some(ErrorCode::NotLeaderOrFollower));
-    dir.unclean().settle(BTreeSet::new()).expect("nothing to recover");
-    assert!(partitions.leader(topic, 0).is_ok());
+    let topic = image.topic("t").expect("the topic exists");
+    assert_eq!(partitions.get_leader(topic, 0).err(), Some(ErrorCode::NotLeaderOrFollower));
+    dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
+    assert!(partitions.get_leader(topic, 0).is_ok());
     running.stop();
 }

@@ -1,6 +1,8 @@
-//! How fast replicas are copied that are to be throttled, which tools set while partitions move: what this broker fetches from all leaders
-//! together (`follower.replication.throttled.rate`), and what it sends to all followers (`leader.replication.throttled.rate`). Who is in
-//! sync is never held up, nor who is about to be: the high watermark waits for it.
+//! Replication throttling (KIP-73), which tools enable during partition reassignment.
+//!
+//! `follower.replication.throttled.rate` limits the total that this broker fetches from all leaders, and
+//! `leader.replication.throttled.rate` the total that it sends to all followers. A replica that is in the ISR or about
+//! to join it is never throttled, because the high watermark waits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,79 +13,81 @@ use tokio::time::Instant;
 use super::Partition;
 use crate::settings::LiveSettings;
 
-/// After so long at most whoever is held up asks again: the rate may be another one by then.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// Maximum delay before a throttled replica is checked again, because the rate may have changed.
+const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum ThrottleSide {
     Leader,
     Follower,
 }
 
-pub(crate) struct Throttle {
-    side: Side,
+/// Rate limiter for throttled replication traffic on the leader or the follower side.
+pub(crate) struct ReplicationThrottle {
+    side: ThrottleSide,
     settings: Arc<LiveSettings>,
-    ahead: Mutex<Ahead>,
+    bucket: Mutex<LeakyBucket>,
 }
 
-/// How many bytes more were copied than the rate allows, and when.
-struct Ahead {
+/// A leaky bucket: the bytes transferred in excess of the rate, and the time at which they were last drained.
+struct LeakyBucket {
     bytes: f64,
     at: Instant,
 }
 
-impl Ahead {
-    /// Goes on to `now`, by a rate in bytes a second.
-    fn pass(&mut self, now: Instant, rate: i64) {
-        let passed = now.saturating_duration_since(self.at).as_secs_f64();
-        *self = Ahead { bytes: (self.bytes - passed * rate as f64).max(0.0), at: now };
+impl LeakyBucket {
+    /// Drains the bucket for the time elapsed until `now`. `rate` is in bytes per second.
+    fn drain(&mut self, now: Instant, rate: i64) {
+        let elapsed_secs = now.saturating_duration_since(self.at).as_secs_f64();
+        *self = LeakyBucket { bytes: (self.bytes - elapsed_secs * rate as f64).max(0.0), at: now };
     }
 
-    /// How long until nothing is ahead.
-    fn wait(&self, rate: i64) -> Duration {
+    /// Returns the time until the bucket is empty, capped at `MAX_THROTTLE_DELAY`.
+    fn time_until_empty(&self, rate: i64) -> Duration {
         let wait = Duration::try_from_secs_f64(self.bytes / rate.max(1) as f64);
-        wait.map_or(LOOK_AGAIN, |wait| wait.min(LOOK_AGAIN))
+        wait.map_or(MAX_THROTTLE_DELAY, |wait| wait.min(MAX_THROTTLE_DELAY))
     }
 }
 
-impl Throttle {
-    pub(crate) fn new(side: Side, settings: Arc<LiveSettings>) -> Self {
-        Throttle { side, settings, ahead: Mutex::new(Ahead { bytes: 0.0, at: Instant::now() }) }
+impl ReplicationThrottle {
+    pub(crate) fn new(side: ThrottleSide, settings: Arc<LiveSettings>) -> Self {
+        ReplicationThrottle { side, settings, bucket: Mutex::new(LeakyBucket { bytes: 0.0, at: Instant::now() }) }
     }
 
-    /// The rate, if a replica goes by it.
+    /// Returns the rate limit for a replica in bytes per second, or `None` if the replica is not throttled.
     fn rate_of(&self, replica: &Partition) -> Option<i64> {
         let config = self.settings.config();
         let rate = match self.side {
-            Side::Leader => config.leader_replication_throttled_rate,
-            Side::Follower => config.follower_replication_throttled_rate,
+            ThrottleSide::Leader => config.leader_replication_throttled_rate,
+            ThrottleSide::Follower => config.follower_replication_throttled_rate,
         };
-        // No rate is set nearly always, and costs nothing.
+        // Usually no rate is set, and this early return avoids locking the partition.
         if rate == i64::MAX {
             return None;
         }
-        let (topic, index, own) = (replica.config(), replica.key.index, self.settings.node_id());
+        let (topic, index, node_id) = (replica.config(), replica.key.index, self.settings.node_id());
         let is_throttled = match self.side {
-            Side::Leader => topic.throttles_leader(index, own),
-            Side::Follower => topic.throttles_follower(index, own),
+            ThrottleSide::Leader => topic.throttles_leader(index, node_id),
+            ThrottleSide::Follower => topic.throttles_follower(index, node_id),
         };
         is_throttled.then_some(rate)
     }
 
-    /// Until when a replica has to wait that is neither in sync nor about to be, if it has to.
-    pub(crate) fn holds_up(&self, replica: &Partition, now: Instant) -> Option<Instant> {
+    /// Returns the time until which a replica is throttled, or `None` if it may transfer data now. Call this only for a
+    /// replica that is neither in the ISR nor about to join it.
+    pub(crate) fn throttled_until(&self, replica: &Partition, now: Instant) -> Option<Instant> {
         let rate = self.rate_of(replica)?;
-        let mut ahead = self.ahead.lock();
-        ahead.pass(now, rate);
-        (ahead.bytes > 0.0).then(|| now + ahead.wait(rate))
+        let mut bucket = self.bucket.lock();
+        bucket.drain(now, rate);
+        (bucket.bytes > 0.0).then(|| now + bucket.time_until_empty(rate))
     }
 
-    /// Counts what was copied for a replica.
-    pub(crate) fn count(&self, replica: &Partition, bytes: usize, now: Instant) {
+    /// Counts the bytes transferred for a replica against the rate if the replica is throttled.
+    pub(crate) fn record_bytes(&self, replica: &Partition, bytes: usize, now: Instant) {
         let Some(rate) = self.rate_of(replica) else { return };
-        let mut ahead = self.ahead.lock();
-        ahead.pass(now, rate);
-        ahead.bytes += bytes as f64;
+        let mut bucket = self.bucket.lock();
+        bucket.drain(now, rate);
+        bucket.bytes += bytes as f64;
     }
 }
 
@@ -92,15 +96,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_came_too_fast_is_waited_for() {
-        let began = Instant::now();
-        let mut ahead = Ahead { bytes: 1_000.0, at: began };
-        ahead.pass(began + Duration::from_secs(3), 300);
-        assert_eq!(ahead.bytes.round(), 100.0);
-        assert_eq!(ahead.wait(1_000).as_millis(), 100);
-        assert_eq!(ahead.wait(0), LOOK_AGAIN);
-        // A higher rate counts at once, and who was slow has saved nothing up.
-        ahead.pass(began + Duration::from_secs(4), 100_000);
-        assert_eq!(ahead.bytes, 0.0);
+    fn excess_bytes_drain_at_the_configured_rate() {
+        let start = Instant::now();
+        let mut bucket = LeakyBucket { bytes: 1_000.0, at: start };
+        bucket.drain(start + Duration::from_secs(3), 300);
+        assert_eq!(bucket.bytes.round(), 100.0);
+        assert_eq!(bucket.time_until_empty(1_000).as_millis(), 100);
+        assert_eq!(bucket.time_until_empty(0), MAX_THROTTLE_DELAY);
+        // A higher rate applies immediately, and unused capacity does not accumulate as credit.
+        bucket.drain(start + Duration::from_secs(4), 100_000);
+        assert_eq!(bucket.bytes, 0.0);
     }
 }

@@ -1,4 +1,4 @@
-//! Which quota holds for a client, and with whom the client shares it.
+//! Resolves which quota applies to a client or IP address, using Kafka's precedence rules.
 
 use chronik_metadata::image::{QuotaEntity, Quotas};
 
@@ -6,44 +6,46 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 
-/// A quota, and whose use of it is counted together: those with the same user, the same client id, or both.
+/// The quota that applies to a client, and whether usage is tracked per user, per client ID, or per pair of both.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Applicable {
+pub(crate) struct ResolvedQuota {
     pub(crate) quota: f64,
     pub(crate) by_user: bool,
     pub(crate) by_client: bool,
 }
 
-/// Of an entity: whether it has this part, and whether under a name or as the default.
-type Part<'a> = Option<Option<&'a str>>;
+/// One component of a quota entity: `None` if absent, `Some(None)` for the default entity, or `Some(Some(name))`.
+type EntityPart<'a> = Option<Option<&'a str>>;
 
-/// The most specific quota of a kind: a user's before a client id's, a name before a default, both together before either.
-pub(crate) fn of_client(quotas: &Quotas, key: &str, user: &str, client_id: &str) -> Option<Applicable> {
-    let (named_user, named_client): (Part<'_>, Part<'_>) = (Some(Some(user)), Some(Some(client_id)));
-    let (any_user, any_client) = (Some(None), Some(None));
+/// Returns the most specific quota named `key` for a user and client ID, or `None` if there is none. User quotas take
+/// precedence over client ID quotas. For each of the two, a named entity comes first, then the default entity, then an
+/// entity without that component.
+pub(crate) fn client_quota(quotas: &Quotas, key: &str, user: &str, client_id: &str) -> Option<ResolvedQuota> {
+    let (named_user, named_client): (EntityPart<'_>, EntityPart<'_>) = (Some(Some(user)), Some(Some(client_id)));
+    let (default_user, default_client) = (Some(None), Some(None));
     let order = [
         (named_user, named_client),
-        (named_user, any_client),
+        (named_user, default_client),
         (named_user, None),
-        (any_user, named_client),
-        (any_user, any_client),
-        (any_user, None),
+        (default_user, named_client),
+        (default_user, default_client),
+        (default_user, None),
         (None, named_client),
-        (None, any_client),
+        (None, default_client),
     ];
     order.into_iter().find_map(|(user, client)| {
         let quota = *quotas.get(&entity(&[(USER, user), (CLIENT_ID, client)]))?.get(key)?;
-        Some(Applicable { quota, by_user: user.is_some(), by_client: client.is_some() })
+        Some(ResolvedQuota { quota, by_user: user.is_some(), by_client: client.is_some() })
     })
 }
 
-/// The quota of connections from an address.
-pub(crate) fn of_address(quotas: &Quotas, key: &str, address: &str) -> Option<f64> {
+/// Returns the quota named `key` for an IP address, falling back to the default IP entity.
+pub(crate) fn ip_quota(quotas: &Quotas, key: &str, address: &str) -> Option<f64> {
     [Some(address), None].into_iter().find_map(|ip| quotas.get(&entity(&[(IP, Some(ip))]))?.get(key).copied())
 }
 
-fn entity(parts: &[(&str, Part<'_>)]) -> QuotaEntity {
-    let part = |(kind, name): &(&str, Part<'_>)| Some(((*kind).to_owned(), (*name)?.map(str::to_owned)));
+fn entity(parts: &[(&str, EntityPart<'_>)]) -> QuotaEntity {
+    let part = |(kind, name): &(&str, EntityPart<'_>)| Some(((*kind).to_owned(), (*name)?.map(str::to_owned)));
     parts.iter().filter_map(part).collect()
 }
 
@@ -52,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_specific_quota_holds() {
+    fn most_specific_quota_applies() {
         let (u, c) = (Some(Some("u")), Some(Some("c")));
         let order = [
             (u, c),
@@ -66,23 +68,23 @@ mod tests {
         ];
         let mut quotas = Quotas::new();
         for (i, (user, client)) in order.into_iter().enumerate().rev() {
-            let of_entity = [("k".to_owned(), i as f64 + 1.0)].into();
-            quotas.insert(entity(&[(USER, user), (CLIENT_ID, client)]), of_entity);
-            let found = of_client(&quotas, "k", "u", "c").expect("one of them");
-            assert_eq!(found.quota, i as f64 + 1.0);
-            assert_eq!((found.by_user, found.by_client), (user.is_some(), client.is_some()));
+            let values = [("k".to_owned(), i as f64 + 1.0)].into();
+            quotas.insert(entity(&[(USER, user), (CLIENT_ID, client)]), values);
+            let resolved = client_quota(&quotas, "k", "u", "c").expect("a quota should apply");
+            assert_eq!(resolved.quota, i as f64 + 1.0);
+            assert_eq!((resolved.by_user, resolved.by_client), (user.is_some(), client.is_some()));
         }
-        assert_eq!(of_client(&quotas, "k", "x", "y").map(|found| found.quota), Some(5.0));
-        assert_eq!(of_client(&quotas, "other", "u", "c"), None);
+        assert_eq!(client_quota(&quotas, "k", "x", "y").map(|resolved| resolved.quota), Some(5.0));
+        assert_eq!(client_quota(&quotas, "other", "u", "c"), None);
     }
 
     #[test]
-    fn an_address_has_its_own_quota_or_the_default() {
+    fn ip_quota_falls_back_to_the_default() {
         let mut quotas = Quotas::new();
-        assert_eq!(of_address(&quotas, "k", "10.0.0.1"), None);
+        assert_eq!(ip_quota(&quotas, "k", "10.0.0.1"), None);
         quotas.insert(entity(&[(IP, Some(None))]), [("k".to_owned(), 7.0)].into());
         quotas.insert(entity(&[(IP, Some(Some("10.0.0.1")))]), [("k".to_owned(), 9.0)].into());
-        assert_eq!(of_address(&quotas, "k", "10.0.0.1"), Some(9.0));
-        assert_eq!(of_address(&quotas, "k", "10.0.0.2"), Some(7.0));
+        assert_eq!(ip_quota(&quotas, "k", "10.0.0.1"), Some(9.0));
+        assert_eq!(ip_quota(&quotas, "k", "10.0.0.2"), Some(7.0));
     }
 }

@@ -1,23 +1,31 @@
-//! The process's log, as far as its levels are changed by request (KIP-412). The binary owns it and hands it in.
+//! The interface for changing log levels at runtime through the Admin API (KIP-412). The binary owns the logging setup
+//! and passes an implementation to the broker.
 
 use std::collections::BTreeMap;
 
-/// The logger that every other one inherits from.
+/// The name of the root logger, from which all other loggers inherit their level.
 pub const ROOT_LOGGER: &str = "root";
 
-/// What a logger writes: this and what is worse.
+/// A log level. A logger writes the events of its level and of all more severe levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
+    /// Logs nothing.
     Off,
+    /// Logs only errors.
     Error,
+    /// Logs warnings and errors.
     Warn,
+    /// Also logs normal operational events.
     Info,
+    /// Also logs diagnostic details.
     Debug,
+    /// Logs everything.
     Trace,
 }
 
 impl LogLevel {
-    /// By the names Kafka takes. There is nothing worse than an error here: `FATAL` is one, too.
+    /// Parses a level name that Kafka accepts, or returns `None` for any other name. `FATAL` maps to `Error`, the most
+    /// severe level.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "TRACE" => LogLevel::Trace,
@@ -29,6 +37,7 @@ impl LogLevel {
         })
     }
 
+    /// Returns the level's uppercase name, such as `INFO`.
     pub fn name(self) -> &'static str {
         match self {
             LogLevel::Off => "OFF",
@@ -41,17 +50,18 @@ impl LogLevel {
     }
 }
 
-/// The loggers of the process. A logger without a level of its own has that of the longest name that its own begins with, and
-/// at last that of [`ROOT_LOGGER`].
+/// The loggers of the process. A logger without an explicit level inherits from the logger whose name is the longest
+/// prefix of its own, or else from [`ROOT_LOGGER`].
 pub trait Loggers: Send + Sync {
-    /// Every logger with the level in force, the root among them.
+    /// Returns the effective level of every logger, including the root logger.
     fn levels(&self) -> BTreeMap<String, LogLevel>;
 
-    /// Gives loggers levels of their own, or with `None` takes them away. In force when it returns, and until the process ends.
+    /// Sets the level of each named logger, or resets it to the inherited level for `None`. The changes take effect
+    /// immediately and are not persisted across restarts.
     fn set(&self, changes: &[(String, Option<LogLevel>)]);
 }
 
-/// A process whose log stays as it is: it has no loggers to ask for.
+/// A [`Loggers`] implementation that lists no loggers and ignores level changes.
 pub struct NoLoggers;
 
 impl Loggers for NoLoggers {

@@ -1,4 +1,5 @@
-//! The settings in force: those of the start, under those changed while running (KIP-226).
+//! The broker's effective configuration: the static settings from startup, overridden by dynamic broker configs
+//! (KIP-226).
 
 mod loggers;
 
@@ -16,8 +17,8 @@ use tracing::warn;
 pub use self::loggers::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 
 pub(crate) struct LiveSettings {
-    started: ArcSwap<Settings>,
-    started_config: ArcSwap<BrokerConfig>,
+    static_settings: ArcSwap<Settings>,
+    static_config: ArcSwap<BrokerConfig>,
     current: ArcSwap<Settings>,
     config: ArcSwap<BrokerConfig>,
 }
@@ -27,16 +28,15 @@ impl LiveSettings {
         LiveSettings {
             current: ArcSwap::from_pointee(settings.clone()),
             config: ArcSwap::from_pointee(config.clone()),
-            started: ArcSwap::from_pointee(settings),
-            started_config: ArcSwap::from_pointee(config),
+            static_settings: ArcSwap::from_pointee(settings),
+            static_config: ArcSwap::from_pointee(config),
         }
     }
 
-    /// The data directory, or the cluster, says which node this is.
-    pub(crate) fn take_node_id(&self, node_id: BrokerId) {
-        self.started.store(Arc::new(self.started.load().with_node_id(node_id)));
-        self.started_config
-            .store(Arc::new(BrokerConfig { node_id, ..BrokerConfig::clone(&self.started_config.load()) }));
+    /// Sets the node ID once it has been read from the data directory or assigned by the cluster.
+    pub(crate) fn set_node_id(&self, node_id: BrokerId) {
+        self.static_settings.store(Arc::new(self.static_settings.load().with_node_id(node_id)));
+        self.static_config.store(Arc::new(BrokerConfig { node_id, ..BrokerConfig::clone(&self.static_config.load()) }));
     }
 
     pub(crate) fn current(&self) -> Arc<Settings> {
@@ -47,52 +47,60 @@ impl LiveSettings {
         self.config.load_full()
     }
 
-    /// What the metadata says of all brokers, and of this one.
-    pub(crate) fn configs_of<'a>(&self, image: &'a Image) -> [&'a Configs; 2] {
+    /// Returns the cluster-wide dynamic configs and this broker's dynamic configs, in that order.
+    pub(crate) fn dynamic_configs<'a>(&self, image: &'a Image) -> [&'a Configs; 2] {
         [None, Some(self.node_id())].map(|id| image.broker_configs(id))
     }
 
-    /// Takes over what the metadata says of this broker.
+    /// Recomputes the effective configuration from the dynamic configs in `image`.
     pub(crate) fn refresh(&self, image: &Image) {
-        let [all, own] = self.configs_of(image);
-        let (settings, config) = match self.with(all, own) {
-            Ok(both) => both,
-            // Checked before it was written down, but perhaps against other settings of the start.
-            Err(_) => self.with_what_goes(all, own),
+        let [cluster_wide, per_broker] = self.dynamic_configs(image);
+        let (settings, config) = match self.resolve(cluster_wide, per_broker) {
+            Ok(resolved) => resolved,
+            // The configs were validated before they were committed, but possibly against different static settings.
+            Err(_) => self.resolve_skipping_invalid(cluster_wide, per_broker),
         };
         self.config.store(Arc::new(config));
         self.current.store(Arc::new(settings));
     }
 
-    fn with(&self, all: &Configs, own: &Configs) -> Result<(Settings, BrokerConfig), ConfigError> {
-        let settings = self.started.load().with_dynamic(pairs(all), pairs(own));
+    fn resolve(&self, cluster_wide: &Configs, per_broker: &Configs) -> Result<(Settings, BrokerConfig), ConfigError> {
+        let settings = self.static_settings.load().with_dynamic(pairs(cluster_wide), pairs(per_broker));
         BrokerConfig::resolve(&settings).map(|config| (settings, config))
     }
 
-    /// One after the other, without those that the settings before them rule out.
-    fn with_what_goes(&self, all: &Configs, own: &Configs) -> (Settings, BrokerConfig) {
-        let (mut taken_all, mut taken_own) = (Configs::new(), Configs::new());
-        let mut last = (Settings::clone(&self.started.load()), BrokerConfig::clone(&self.started_config.load()));
-        for (is_own, (key, value)) in all.iter().map(|one| (false, one)).chain(own.iter().map(|one| (true, one))) {
-            let taken = if is_own { &mut taken_own } else { &mut taken_all };
-            taken.insert(key.clone(), value.clone());
-            match self.with(&taken_all, &taken_own) {
-                Ok(both) => last = both,
+    /// Applies the dynamic configs one at a time, skipping with a warning each one that is invalid in combination with
+    /// those before it.
+    fn resolve_skipping_invalid(&self, cluster_wide: &Configs, per_broker: &Configs) -> (Settings, BrokerConfig) {
+        let (mut accepted_cluster_wide, mut accepted_per_broker) = (Configs::new(), Configs::new());
+        let mut last = (Settings::clone(&self.static_settings.load()), BrokerConfig::clone(&self.static_config.load()));
+        for (is_per_broker, (key, value)) in
+            cluster_wide.iter().map(|entry| (false, entry)).chain(per_broker.iter().map(|entry| (true, entry)))
+        {
+            let accepted = if is_per_broker { &mut accepted_per_broker } else { &mut accepted_cluster_wide };
+            accepted.insert(key.clone(), value.clone());
+            match self.resolve(&accepted_cluster_wide, &accepted_per_broker) {
+                Ok(resolved) => last = resolved,
                 Err(e) => {
-                    warn!(key, value, "a setting that was changed while running is not taken over: {e}");
-                    if is_own { &mut taken_own } else { &mut taken_all }.remove(key);
+                    warn!(
+                        key,
+                        value,
+                        "ignoring a dynamic broker config that is invalid with this broker's other settings: {e}"
+                    );
+                    if is_per_broker { &mut accepted_per_broker } else { &mut accepted_cluster_wide }.remove(key);
                 }
             }
         }
         last
     }
 
-    /// This broker's `node.id`, which never changes once it is known.
+    /// Returns this broker's `node.id`, which never changes once it is assigned.
     pub(crate) fn node_id(&self) -> BrokerId {
-        self.started_config.load().node_id
+        self.static_config.load().node_id
     }
 
-    /// What -1 stands for when a topic is created. Known here already, since a controller of an earlier version would not know it.
+    /// Returns the partition count and replication factor that replace -1 in a topic creation request. The broker
+    /// resolves them because a controller that runs an older version could not.
     pub(crate) fn topic_defaults(&self, image: &Image) -> TopicDefaults {
         let config = self.config();
         let from_brokers = || default_replication_factor(image) as i16;
@@ -100,29 +108,31 @@ impl LiveSettings {
         TopicDefaults { num_partitions: config.num_partitions, replication_factor }
     }
 
-    /// Checks what would become of the settings if all brokers, or one of them, had these configs.
+    /// Checks that the configuration would be valid if the dynamic configs of `broker_id`, or the cluster-wide ones for
+    /// `None`, were replaced by `configs`.
     pub(crate) fn check(
         &self,
         image: &Image,
         broker_id: Option<BrokerId>,
         configs: &Configs,
     ) -> Result<(), ConfigError> {
-        let with = |all, own| self.with(all, own).map(drop);
+        let validate = |cluster_wide, per_broker| self.resolve(cluster_wide, per_broker).map(drop);
         match broker_id {
-            None => with(configs, image.broker_configs(Some(self.node_id()))),
-            Some(id) if id == self.node_id() => with(image.broker_configs(None), configs),
-            // Its settings are not known here.
+            None => validate(configs, image.broker_configs(Some(self.node_id()))),
+            Some(id) if id == self.node_id() => validate(image.broker_configs(None), configs),
+            // The configs of another broker cannot be validated here, because its static settings are unknown.
             Some(_) => Ok(()),
         }
     }
 
-    /// The settings of the start under those of all brokers, without this one's own.
-    pub(crate) fn of_all_brokers(&self, image: &Image) -> Settings {
-        self.started.load().with_dynamic(pairs(image.broker_configs(None)), [])
+    /// Returns the static settings overridden by the cluster-wide dynamic configs, without this broker's own dynamic
+    /// configs.
+    pub(crate) fn cluster_wide_settings(&self, image: &Image) -> Settings {
+        self.static_settings.load().with_dynamic(pairs(image.broker_configs(None)), [])
     }
 }
 
-/// What the metadata may grow to.
+/// Returns the size limits of the cluster metadata.
 pub(crate) fn metadata_limits() -> Limits {
     Limits::default()
 }

@@ -1,4 +1,4 @@
-//! Where this broker has its metadata from: a log of its own, or one that it shares with other nodes.
+//! Opens the metadata log at startup and runs it either standalone or as a member of the Raft quorum.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chronik_config::{BrokerConfig, HostPort};
 use chronik_env::Env;
-use chronik_metadata::controller::Rules;
+use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
 use chronik_protocol::types::Offset;
@@ -16,85 +16,99 @@ use chronik_quorum::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use crate::cluster::{Applicant, Peers, Place, address_among_nodes, find_place};
+use crate::cluster::{JoiningNode, Membership, Peers, quorum_address, resolve_membership};
 use crate::directory::{Checkpoints, DataDir, LogDirs};
 use crate::error::StartError;
 use crate::settings::metadata_limits;
 use crate::topics::META;
 
-/// Between two complaints that the others send nothing.
-const REMIND: Duration = Duration::from_secs(10);
-/// How long a node with damaged metadata waits for others, which may have been started together with it, and how often it asks them.
-const OTHERS_START: Duration = Duration::from_secs(20);
-const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// By then a controller has resigned that has no majority without this node.
-const RESIGNED: Duration = Duration::from_secs(3);
+/// Interval between warnings while a new member waits to receive the metadata.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum time that a node with corrupt metadata waits for the other nodes to have an active controller. They may be
+/// starting at the same time.
+const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for which the other nodes must continuously report an active controller. A controller that has no majority
+/// without this node resigns within this time.
+const STABLE_CONTROLLER_PERIOD: Duration = Duration::from_secs(3);
 
-pub(super) struct Metadata {
+pub(super) struct StartedMetadata {
     pub(super) controller: ControllerHandle,
-    /// Some of it was lost, and this accepted.
+    /// Whether the metadata log ends before its recovery point and the operator has accepted that loss.
     pub(super) is_behind: bool,
-    /// This node as others know it.
-    pub(super) applicant: Applicant,
+    /// This node's identity in the quorum.
+    pub(super) node: JoiningNode,
 }
 
-/// The nodes that this one was told of. One alone under this machine's name, at a controller's port, is this one: so Kafka's nodes are told of
-/// themselves, and the name may not be found before they are ready.
-fn others(env: &Env, config: &BrokerConfig) -> Vec<HostPort> {
-    let own = env.net.host_name();
+/// Returns the configured addresses of the nodes to contact.
+///
+/// The result is empty if the only address is this machine's host name with the port of one of its controller
+/// listeners. Single-node Kafka configurations list the node itself, and that name may not resolve until the node is
+/// ready.
+fn seed_addresses(env: &Env, config: &BrokerConfig) -> Vec<HostPort> {
+    let host_name = env.net.host_name();
     let is_own = |peer: &HostPort| {
-        let is_here = peer.host.strip_prefix(&own).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-        is_here && config.listeners.iter().any(|own| own.controller && own.address.port == peer.port)
+        let is_local_host =
+            peer.host.strip_prefix(&host_name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+        is_local_host
+            && config.listeners.iter().any(|listener| listener.controller && listener.address.port == peer.port)
     };
     match &config.quorum.peers[..] {
-        [one] if is_own(one) => Vec::new(),
-        others => others.to_vec(),
+        [only] if is_own(only) => Vec::new(),
+        seeds => seeds.to_vec(),
     }
 }
 
-/// This node's copy of the metadata log, and whether it is an empty one in the place of what was lost.
+/// Opens this node's copy of the metadata log. The flag is true if the log was missing or corrupt and was replaced by
+/// an empty one, which must be filled from the other nodes.
 async fn open_log(
     env: &Env,
     config: &BrokerConfig,
     dir: &DataDir,
     peers: &Peers,
-    others: &[HostPort],
+    seeds: &[HostPort],
     recovery_point: Offset,
 ) -> Result<(OpenedLog, bool), StartError> {
     let open = |recovery_point| {
         let accepted_end = config.accepted_metadata_end;
-        let options = LocalOptions { recovery_point, accepted_end, ..LocalOptions::new(dir.last_stop()) };
+        let options = LocalOptions { recovery_point, accepted_end, ..LocalOptions::new(dir.last_shutdown()) };
         OpenedLog::open(env, config.data_dir.clone(), options)
     };
-    // What is lost the others may have, and nothing else will do unless that is said.
-    let may_ask = !others.is_empty() && config.accepted_metadata_end.is_none();
-    if !(may_ask && recovery_point > 0 && OpenedLog::is_missing(&*env.disk, &config.data_dir)?) {
-        let damage = match open(recovery_point).await {
-            Err(error) if may_ask && error.is_damage() => error,
+    // Lost metadata is fetched from the other nodes if any are configured, unless the operator has explicitly accepted
+    // the loss.
+    let can_refetch = !seeds.is_empty() && config.accepted_metadata_end.is_none();
+    if !(can_refetch && recovery_point > 0 && OpenedLog::is_missing(&*env.disk, &config.data_dir)?) {
+        let corruption = match open(recovery_point).await {
+            Err(error) if can_refetch && error.is_corruption() => error,
             opened => return Ok((opened?, false)),
         };
-        // Otherwise what is left here may be the last copy of something.
-        if !others_decide(&dir.identity().cluster_id, peers, others).await {
-            return Err(damage.into());
+        // Unless the other nodes have a controller, the corrupt log may contain the only copy of committed metadata and
+        // must be kept.
+        if !wait_for_stable_controller(&dir.identity().cluster_id, peers, seeds).await {
+            return Err(corruption.into());
         }
-        let aside = OpenedLog::set_aside(&*env.disk, &config.data_dir)?;
-        warn!(kept = %aside.display(), "{damage}. This node has the metadata from the others again");
+        let moved_to = OpenedLog::quarantine(&*env.disk, &config.data_dir)?;
+        warn!(
+            saved_to = %moved_to.display(),
+            "{corruption}. Moved the local metadata log aside; this node will fetch the metadata from the other nodes"
+        );
     }
     Ok((open(0).await?, true))
 }
 
-/// Waits a while for the others to have a controller without this node: then they have all that was ever acknowledged.
-async fn others_decide(cluster_id: &str, peers: &Peers, others: &[HostPort]) -> bool {
-    let decide = async {
+/// Waits up to `CONTROLLER_WAIT_TIMEOUT` for the other nodes to keep an active controller without this node, which
+/// proves that they have all committed metadata. Returns whether they did.
+async fn wait_for_stable_controller(cluster_id: &str, peers: &Peers, seeds: &[HostPort]) -> bool {
+    let stable = async {
         let mut since = Instant::now();
-        while since.elapsed() < RESIGNED {
-            sleep(ASK_AGAIN).await;
-            if !formation::has_controller(cluster_id, &peers.greet(others).await) {
+        while since.elapsed() < STABLE_CONTROLLER_PERIOD {
+            sleep(DISCOVERY_INTERVAL).await;
+            if !formation::has_controller(cluster_id, &peers.discover(seeds).await) {
                 since = Instant::now();
             }
         }
     };
-    timeout(OTHERS_START, decide).await.is_ok()
+    timeout(CONTROLLER_WAIT_TIMEOUT, stable).await.is_ok()
 }
 
 pub(super) async fn open(
@@ -105,70 +119,78 @@ pub(super) async fn open(
     peers: &Arc<Peers>,
     addresses: &[SocketAddr],
     incarnation_id: Uuid,
-) -> Result<Metadata, StartError> {
-    let rules = Rules {
+) -> Result<StartedMetadata, StartError> {
+    let rules = ControllerConfig {
         limits: metadata_limits(),
         broker_session_timeout_ms: config.broker_session_timeout_ms,
         broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
     };
     let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
-    let others = others(env, config);
-    // All below was durable when the last process wrote its checkpoints.
+    let seeds = seed_addresses(env, config);
+    // All metadata below this offset was durable when the previous process wrote its checkpoints.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
-    let (opened, has_lost_log) = open_log(env, config, dir, peers, &others, recovery_point).await?;
-    let mut applicant = Applicant {
+    let (opened, has_lost_log) = open_log(env, config, dir, peers, &seeds, recovery_point).await?;
+    let mut node = JoiningNode {
         node_id: dir.identity().node_id,
         directory_id: dir.identity().directory_id,
         incarnation_id,
         session_timeout: Duration::from_millis(config.broker_session_timeout_ms),
         cluster_id: config.cluster_id.clone(),
-        address: address_among_nodes(env, config, addresses),
-        others,
-        expected: 0,
+        address: quorum_address(env, config, addresses),
+        seeds,
+        expected_nodes: 0,
         has_served: recovery_point > 0 || has_lost_log,
-        has_records: !LogDirs::new(env.clone(), dir.clone()).names().map_err(StartError::Recovery)?.is_empty(),
-        lost_cluster: has_lost_log.then(|| dir.identity().cluster_id.clone()),
+        has_records: !LogDirs::new(env.clone(), dir.clone())
+            .list_partitions()
+            .map_err(StartError::Recovery)?
+            .is_empty(),
+        lost_log_cluster_id: has_lost_log.then(|| dir.identity().cluster_id.clone()),
     };
-    dir.stamp_format()?;
-    let place = find_place(&mut applicant, &opened, dir, peers).await?;
-    let HostPort { host, port } = applicant.address.clone();
+    dir.upgrade_format()?;
+    let membership = resolve_membership(&mut node, &opened, dir, peers).await?;
+    let HostPort { host, port } = node.address.clone();
     let activate = Activate {
-        node_id: applicant.node_id,
+        node_id: node.node_id,
         cluster_id: dir.identity().cluster_id.clone(),
         incarnation_id,
-        directory_id: applicant.directory_id,
+        directory_id: node.directory_id,
         host,
         port,
     };
-    let greeting = applicant.greeting(Some(&activate.cluster_id));
+    let discovery_info = node.discovery_info(Some(&activate.cluster_id));
     let forward: Option<Arc<dyn Forward>> = Some(peers.clone());
-    match place {
-        Place::Alone => {
+    match membership {
+        Membership::Standalone => {
             let is_behind = opened.image().offset() + 1 < recovery_point;
-            let log = opened.run_alone(applicant.node_id, peers.clone());
+            let log = opened.run_standalone(node.node_id, peers.clone());
             let controller = chronik_quorum::start(env, log.clone(), activate, controller_options, forward).await?;
             peers.set_log(log, controller.clone());
-            // Whoever wants to share these metadata may ask from now on.
-            peers.greet_as(greeting);
-            Ok(Metadata { controller, is_behind, applicant })
+            // Discovery now reports this node's cluster ID, so other nodes can request to join.
+            peers.set_discovery_info(discovery_info);
+            Ok(StartedMetadata { controller, is_behind, node })
         }
-        Place::Member { member_id, known } => {
-            peers.greet_as(greeting);
+        Membership::Member { member_id, known_members } => {
+            peers.set_discovery_info(discovery_info);
             if has_lost_log {
-                // The next start may find less than there once was.
-                checkpoints.forget(META, 0);
+                // The old recovery point is removed because the new log may still end below it at the next start.
+                checkpoints.remove(META, 0);
                 checkpoints.write().map_err(StartError::Recovery)?;
             }
-            let log = opened.run(member_id, known, peers.clone()).await?;
+            let log = opened.run(member_id, known_members, peers.clone()).await?;
             let (controller, _) = run_controller(env, log.clone(), activate, controller_options, forward);
             peers.set_log(log, controller.clone());
-            // Before this node knows itself to be a member, it cannot tell who else is. The log has the other end.
+            // Startup waits until the local image lists this node as a member, because only then does it know the other
+            // members. The metadata log owns the sender, so the channel stays open.
             let mut images = controller.subscribe();
-            while timeout(REMIND, images.wait_for(|image| applicant.is_member(image))).await.is_err() {
-                warn!("no metadata arrive: do the other nodes reach this one at {}?", applicant.address);
+            while timeout(WARNING_INTERVAL, images.wait_for(|image| node.is_member(image))).await.is_err() {
+                warn!(
+                    "still waiting to receive the metadata log from the cluster; check that the other nodes can \
+                     reach this node at {}",
+                    node.address
+                );
             }
-            // What this node lacks the others have.
-            Ok(Metadata { controller, is_behind: false, applicant })
+            // A quorum member never accepts a metadata loss, because it fetches missing entries from the other members.
+            Ok(StartedMetadata { controller, is_behind: false, node })
         }
     }
 }

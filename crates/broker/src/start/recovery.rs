@@ -1,4 +1,5 @@
-//! A node that is stopped goes on without the others: after most of those that kept the metadata are gone for good.
+//! Forced quorum recovery: makes a stopped node the only member of the metadata quorum after a majority of the voters
+//! is permanently lost.
 
 use std::sync::Arc;
 
@@ -7,8 +8,8 @@ use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::types::{BrokerId, PartitionId};
-use chronik_quorum::formation::{Greeting, Quorum};
-use chronik_quorum::raft::{Reach, Survivor};
+use chronik_quorum::formation::{DiscoveryInfo, QuorumView};
+use chronik_quorum::raft::{LogPosition, SurvivingLog};
 use chronik_quorum::{LocalOptions, OpenError, OpenedLog};
 
 use crate::cluster::Peers;
@@ -16,164 +17,208 @@ use crate::directory::{Checkpoints, DataDir, DataDirError};
 use crate::error::StartError;
 use crate::topics::META;
 
-/// Why a node cannot go on without the others. Each text is one line for the operator.
+/// The reason why forced quorum recovery was refused or failed. Each message is a single line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The data directory, or the metadata log in it, cannot be used.
+    /// The data directory, its metadata log, or the inter-node security settings cannot be used.
     #[error(transparent)]
     Unusable(#[from] StartError),
-    #[error("this node does not keep its metadata with others: there is nothing to recover")]
-    Alone,
-    #[error("the cluster has a controller, as {0} says: start this node, and it goes on with the others")]
+    /// The node is not a member of a quorum with other nodes.
+    #[error("nothing to recover: this node is not a member of a multi-node quorum. Start it normally")]
+    Standalone,
+    /// The member at the given address reports an active controller, so the quorum still works.
+    #[error(
+        "recovery refused: the node at {0} reports an active controller, so forcing a new quorum would split the \
+         cluster. Start this node normally, and it rejoins the existing quorum"
+    )]
     HasController(String),
-    #[error("most of the nodes that keep the metadata are left: start this node, and it goes on with the others")]
+    /// This node and the members that respond form a majority of the voters, so they can elect a controller.
+    #[error(
+        "recovery refused: this node and the running nodes form a majority of the voters and can elect a controller \
+         without losing metadata. Start this node normally, and it rejoins the existing quorum"
+    )]
     HasMajority,
-    #[error("node {node_id} at {address} has more of the metadata: recover there, or end it for good")]
-    Behind { node_id: BrokerId, address: String },
+    /// Another member has a more up-to-date metadata log, so the recovery should run on that member.
+    #[error(
+        "recovery refused: node {node_id} at {address} has newer metadata, which recovering on this node would \
+         discard. Stop that node and run the recovery there. To accept the loss instead, shut that node down \
+         permanently and retry here"
+    )]
+    Behind {
+        /// Node ID of the member with the newer metadata.
+        node_id: BrokerId,
+        /// Address of that member.
+        address: String,
+    },
 }
 
-/// What a node has left, and what goes where it goes on alone.
+/// A report of this node's metadata log and of the consequences of making the node the only quorum member.
 #[derive(Debug)]
-pub struct Survey {
+pub struct RecoveryReport {
+    /// ID of the cluster.
     pub cluster_id: String,
+    /// ID of this node.
     pub node_id: BrokerId,
-    pub reach: Reach,
-    /// One past the last entry that it knows to be committed.
+    /// The last epoch and end offset of this node's metadata log. Recovery should run on the surviving node with the
+    /// highest value.
+    pub log_position: LogPosition,
+    /// The offset after the last entry that this node knows to be committed.
     pub committed_end: i64,
-    /// The other members, which are given up.
-    pub others: Vec<Other>,
-    /// The partitions that nobody will lead: all replicas in sync, or eligible, were on nodes that do not answer.
-    pub leaderless: Vec<Leaderless>,
+    /// The other quorum members, which the recovery removes.
+    pub removed_members: Vec<RemovedMember>,
+    /// The partitions that will have no leader because all of their ISR and ELR members are on nodes that do not
+    /// respond.
+    pub leaderless: Vec<LeaderlessPartition>,
 }
 
-/// A partition that nobody who is left may lead.
+/// A partition that has no ISR or ELR member on a surviving node.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Leaderless {
+pub struct LeaderlessPartition {
+    /// Name of the topic.
     pub topic: String,
+    /// Index of the partition.
     pub partition: PartitionId,
-    /// Whether a replica is left that lacks records: an unclean election lets it lead.
+    /// Whether a surviving node has an out-of-sync replica. An unclean leader election can make it the leader, but the
+    /// records that it lacks are lost.
     pub has_replica: bool,
 }
 
-/// Another member of the quorum.
+/// A quorum member that the recovery removes.
 #[derive(Debug)]
-pub struct Other {
+pub struct RemovedMember {
+    /// Node ID of the member.
     pub node_id: BrokerId,
+    /// Address of the member, as `host:port`.
     pub address: String,
+    /// Whether the member is a voter rather than an observer.
     pub is_voter: bool,
-    /// Whether it answers, though no controller is there.
-    pub runs: bool,
+    /// Whether the member responds to discovery requests, although it knows of no active controller.
+    pub is_running: bool,
 }
 
-/// Looks at what a node has that is stopped, and asks all other members that it knows for a controller. Where that `is_meant`, the node is
-/// the only member from then on.
+/// Inspects a stopped node's metadata log, contacts all other known members, and reports what a forced recovery would
+/// do. If `apply` is true, also makes this node the only member of the quorum.
+///
+/// Applying the recovery loses any committed metadata that this node does not have. Never apply it if the other voters
+/// may be running but unreachable: they would continue as a second cluster with the same ID.
 ///
 /// # Errors
-/// There is a controller, or a member that has more; or this node has nothing to go on with.
-pub async fn recover_quorum(env: &Env, config: &BrokerConfig, is_meant: bool) -> Result<Survey, RecoverError> {
-    let dir = DataDir::open_known(env.clone(), &config.data_dir).map_err(StartError::from)?;
+///
+/// Fails without changing the quorum if the node is standalone, if a member reports an active controller or has newer
+/// metadata, or if a majority of the voters is still available. Returns [`RecoverError::Unusable`] if the data
+/// directory or metadata log cannot be opened or written.
+pub async fn recover_quorum(env: &Env, config: &BrokerConfig, apply: bool) -> Result<RecoveryReport, RecoverError> {
+    let dir = DataDir::open_existing(env.clone(), &config.data_dir).map_err(StartError::from)?;
     let dir = Arc::new(dir);
     let checkpoints = Checkpoints::open(dir.clone()).map_err(StartError::from)?;
     let options = LocalOptions {
         recovery_point: checkpoints.get(META, 0).recovery_point,
         accepted_end: config.accepted_metadata_end,
-        ..LocalOptions::new(dir.last_stop())
+        ..LocalOptions::new(dir.last_shutdown())
     };
     let unusable = |error: OpenError| RecoverError::Unusable(error.into());
     let opened = OpenedLog::open(env, config.data_dir.clone(), options).await.map_err(unusable)?;
-    let survivor = Survivor::new(opened).map_err(unusable)?;
-    let found = survey(env, config, &dir, &survivor).await;
-    let written = match &found {
-        Ok((_, own)) if is_meant => survivor.recover(own).await,
+    let survivor = SurvivingLog::new(opened).map_err(unusable)?;
+    let result = build_report(env, config, &dir, &survivor).await;
+    let written = match &result {
+        Ok((_, own_member)) if apply => survivor.recover(own_member).await,
         _ => survivor.close().await,
     };
     written.map_err(unusable)?;
-    dir.leave_as_found().map_err(|source| {
+    dir.restore_clean_marker().map_err(|source| {
         let dir = config.data_dir.display().to_string();
         StartError::from(DataDirError::Io { dir, source })
     })?;
-    found.map(|(survey, _)| survey)
+    result.map(|(report, _)| report)
 }
 
-async fn survey(
+async fn build_report(
     env: &Env,
     config: &BrokerConfig,
     dir: &DataDir,
-    survivor: &Survivor,
-) -> Result<(Survey, QuorumMember), RecoverError> {
+    survivor: &SurvivingLog,
+) -> Result<(RecoveryReport, QuorumMember), RecoverError> {
     let (image, directory_id) = (survivor.image(), dir.identity().directory_id);
-    let (own, others): (Vec<_>, _) =
+    let (own_member, other_members): (Vec<_>, _) =
         image.quorum().cloned().partition(|member| member.directory_id.uuid() == directory_id);
-    let own = own.into_iter().next().filter(|_| !others.is_empty()).ok_or(RecoverError::Alone)?;
-    let known = others.iter().map(address_of);
-    let mut addresses: Vec<_> = known.chain(config.quorum.peers.iter().cloned()).collect();
+    let own_member =
+        own_member.into_iter().next().filter(|_| !other_members.is_empty()).ok_or(RecoverError::Standalone)?;
+    let member_addresses = other_members.iter().map(address_of);
+    let mut addresses: Vec<_> = member_addresses.chain(config.quorum.peers.iter().cloned()).collect();
     addresses.sort();
     addresses.dedup();
-    let answers = Peers::new(env, config)?.greet(&addresses).await;
+    let responses = Peers::new(env, config)?.discover(&addresses).await;
     let cluster_id = image.cluster_id().unwrap_or_default().to_owned();
-    let answers: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer).collect();
-    let members = || answers.iter().filter(|answer| answer.cluster_id.as_ref() == Some(&cluster_id));
-    check(survivor.reach(), members())?;
-    let runs = |node_id| members().any(|answer| answer.node_id == node_id && answer.quorum.is_some());
-    let is_left = |node_id| node_id == own.node_id || runs(node_id);
-    // A vote that was taken or given last may count or not.
-    if has_majority(image, is_left) && has_majority(survivor.committed_image(), is_left) {
+    let responses: Vec<_> = responses.into_iter().filter_map(|(_, response)| response).collect();
+    let members = || responses.iter().filter(|response| response.cluster_id.as_ref() == Some(&cluster_id));
+    check_members(survivor.log_position(), members())?;
+    let is_running = |node_id| members().any(|response| response.node_id == node_id && response.quorum.is_some());
+    let is_surviving = |node_id| node_id == own_member.node_id || is_running(node_id);
+    // The latest voter change may or may not be committed, so a majority must exist under both the latest and the
+    // committed voter set.
+    if has_majority(image, is_surviving) && has_majority(survivor.committed_image(), is_surviving) {
         return Err(RecoverError::HasMajority);
     }
-    let other = |member: &QuorumMember| Other {
+    let to_removed_member = |member: &QuorumMember| RemovedMember {
         node_id: member.node_id,
         address: address_of(member).to_string(),
         is_voter: member.role == QuorumMember::VOTER,
-        runs: runs(member.node_id),
+        is_running: is_running(member.node_id),
     };
-    let survey = Survey {
-        node_id: own.node_id,
-        reach: survivor.reach(),
+    let report = RecoveryReport {
+        node_id: own_member.node_id,
+        log_position: survivor.log_position(),
         committed_end: survivor.committed_end(),
-        others: others.iter().map(other).collect(),
-        leaderless: leaderless(image, is_left),
+        removed_members: other_members.iter().map(to_removed_member).collect(),
+        leaderless: leaderless_partitions(image, is_surviving),
         cluster_id,
     };
-    Ok((survey, own))
+    Ok((report, own_member))
 }
 
 fn address_of(member: &QuorumMember) -> HostPort {
     HostPort { host: member.host.clone(), port: u16::try_from(member.port).unwrap_or(0) }
 }
 
-/// Whether those members that answer leave it to a node with so much of the log to go on alone.
-fn check<'a>(own: Reach, mut members: impl Iterator<Item = &'a Greeting>) -> Result<(), RecoverError> {
+/// Fails if a responding member reports an active controller or has a metadata log that is more up to date than
+/// `own_position`.
+fn check_members<'a>(
+    own_position: LogPosition,
+    mut members: impl Iterator<Item = &'a DiscoveryInfo>,
+) -> Result<(), RecoverError> {
     let address = |(host, port): &(String, u16)| HostPort { host: host.clone(), port: *port }.to_string();
-    let has_more = |known: &Quorum| Reach { epoch: known.epoch, log_end: known.offset + 1 } > own;
-    members.try_for_each(|answer| match &answer.quorum {
-        _ if answer.controller.is_some() => Err(RecoverError::HasController(address(&answer.address))),
-        Some(known) if has_more(known) => {
-            Err(RecoverError::Behind { node_id: answer.node_id, address: address(&answer.address) })
+    let is_ahead = |quorum: &QuorumView| LogPosition { epoch: quorum.epoch, log_end: quorum.offset + 1 } > own_position;
+    members.try_for_each(|response| match &response.quorum {
+        _ if response.controller.is_some() => Err(RecoverError::HasController(address(&response.address))),
+        Some(quorum) if is_ahead(quorum) => {
+            Err(RecoverError::Behind { node_id: response.node_id, address: address(&response.address) })
         }
         _ => Ok(()),
     })
 }
 
-/// Whether those that are `left` can elect a controller, which they may be about to do.
-fn has_majority(image: &Image, left: impl Fn(BrokerId) -> bool) -> bool {
-    let (left, gone): (Vec<_>, Vec<_>) =
-        image.quorum().filter(|member| member.role == QuorumMember::VOTER).partition(|member| left(member.node_id));
-    left.len() > gone.len()
+/// Returns whether the surviving nodes form a majority of the voters and so can elect a controller.
+fn has_majority(image: &Image, is_surviving: impl Fn(BrokerId) -> bool) -> bool {
+    let (surviving, lost): (Vec<_>, Vec<_>) = image
+        .quorum()
+        .filter(|member| member.role == QuorumMember::VOTER)
+        .partition(|member| is_surviving(member.node_id));
+    surviving.len() > lost.len()
 }
 
-/// The partitions of which no replica that may lead is on a node that is `left`.
-fn leaderless(image: &Image, left: impl Fn(BrokerId) -> bool) -> Vec<Leaderless> {
-    let mut found = Vec::new();
+/// Returns the partitions that have no ISR or ELR member on a surviving node.
+fn leaderless_partitions(image: &Image, is_surviving: impl Fn(BrokerId) -> bool) -> Vec<LeaderlessPartition> {
+    let mut partitions = Vec::new();
     for topic in image.topics() {
-        for (partition, known) in (0..).zip(topic.partitions()) {
-            let mut replicas = known.replicas().iter().copied().filter(|id| left(*id)).peekable();
+        for (partition, metadata) in (0..).zip(topic.partitions()) {
+            let mut replicas = metadata.replicas().iter().copied().filter(|id| is_surviving(*id)).peekable();
             let has_replica = replicas.peek().is_some();
-            if !replicas.any(|id| known.is_complete_on(id)) {
-                found.push(Leaderless { topic: topic.name().to_owned(), partition, has_replica });
+            if !replicas.any(|id| metadata.is_in_isr_or_elr(id)) {
+                partitions.push(LeaderlessPartition { topic: topic.name().to_owned(), partition, has_replica });
             }
         }
     }
-    found
+    partitions
 }
 
 #[cfg(test)]
@@ -184,50 +229,50 @@ mod tests {
 
     use super::*;
 
-    fn member(controller: Option<&str>, epoch: i32, offset: i64) -> Greeting {
-        Greeting {
+    fn member(controller: Option<&str>, epoch: i32, offset: i64) -> DiscoveryInfo {
+        DiscoveryInfo {
             node_id: 2,
             directory_id: Uuid::from_u128(2),
             incarnation_id: Uuid::from_u128(2),
             address: ("b".to_owned(), 9092),
             cluster_id: Some("c".to_owned()),
             controller: controller.map(|host| (host.to_owned(), 9092)),
-            sees: Default::default(),
-            quorum: Some(Quorum { epoch, offset, members: [1, 2, 3].into() }),
+            visible_nodes: Default::default(),
+            quorum: Some(QuorumView { epoch, offset, members: [1, 2, 3].into() }),
         }
     }
 
     #[test]
-    fn nobody_goes_on_alone_beside_a_controller_or_who_has_more() {
-        let own = Reach { epoch: 4, log_end: 100 };
-        let check = |answers: &[Greeting]| check(own, answers.iter());
+    fn recovery_is_refused_if_controller_or_newer_log_exists() {
+        let own_position = LogPosition { epoch: 4, log_end: 100 };
+        let check = |responses: &[DiscoveryInfo]| check_members(own_position, responses.iter());
         assert!(check(&[]).is_ok());
         assert!(check(&[member(None, 4, 99), member(None, 3, 500)]).is_ok());
-        // One that this node does not reach is one all the same.
-        let refused = check(&[member(None, 4, 99), member(Some("a"), 4, 99)]);
-        assert!(matches!(refused, Err(RecoverError::HasController(by)) if by == "b:9092"));
-        for more in [member(None, 4, 100), member(None, 5, 3)] {
-            assert!(matches!(check(&[more]), Err(RecoverError::Behind { node_id: 2, .. })));
+        // A controller that another member reports counts even if this node cannot reach it.
+        let result = check(&[member(None, 4, 99), member(Some("a"), 4, 99)]);
+        assert!(matches!(result, Err(RecoverError::HasController(reporter)) if reporter == "b:9092"));
+        for newer in [member(None, 4, 100), member(None, 5, 3)] {
+            assert!(matches!(check(&[newer]), Err(RecoverError::Behind { node_id: 2, .. })));
         }
     }
 
     #[test]
-    fn a_majority_needs_no_recovery() {
+    fn only_voters_count_toward_a_majority() {
         let mut image = Image::default();
         let member = |node_id: i32, role| {
             Record::QuorumMember(QuorumMember { member_id: node_id as u64, node_id, role, ..QuorumMember::default() })
         };
         image.apply(0, 0, &[member(1, 2), member(2, 2), member(3, 2), member(4, 1)]);
         assert!(has_majority(&image, |id| id < 3));
-        assert!(!has_majority(&image, |id| id == 1 || id == 4), "a learner elects nobody");
+        assert!(!has_majority(&image, |id| id == 1 || id == 4), "an observer does not count toward a majority");
     }
 
     #[test]
-    fn a_partition_is_led_by_whoever_has_all_of_it() {
+    fn partition_without_surviving_isr_or_elr_member_is_leaderless() {
         let topic_id = Id { high: 0, low: 1 };
         let topic = TopicRecord { topic_id, name: "t".to_owned(), created_ms: 0 };
-        let partition = |(partition, holders): (i32, &[&[i32]; 3])| {
-            let [replicas, isr, elr] = holders.map(<[i32]>::to_vec);
+        let partition = |(partition, replica_sets): (i32, &[&[i32]; 3])| {
+            let [replicas, isr, elr] = replica_sets.map(<[i32]>::to_vec);
             Record::Partition(PartitionRecord { topic_id, partition, replicas, isr, elr, ..PartitionRecord::default() })
         };
         let partitions: [[&[i32]; 3]; 5] =
@@ -235,12 +280,12 @@ mod tests {
         let mut image = Image::default();
         let records: Vec<_> = (0..).zip(&partitions).map(partition).collect();
         image.apply(0, 0, &[vec![Record::Topic(topic)], records].concat());
-        let found = |left: &[i32]| {
-            let found = leaderless(&image, |id| left.contains(&id));
-            found.into_iter().map(|lost| (lost.partition, lost.has_replica)).collect::<Vec<_>>()
+        let leaderless_with = |survivors: &[i32]| {
+            let partitions = leaderless_partitions(&image, |id| survivors.contains(&id));
+            partitions.into_iter().map(|lost| (lost.partition, lost.has_replica)).collect::<Vec<_>>()
         };
-        assert_eq!(found(&[1]), [(1, false), (2, false), (3, true)]);
-        assert_eq!(found(&[1, 3]), [(1, false), (3, true)]);
-        assert_eq!(found(&[1, 2]), []);
+        assert_eq!(leaderless_with(&[1]), [(1, false), (2, false), (3, true)]);
+        assert_eq!(leaderless_with(&[1, 3]), [(1, false), (3, true)]);
+        assert_eq!(leaderless_with(&[1, 2]), []);
     }
 }

@@ -1,10 +1,10 @@
-//! A broker for tests inside this crate, on a simulated disk.
+//! A broker on a simulated disk, for this crate's tests.
 
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use chronik_config::{BrokerConfig, Entry, Layer, Place, Settings};
+use chronik_config::{BrokerConfig, Entry, EntryLocation, Layer, Settings};
 use chronik_env::net::Net;
 use chronik_env::real::{self, Options, RealNet, RealTasks};
 use chronik_env::sim_disk::SimDisk;
@@ -14,12 +14,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::Broker;
 use crate::settings::NoLoggers;
 
-/// The settings of tests, and `more`.
-pub(crate) fn configured(more: &[(&str, &str)]) -> (Settings, BrokerConfig) {
+/// Returns the default test configuration with `overrides` applied.
+pub(crate) fn test_config(overrides: &[(&str, &str)]) -> (Settings, BrokerConfig) {
     let entries = [("listeners", "PLAINTEXT://127.0.0.1:0"), ("http.listener", ""), ("log.dirs", "/data")];
-    let entries = entries.iter().chain(more).map(|(key, value)| Entry::new(*key, *value, Place::Unknown)).collect();
+    let entries =
+        entries.iter().chain(overrides).map(|(key, value)| Entry::new(*key, *value, EntryLocation::Unknown)).collect();
     let (settings, _) =
-        Settings::parse(&[Layer::new(chronik_config::Origin::Flag, entries)]).expect("these settings are valid");
+        Settings::parse(&[Layer::new(chronik_config::ConfigOrigin::Flag, entries)]).expect("these settings are valid");
     let config = BrokerConfig::resolve(&settings).expect("these settings are valid");
     (settings, config)
 }
@@ -36,37 +37,38 @@ impl TestBroker {
     }
 
     pub(crate) fn start_on(disk: SimDisk) -> Self {
-        let (settings, config) = configured(&[]);
-        let (mut env, tasks) = real::env(&Options { workers: 1, ..Options::default() }).expect("threads");
+        let (settings, config) = test_config(&[]);
+        let (mut env, tasks) =
+            real::env(&Options { workers: 1, ..Options::default() }).expect("the environment starts");
         env.disk = Arc::new(disk.clone());
         let started = tasks.run(async { Broker::start(env, Arc::new(NoLoggers), settings, config).await });
-        TestBroker { broker: started.expect("the threads run").expect("the broker starts"), disk, tasks }
+        TestBroker { broker: started.expect("startup does not panic").expect("the broker starts"), disk, tasks }
     }
 
-    /// Asks the broker as a client does, on a connection of its own.
-    pub(crate) async fn ask<R: Request>(address: SocketAddr, request: R, version: i16) -> R::Response {
-        let mut stream = RealNet.connect(address).await.expect("the broker listens");
-        let frame = request::encode(&request, version, 1, "test").expect("a request");
-        stream.write_all(&frame).await.expect("a connection");
-        let length = stream.read_u32().await.expect("an answer");
-        let mut answer = vec![0; length as usize];
-        stream.read_exact(&mut answer).await.expect("a whole answer");
-        request::decode_response::<R>(answer.into(), version).expect("an answer of this version").1
+    /// Sends a request to the broker on a new connection and returns the response.
+    pub(crate) async fn send_request<R: Request>(address: SocketAddr, request: R, version: i16) -> R::Response {
+        let mut stream = RealNet.connect(address).await.expect("the broker accepts the connection");
+        let frame = request::encode(&request, version, 1, "test").expect("the request encodes");
+        stream.write_all(&frame).await.expect("the request is sent");
+        let length = stream.read_u32().await.expect("a response arrives");
+        let mut response = vec![0; length as usize];
+        stream.read_exact(&mut response).await.expect("the whole response arrives");
+        request::decode_response::<R>(response.into(), version).expect("the response decodes").1
     }
 
-    /// Runs something on the broker's threads.
+    /// Runs a future on the broker's control runtime and blocks until it completes.
     pub(crate) fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
-        self.tasks.run(future).expect("no panic")
+        self.tasks.run(future).expect("the future does not panic")
     }
 
     pub(crate) fn stop(self) {
         let broker = self.broker.clone();
         self.run(async move { broker.shutdown().await });
-        self.end();
+        self.into_disk();
     }
 
-    /// Ends the threads of a broker that was shut down. Returns its disk.
-    pub(crate) fn end(self) -> SimDisk {
+    /// Stops the threads of a broker that has been shut down, and returns its disk.
+    pub(crate) fn into_disk(self) -> SimDisk {
         self.tasks.shutdown();
         self.disk
     }

@@ -1,4 +1,5 @@
-//! The directory of `chronik secure`: the authority, the administrator, and within it a directory for each node.
+//! The directory that `chronik secure` manages. It contains the certificate authority (CA), the admin credentials, and
+//! one subdirectory per node with its keystore, truststore and settings.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,225 +9,244 @@ use chronik_config::{Entry, HostPort, parse_properties};
 use chronik_env::net::Net;
 use chronik_env::random::Random;
 use chronik_env::real::{self, RealNet};
-use chronik_tls::{Authority, Issued, names};
+use chronik_tls::{CertificateAuthority, IssuedCertificate, certificate_hosts};
 
 use super::files;
 use crate::exit::Failure;
 
-/// How the administrator logs in, for our commands and Apache Kafka's tools.
-pub const ADMIN: &str = "admin.properties";
-/// The same for kcat, and whoever else is built on librdkafka.
-pub const KCAT: &str = "kcat.conf";
+/// The name of the admin client configuration file for `chronik` commands and Apache Kafka's tools.
+pub const ADMIN_FILE: &str = "admin.properties";
+/// The name of the admin client configuration file for kcat and other librdkafka clients.
+pub const KCAT_FILE: &str = "kcat.conf";
 pub const SETTINGS: &str = "server.properties";
 pub const KEYSTORE: &str = "keystore.pem";
 pub const TRUSTSTORE: &str = "truststore.pem";
-const AUTHORITY_KEY: &str = "ca.key";
-const AUTHORITY: &str = "ca.crt";
+const CA_KEY: &str = "ca.key";
+const CA_CERT: &str = "ca.crt";
 
-/// Where clients reach a node that nothing else is said of. Other nodes have the next port.
-const PORT: u16 = 9092;
-const USER: &str = "admin";
-/// All nodes are one principal: those that run need not hear of a new one.
-const NODE: &str = "node";
+/// The default client port of a node. The inter-node listener uses the client port plus one.
+const DEFAULT_PORT: u16 = 9092;
+const ADMIN_USER: &str = "admin";
+/// The common name in every node certificate. All nodes share one principal, so adding a node needs no change on the
+/// running ones.
+const NODE_COMMON_NAME: &str = "node";
 const JAAS: &str = "sasl.jaas.config";
 
-pub struct Directory(PathBuf);
+pub struct SecureDir(PathBuf);
 
-/// A node that the authority has vouched for.
+/// A node that has a certificate and settings in the directory.
 pub struct Node {
-    /// Of its directory.
+    /// The name of the node's subdirectory.
     pub name: String,
-    /// Where clients reach it.
+    /// The address that clients use to reach the node.
     pub address: HostPort,
-    /// Whether that is this machine.
-    pub is_here: bool,
+    /// Whether the node's host is this machine.
+    pub is_local: bool,
 }
 
-/// Reads `HOST` or `HOST:PORT`, for clap.
-pub fn host(text: &str) -> Result<HostPort, &'static str> {
-    let with_port = HostPort::as_written(text).or_else(|| HostPort::as_written(&format!("{text}:{PORT}")));
-    // The name of a directory, and a part of lists.
-    let is_plain = |host: &str| {
+/// Parses a `HOST` or `HOST:PORT` command-line argument. The default port is 9092.
+pub fn parse_host(text: &str) -> Result<HostPort, &'static str> {
+    let with_port =
+        HostPort::parse_verbatim(text).or_else(|| HostPort::parse_verbatim(&format!("{text}:{DEFAULT_PORT}")));
+    // The host becomes a directory name and part of comma-separated lists, so only safe characters are allowed.
+    let is_safe = |host: &str| {
         host.starts_with(|c: char| c.is_ascii_alphanumeric() || c == ':')
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_:".contains(&b))
     };
-    let found = with_port.filter(|address| is_plain(&address.host) && (1..u16::MAX).contains(&address.port));
-    found
-        .filter(|address| !address.is_unspecified())
-        .ok_or("the name is expected by which others reach the host, perhaps with a port, as in a.example.com:9092")
+    let valid = with_port.filter(|address| is_safe(&address.host) && (1..u16::MAX).contains(&address.port));
+    valid.filter(|address| !address.is_unspecified()).ok_or(
+        "expected a host name or IP address that clients and other nodes can reach, with an optional port, such \
+             as a.example.com:9092",
+    )
 }
 
-/// A node on this host, where nothing is said of its port.
-pub fn at(host: String) -> HostPort {
-    HostPort { host, port: PORT }
+/// Returns the address of `host` with the default client port.
+pub fn with_default_port(host: String) -> HostPort {
+    HostPort { host, port: DEFAULT_PORT }
 }
 
-/// The name of a node's directory.
-pub fn name_of(address: &HostPort) -> String {
+/// Returns the name of the subdirectory for the node at `address`.
+pub fn node_dir_name(address: &HostPort) -> String {
     let host = address.host.replace(':', "_");
-    if address.port == PORT { host } else { format!("{host}-{}", address.port) }
+    if address.port == DEFAULT_PORT { host } else { format!("{host}-{}", address.port) }
 }
 
-impl Directory {
+impl SecureDir {
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    pub fn is_there(path: &Path) -> bool {
-        path.join(AUTHORITY_KEY).exists()
+    pub fn exists(path: &Path) -> bool {
+        path.join(CA_KEY).exists()
     }
 
     pub fn open(path: &Path) -> Result<Self, Failure> {
-        if Directory::is_there(path) {
-            return Ok(Directory(path.to_owned()));
+        if SecureDir::exists(path) {
+            return Ok(SecureDir(path.to_owned()));
         }
         let dir = path.display();
-        Err(Failure::Config(format!("{dir} has no authority: `chronik secure init --dir {dir}` makes one")))
+        Err(Failure::Config(format!(
+            "no certificate authority found in {dir}; create one with `chronik secure init --dir {dir}`"
+        )))
     }
 
-    /// A new one has an authority, and an administrator who finds the cluster at `addresses`.
+    /// Opens the directory, or creates it with a new CA and admin client configurations that use `addresses` as
+    /// bootstrap servers.
     pub fn open_or_create(path: &Path, addresses: &[HostPort]) -> Result<Self, Failure> {
-        if Directory::is_there(path) {
-            return Ok(Directory(path.to_owned()));
+        if SecureDir::exists(path) {
+            return Ok(SecureDir(path.to_owned()));
         }
         let random = Random::from_os();
         let name = format!("Chronik {}", random.uuid().simple());
-        let authority = Authority::create(&name, SystemTime::now()).map_err(|e| Failure::Fatal(e.to_string()))?;
+        let authority =
+            CertificateAuthority::create(&name, SystemTime::now()).map_err(|e| Failure::Fatal(e.to_string()))?;
         let password = random.uuid().simple().to_string();
-        let absolute = std::path::absolute(path).map_err(|e| files::failure(path, &e))?;
-        let bootstrap = joined(addresses);
+        let absolute = std::path::absolute(path).map_err(|e| files::io_failure(path, &e))?;
+        let bootstrap = comma_separated(addresses);
         let admin = format!(
-            "# How the administrator logs in, for `chronik --profile` and `--command-config` of Apache Kafka's tools.\n\
+            "# Administrator credentials for `chronik --profile`, and for `--command-config` of Apache Kafka's tools.\n\
              bootstrap.servers={bootstrap}\n\
              security.protocol=SASL_SSL\n\
              sasl.mechanism=SCRAM-SHA-512\n\
-             {JAAS}=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{USER}\" password=\"{password}\";\n\
+             {JAAS}=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{ADMIN_USER}\" password=\"{password}\";\n\
              ssl.truststore.type=PEM\n\
              ssl.truststore.certificates={}\n",
             authority.certificate.trim_end().replace('\n', "\\n")
         );
         let kcat = format!(
-            "# The same for `kcat -F`.\n\
+            "# Administrator credentials for `kcat -F`.\n\
              bootstrap.servers={bootstrap}\n\
              security.protocol=SASL_SSL\n\
              sasl.mechanisms=SCRAM-SHA-512\n\
-             sasl.username={USER}\n\
+             sasl.username={ADMIN_USER}\n\
              sasl.password={password}\n\
              ssl.ca.location={}\n",
-            absolute.join(AUTHORITY).display()
+            absolute.join(CA_CERT).display()
         );
         let files =
-            [(AUTHORITY_KEY, &*authority.key), (AUTHORITY, &*authority.certificate), (ADMIN, &*admin), (KCAT, &*kcat)];
-        files::assemble(path, &files)?;
-        Ok(Directory(path.to_owned()))
+            [(CA_KEY, &*authority.key), (CA_CERT, &*authority.certificate), (ADMIN_FILE, &*admin), (KCAT_FILE, &*kcat)];
+        files::create_dir_with(path, &files)?;
+        Ok(SecureDir(path.to_owned()))
     }
 
-    /// Makes what nodes at these addresses need. Those that are there stay as they are, and are not returned.
+    /// Creates a keystore, truststore and settings for each address that does not have them yet. Returns only the newly
+    /// added nodes.
     pub fn add(&self, addresses: &[HostPort]) -> Result<Vec<Node>, Failure> {
         let mut nodes = self.nodes()?;
-        let known: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+        let existing: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         nodes.extend(addresses.iter().map(|address| Node {
-            name: name_of(address),
+            name: node_dir_name(address),
             address: address.clone(),
-            is_here: is_here(&address.host),
+            is_local: is_local(&address.host),
         }));
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         nodes.dedup_by(|a, b| a.name == b.name);
-        let among_nodes: Vec<HostPort> = nodes.iter().map(|node| among_nodes(&node.address)).collect();
-        if let Some(node) = nodes.iter().find(|node| among_nodes.contains(&node.address)) {
+        let inter_node_addresses: Vec<HostPort> = nodes.iter().map(|node| inter_node_address(&node.address)).collect();
+        if let Some(node) = nodes.iter().find(|node| inter_node_addresses.contains(&node.address)) {
             let address = &node.address;
             return Err(Failure::Usage(format!(
-                "{address} is where other nodes reach the one with the port before it: leave a port free between them"
+                "{address} conflicts with the inter-node port of another node; each node also uses its port plus \
+                 one, so choose ports at least two apart"
             )));
         }
-        nodes.retain(|node| !known.contains(&node.name));
+        nodes.retain(|node| !existing.contains(&node.name));
         if nodes.is_empty() {
             return Ok(nodes);
         }
-        let authority = self.authority()?;
-        let login = self.login()?;
+        let authority = self.load_ca()?;
+        let login = self.admin_jaas_config()?;
         for node in &nodes {
             let host = node.address.host.clone();
-            let local = ["localhost", "127.0.0.1", "::1"].into_iter().filter(|name| node.is_here && *name != host);
+            let local = ["localhost", "127.0.0.1", "::1"].into_iter().filter(|name| node.is_local && *name != host);
             let hosts: Vec<String> = std::iter::once(host.clone()).chain(local.map(str::to_owned)).collect();
-            let keystore = keystore(&authority, &hosts)?;
-            let settings = settings(&node.address, &among_nodes, login.as_deref());
-            let truststore = files::read(&self.0.join(AUTHORITY))?;
+            let keystore = issue_keystore(&authority, &hosts)?;
+            let settings = server_properties(&node.address, &inter_node_addresses, login.as_deref());
+            let truststore = files::read(&self.0.join(CA_CERT))?;
             let files = [(SETTINGS, &*settings), (KEYSTORE, &*keystore), (TRUSTSTORE, &*truststore)];
-            files::assemble(&self.0.join(&node.name), &files)?;
+            files::create_dir_with(&self.0.join(&node.name), &files)?;
         }
         Ok(nodes)
     }
 
-    /// Gives each node a new key and certificate, for the same hosts.
+    /// Issues a new key and certificate for every node, with the same host names as before.
     pub fn renew(&self) -> Result<Vec<Node>, Failure> {
-        let authority = self.authority()?;
+        let authority = self.load_ca()?;
         let nodes = self.nodes()?;
         for node in &nodes {
             let path = self.0.join(&node.name).join(KEYSTORE);
-            let hosts = names(&files::read(&path)?)
-                .ok_or_else(|| Failure::Config(format!("{} has no certificate to renew", path.display())))?;
-            files::replace(&path, &keystore(&authority, &hosts)?)?;
+            let hosts = certificate_hosts(&files::read(&path)?).ok_or_else(|| {
+                Failure::Config(format!(
+                    "cannot renew {}: it contains no readable certificate with host names",
+                    path.display()
+                ))
+            })?;
+            files::replace(&path, &issue_keystore(&authority, &hosts)?)?;
         }
         Ok(nodes)
     }
 
-    /// By the settings that they have here.
+    /// Lists the nodes, sorted by name, by reading the `server.properties` in each subdirectory.
     fn nodes(&self) -> Result<Vec<Node>, Failure> {
-        let entries = std::fs::read_dir(&self.0).map_err(|e| files::failure(&self.0, &e))?;
+        let entries = std::fs::read_dir(&self.0).map_err(|e| files::io_failure(&self.0, &e))?;
         let mut nodes = Vec::new();
         for name in entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()) {
             let path = self.0.join(&name).join(SETTINGS);
             if name.ends_with(".tmp") || !path.exists() {
                 continue;
             }
-            let advertised = entry(&path, "advertised.listeners")?.unwrap_or_default();
-            let of_clients = advertised.split(',').find_map(|listener| listener.trim().strip_prefix("SASL_SSL://"));
-            let address = of_clients.and_then(HostPort::as_written).ok_or_else(|| {
-                Failure::Config(format!("{}: advertised.listeners has no SASL_SSL://HOST:PORT", path.display()))
+            let advertised = read_property(&path, "advertised.listeners")?.unwrap_or_default();
+            let client_listener =
+                advertised.split(',').find_map(|listener| listener.trim().strip_prefix("SASL_SSL://"));
+            let address = client_listener.and_then(HostPort::parse_verbatim).ok_or_else(|| {
+                Failure::Config(format!(
+                    "{}: advertised.listeners must contain a SASL_SSL://HOST:PORT entry",
+                    path.display()
+                ))
             })?;
-            nodes.push(Node { name, is_here: is_here(&address.host), address });
+            nodes.push(Node { name, is_local: is_local(&address.host), address });
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(nodes)
     }
 
-    fn authority(&self) -> Result<Authority, Failure> {
-        let [key, certificate] = [AUTHORITY_KEY, AUTHORITY].map(|name| files::read(&self.0.join(name)));
-        let issued = Issued { key: key?, certificate: certificate? };
-        Authority::load(&issued).map_err(|e| Failure::Config(format!("{}: {e}", self.0.display())))
+    fn load_ca(&self) -> Result<CertificateAuthority, Failure> {
+        let [key, certificate] = [CA_KEY, CA_CERT].map(|name| files::read(&self.0.join(name)));
+        let issued = IssuedCertificate { key: key?, certificate: certificate? };
+        CertificateAuthority::load(&issued).map_err(|e| Failure::Config(format!("{}: {e}", self.0.display())))
     }
 
-    /// Of the administrator. It may have been taken elsewhere once there is a cluster.
-    fn login(&self) -> Result<Option<String>, Failure> {
-        let path = self.0.join(ADMIN);
-        if path.exists() { entry(&path, JAAS) } else { Ok(None) }
+    /// Returns the admin's `sasl.jaas.config`. Returns `None` if `admin.properties` is missing, because operators may
+    /// move it elsewhere once the cluster exists.
+    fn admin_jaas_config(&self) -> Result<Option<String>, Failure> {
+        let path = self.0.join(ADMIN_FILE);
+        if path.exists() { read_property(&path, JAAS) } else { Ok(None) }
     }
 }
 
-fn keystore(authority: &Authority, hosts: &[String]) -> Result<String, Failure> {
-    let issued = authority.issue(NODE, hosts, SystemTime::now()).map_err(|e| Failure::Config(e.to_string()))?;
+fn issue_keystore(authority: &CertificateAuthority, hosts: &[String]) -> Result<String, Failure> {
+    let issued =
+        authority.issue(NODE_COMMON_NAME, hosts, SystemTime::now()).map_err(|e| Failure::Config(e.to_string()))?;
     Ok(format!("{}{}", issued.key, issued.certificate))
 }
 
-/// The value of a key of a properties file. What is there last counts.
-fn entry(path: &Path, key: &str) -> Result<Option<String>, Failure> {
+/// Returns the value of `key` in a properties file. If the key is repeated, the last value applies.
+fn read_property(path: &Path, key: &str) -> Result<Option<String>, Failure> {
     let entries = parse_properties(&files::read(path)?);
     let entries = entries.map_err(|e| Failure::Config(format!("{}: {e}", path.display())))?;
     Ok(entries.into_iter().rev().find(|entry: &Entry| entry.key == key).map(|entry| entry.value))
 }
 
-fn among_nodes(address: &HostPort) -> HostPort {
+fn inter_node_address(address: &HostPort) -> HostPort {
     HostPort { host: address.host.clone(), port: address.port + 1 }
 }
 
-fn joined(addresses: &[HostPort]) -> String {
+fn comma_separated(addresses: &[HostPort]) -> String {
     addresses.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// What `chronik start --config` takes.
-fn settings(address: &HostPort, among_nodes_of_all: &[HostPort], login: Option<&str>) -> String {
-    let among_nodes = among_nodes(address);
+/// Returns the contents of a node's `server.properties`, for `chronik start --config`.
+fn server_properties(address: &HostPort, quorum_addresses: &[HostPort], login: Option<&str>) -> String {
+    let inter_node = inter_node_address(address);
     let interface = match (address.host.contains(':'), address.is_loopback()) {
         (false, true) if address.host.parse::<IpAddr>().is_ok() => address.host.as_str(),
         (false, true) => "127.0.0.1",
@@ -234,38 +254,38 @@ fn settings(address: &HostPort, among_nodes_of_all: &[HostPort], login: Option<&
         (true, true) => "[::1]",
         (true, false) => "[::]",
     };
-    let others = match among_nodes_of_all {
+    let quorum_line = match quorum_addresses {
         [_] => String::new(),
-        all => format!("controller.quorum.bootstrap.servers={}\n", joined(all)),
+        all => format!("controller.quorum.bootstrap.servers={}\n", comma_separated(all)),
     };
     let login = login.map(|login| format!("{JAAS}={}\n", login.replace('\\', "\\\\"))).unwrap_or_default();
     format!(
-        "# Clients speak SASL_SSL, and nodes SSL among each other.\n\
+        "# Clients connect to the SASL_SSL listener. Nodes connect to each other on the SSL listener.\n\
          listeners=SASL_SSL://{interface}:{},SSL://{interface}:{}\n\
-         advertised.listeners=SASL_SSL://{address},SSL://{among_nodes}\n\
+         advertised.listeners=SASL_SSL://{address},SSL://{inter_node}\n\
          inter.broker.listener.name=SSL\n\
-         {others}\
-         # Who a node is its certificate says. The files are beside this one.\n\
+         {quorum_line}\
+         # Nodes authenticate with certificates (mutual TLS). The paths are relative to this file.\n\
          ssl.keystore.type=PEM\n\
          ssl.keystore.location={KEYSTORE}\n\
          ssl.truststore.type=PEM\n\
          ssl.truststore.location={TRUSTSTORE}\n\
          ssl.client.auth=required\n\
-         # Who a client is its password says. A new cluster has this user alone.\n\
+         # Clients authenticate with SCRAM. If sasl.jaas.config is set, a new cluster creates that user.\n\
          sasl.enabled.mechanisms=SCRAM-SHA-512\n\
          {login}\
-         # Everybody else may do what ACLs say, and nothing more.\n\
+         # Principals other than the super users are denied unless an ACL allows the operation.\n\
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-         super.users=User:{USER};User:CN={NODE}\n",
-        address.port, among_nodes.port
+         super.users=User:{ADMIN_USER};User:CN={NODE_COMMON_NAME}\n",
+        address.port, inter_node.port
     )
 }
 
-/// Told without asking anybody: other hosts may not be there yet.
-fn is_here(host: &str) -> bool {
+/// Returns whether `host` refers to this machine. It does not use DNS, because the other hosts may not exist yet.
+fn is_local(host: &str) -> bool {
     let first = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     match host.parse::<IpAddr>() {
-        Ok(ip) => real::is_free(SocketAddr::from((ip, 0))),
+        Ok(ip) => real::can_bind(SocketAddr::from((ip, 0))),
         Err(_) => host.eq_ignore_ascii_case("localhost") || first(host) == first(&RealNet.host_name()),
     }
 }
@@ -275,20 +295,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_listens_on_the_loopback_address_that_it_advertises() {
+    fn node_listens_on_its_advertised_loopback_address() {
         let address = HostPort { host: "127.0.0.2".to_owned(), port: 9092 };
-        assert!(settings(&address, &[], None).contains("\nlisteners=SASL_SSL://127.0.0.2:9092,SSL://127.0.0.2:9093\n"));
+        assert!(
+            server_properties(&address, &[], None)
+                .contains("\nlisteners=SASL_SSL://127.0.0.2:9092,SSL://127.0.0.2:9093\n")
+        );
     }
 
     #[test]
-    fn hosts_are_names_that_others_know() {
-        let named = |text| host(text).map(|address| (name_of(&address), address.to_string())).ok();
+    fn only_reachable_host_names_are_accepted() {
+        let parse = |text| parse_host(text).map(|address| (node_dir_name(&address), address.to_string())).ok();
         let expected = |name: &str, address: &str| Some((name.to_owned(), address.to_owned()));
-        assert_eq!(named("a"), expected("a", "a:9092"));
-        assert_eq!(named("a.example.com:19092"), expected("a.example.com-19092", "a.example.com:19092"));
-        assert_eq!(named("[::1]"), expected("__1", "[::1]:9092"));
+        assert_eq!(parse("a"), expected("a", "a:9092"));
+        assert_eq!(parse("a.example.com:19092"), expected("a.example.com-19092", "a.example.com:19092"));
+        assert_eq!(parse("[::1]"), expected("__1", "[::1]:9092"));
         for bad in ["", "..", "../a", "-a", "a,b", "a b", "0.0.0.0", "a:0", "a:65535", "a:b", ":9092"] {
-            assert_eq!(named(bad), None, "{bad}");
+            assert_eq!(parse(bad), None, "{bad}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Files that only their owner may read.
+//! Helpers for atomically writing files that only their owner can read.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -7,42 +7,43 @@ use std::path::{Path, PathBuf};
 
 use crate::exit::Failure;
 
-/// A directory with these files, all of them or none. What is there stays as it is, and is an error.
-pub fn assemble(dir: &Path, files: &[(&str, &str)]) -> Result<(), Failure> {
-    // Without a slash at its end, behind which the unfinished one would be within it.
+/// Atomically creates a directory that contains `files`, given as (name, contents). Fails without changing anything if
+/// a non-empty directory already exists.
+pub fn create_dir_with(dir: &Path, files: &[(&str, &str)]) -> Result<(), Failure> {
+    // Strip any trailing slash, or appending `.tmp` would name a path inside the directory.
     let dir: &Path = &dir.components().collect::<PathBuf>();
-    let assembled = || {
-        let mut unfinished = dir.as_os_str().to_owned();
-        unfinished.push(".tmp");
-        let unfinished = Path::new(&unfinished);
-        // Of a start that was cut short.
-        match fs::remove_dir_all(unfinished) {
+    let create = || {
+        let mut temp_path = dir.as_os_str().to_owned();
+        temp_path.push(".tmp");
+        let temp_path = Path::new(&temp_path);
+        // Remove the temporary directory that an interrupted run may have left.
+        match fs::remove_dir_all(temp_path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(unfinished)?;
-        files.iter().try_for_each(|(name, text)| write(&unfinished.join(name), text))?;
-        fs::rename(unfinished, dir)
+        DirBuilder::new().recursive(true).mode(0o700).create(temp_path)?;
+        files.iter().try_for_each(|(name, text)| write(&temp_path.join(name), text))?;
+        fs::rename(temp_path, dir)
     };
-    assembled().map_err(|e| failure(dir, &e))
+    create().map_err(|e| io_failure(dir, &e))
 }
 
-/// Puts another text in the place of a file, at once.
+/// Atomically replaces the contents of a file.
 pub fn replace(path: &Path, text: &str) -> Result<(), Failure> {
     let replaced = || {
-        let unfinished = path.with_extension("tmp");
-        match fs::remove_file(&unfinished) {
+        let temp_path = path.with_extension("tmp");
+        match fs::remove_file(&temp_path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
         }
-        write(&unfinished, text)?;
-        fs::rename(&unfinished, path)
+        write(&temp_path, text)?;
+        fs::rename(&temp_path, path)
     };
-    replaced().map_err(|e| failure(path, &e))
+    replaced().map_err(|e| io_failure(path, &e))
 }
 
 pub fn read(path: &Path) -> Result<String, Failure> {
-    fs::read_to_string(path).map_err(|e| failure(path, &e))
+    fs::read_to_string(path).map_err(|e| io_failure(path, &e))
 }
 
 fn write(path: &Path, text: &str) -> io::Result<()> {
@@ -51,6 +52,6 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-pub fn failure(path: &Path, error: &io::Error) -> Failure {
+pub fn io_failure(path: &Path, error: &io::Error) -> Failure {
     Failure::Config(format!("{}: {error}", path.display()))
 }

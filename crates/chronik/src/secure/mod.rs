@@ -1,4 +1,5 @@
-//! `chronik secure`: all that makes a cluster safe on any network, in one directory.
+//! `chronik secure`: generates the certificate authority (CA), admin credentials, node certificates and settings for a
+//! cluster that uses TLS, SASL and ACLs.
 
 pub mod directory;
 mod files;
@@ -13,7 +14,7 @@ use chronik_env::real::RealNet;
 
 use crate::args::{Init, Renew, SecureCommand, Token};
 use crate::exit::Failure;
-use directory::{ADMIN, Directory, Node};
+use directory::{ADMIN_FILE, Node, SecureDir};
 
 pub fn run(command: &SecureCommand) -> Result<(), Failure> {
     match command {
@@ -24,82 +25,91 @@ pub fn run(command: &SecureCommand) -> Result<(), Failure> {
 }
 
 fn init(args: &Init) -> Result<(), Failure> {
-    let is_new = !Directory::is_there(&args.dir);
+    let is_new = !SecureDir::exists(&args.dir);
     let addresses = match (&args.host[..], is_new) {
-        ([], true) => vec![directory::at(RealNet.host_name())],
-        (named, _) => named.to_vec(),
+        ([], true) => vec![directory::with_default_port(RealNet.host_name())],
+        (hosts, _) => hosts.to_vec(),
     };
-    let directory = Directory::open_or_create(&args.dir, &addresses)?;
+    let directory = SecureDir::open_or_create(&args.dir, &addresses)?;
     let added = directory.add(&addresses)?;
-    // Nobody may be reading it.
-    let _ = tell(&directory, &added, is_new);
+    // The command has succeeded even if standard output is closed.
+    let _ = print_instructions(&directory, &added, is_new);
     Ok(())
 }
 
-fn tell(directory: &Directory, added: &[Node], is_new: bool) -> io::Result<()> {
+fn print_instructions(directory: &SecureDir, added: &[Node], is_new: bool) -> io::Result<()> {
     let (mut out, dir) = (io::stdout().lock(), directory.path().display());
     if is_new {
         writeln!(
             out,
-            "{dir} has the authority of a new cluster, and how its administrator logs in. Keep it to yourself."
+            "Created the certificate authority (CA) and admin credentials for a new cluster in {dir}. Keep this \
+             directory secret."
         )?;
     }
     if added.is_empty() {
-        writeln!(out, "Nothing is to be added to {dir}")?;
+        writeln!(out, "No new nodes to add to {dir}")?;
     }
-    // Several on this machine need a directory and a port for HTTP each.
-    let has_neighbours = added.iter().filter(|node| node.is_here).count() > 1;
+    // Nodes that share this machine each need their own data directory and HTTP port.
+    let shares_host = added.iter().filter(|node| node.is_local).count() > 1;
     for node in added {
         let name = &node.name;
-        let own = if has_neighbours { format!(" --data-dir chronik-{name} --http 127.0.0.1:0") } else { String::new() };
-        match &node.is_here {
+        let extra_flags =
+            if shares_host { format!(" --data-dir chronik-{name} --http 127.0.0.1:0") } else { String::new() };
+        match &node.is_local {
             true => {
-                writeln!(out, "Start the node {name}:\n  chronik start --config {dir}/{name}/server.properties{own}")?;
+                writeln!(
+                    out,
+                    "Start node {name}:\n  chronik start --config {dir}/{name}/server.properties{extra_flags}"
+                )?;
             }
             false => writeln!(
                 out,
-                "Copy what the node {name} needs to its host, and start it there:\n  scp -r {dir}/{name} {}:chronik-{name}\n  \
-                 chronik start --config chronik-{name}/server.properties",
+                "Copy the files for node {name} to its host, then start the node there:\n\
+                     \x20 scp -r {dir}/{name} {}:chronik-{name}\n\
+                     \x20 chronik start --config chronik-{name}/server.properties",
                 node.address.host
             )?,
         }
     }
-    writeln!(out, "Then, from here:\n  chronik cluster status --profile {dir}/{ADMIN}")?;
+    writeln!(out, "Then check the cluster from this machine:\n  chronik cluster status --profile {dir}/{ADMIN_FILE}")?;
     out.flush()
 }
 
 fn token(args: &Token) -> Result<(), Failure> {
-    let directory = Directory::open(&args.dir)?;
+    let directory = SecureDir::open(&args.dir)?;
     directory.add(std::slice::from_ref(&args.host))?;
-    let text = token::of(&directory.path().join(directory::name_of(&args.host)))?;
+    let text = token::encode(&directory.path().join(directory::node_dir_name(&args.host)))?;
     let _ = writeln!(io::stdout(), "{text}");
     Ok(())
 }
 
 fn renew(args: &Renew) -> Result<(), Failure> {
-    let directory = Directory::open(&args.dir)?;
+    let directory = SecureDir::open(&args.dir)?;
     let renewed = directory.renew()?;
-    // Nobody may be reading it.
-    let _ = tell_renewed(&args.dir, &renewed);
+    // The command has succeeded even if standard output is closed.
+    let _ = print_renewed(&args.dir, &renewed);
     Ok(())
 }
 
-fn tell_renewed(dir: &Path, renewed: &[Node]) -> io::Result<()> {
+fn print_renewed(dir: &Path, renewed: &[Node]) -> io::Result<()> {
     let (mut out, dir) = (io::stdout().lock(), dir.display());
-    for Node { name, address: HostPort { host, .. }, is_here } in renewed {
-        match is_here {
-            true => {
-                writeln!(out, "The node {name} has a new certificate, and takes it up by itself from {dir}/{name}")?
-            }
+    for Node { name, address: HostPort { host, .. }, is_local } in renewed {
+        match is_local {
+            true => writeln!(
+                out,
+                "Renewed the certificate of node {name}. The node reloads it automatically from {dir}/{name}"
+            )?,
             false => writeln!(
                 out,
-                "The node {name} takes up its new certificate once it is there:\n  scp {dir}/{name}/keystore.pem {host}:chronik-{name}/"
+                "Renewed the certificate of node {name}. Copy it to the node's host, and the node reloads it automatically:\n\
+                     \x20 scp {dir}/{name}/keystore.pem {host}:chronik-{name}/"
             )?,
         }
     }
     writeln!(
         out,
-        "One that was started with a token reads `secure/keystore.pem` in its data directory: copy its new one there"
+        "For a node that was started with a join token, copy its new keystore.pem to `secure/keystore.pem` in its \
+         data directory instead"
     )?;
     out.flush()
 }

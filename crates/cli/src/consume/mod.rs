@@ -1,4 +1,5 @@
-//! `chronik consume`: records to standard output, read from partitions or as a member of a group.
+//! `chronik consume`: prints records to standard output, reading either directly from partitions or as a member of a
+//! consumer group.
 
 mod reader;
 mod topics;
@@ -12,119 +13,122 @@ use clap::Args as ClapArgs;
 use tokio::time::Instant;
 
 use self::reader::Reader;
-pub use self::topics::{Missing, Topics, Wanted};
-use crate::common::Common;
-use crate::failure::Failure;
+pub use self::topics::{MissingTopicPolicy, Subscription, TopicSelector};
+use crate::common::CommonArgs;
+use crate::error::CliError;
 use crate::format::{self, Format};
-use crate::moment;
 use crate::report::Output;
+use crate::timestamp;
 
-/// Commits of a group's offsets come this often.
-const COMMIT_EVERY: Duration = Duration::from_secs(5);
-/// Topics are looked for this often.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// The interval between offset commits in group mode.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval between checks for new topics and partitions.
+const METADATA_REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
+    /// Topics or partitions to consume
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// Only this partition
+    /// Consume only this partition of each topic
     #[arg(short, long)]
     partition: Option<i32>,
-    /// How a record is printed: %t topic, %p partition, %o offset, %k key, %s value, %K %S their lengths, %T time,
-    /// %h headers, \n \t [default: %s\n]
+    /// Print each record in this format: %t topic, %p partition, %o offset, %k key, %s value, %K key length, %S value
+    /// length, %T timestamp, %h headers, \n newline, \t tab [default: %s\n]
     #[arg(short, long, value_parser = Format::parse, conflicts_with = "json")]
     format: Option<Format>,
-    /// Print a line of JSON for each record, as --output json
+    /// Print each record as one line of JSON (same as --output json)
     #[arg(short = 'J', long)]
     json: bool,
-    /// Read as a member of a group, and commit what was read
+    /// Consume as a member of this consumer group and commit offsets
     #[arg(short, long, conflicts_with = "partition")]
     group: Option<String>,
-    /// Where to begin: beginning, end, OFFSET, -COUNT before the end, @TIME. A group begins there only where it has
-    /// committed nothing
-    #[arg(short = 'o', long, default_value = "beginning", value_parser = Begin::parse, allow_hyphen_values = true)]
-    from: Begin,
-    /// End after so many records
+    /// Start at this position: beginning, end, OFFSET, -COUNT (that many offsets before the end) or @TIME. With
+    /// --group, applies only to partitions without a committed offset
+    #[arg(short = 'o', long, default_value = "beginning", value_parser = StartPosition::parse, allow_hyphen_values = true)]
+    from: StartPosition,
+    /// Exit after this many records
     #[arg(short = 'c', long)]
     count: Option<u64>,
-    /// End when all there was at the beginning has been read
+    /// Exit after reading up to the end offsets that the partitions had at startup
     #[arg(short = 'e', long)]
     exit_at_end: bool,
-    /// End when nothing came for so long
-    #[arg(long, value_name = "DURATION", value_parser = crate::common::duration)]
+    /// Exit if no record arrives for this duration
+    #[arg(long, value_name = "DURATION", value_parser = crate::common::parse_duration)]
     idle: Option<Duration>,
-    /// Show records of transactions that are open or were aborted, too
+    /// Include records of open and aborted transactions (read_uncommitted)
     #[arg(long)]
     uncommitted: bool,
 }
 
-/// Where reading begins.
+/// The position in each partition at which consumption starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub enum StartPosition {
     Beginning,
     End,
     Offset(i64),
-    /// So many before the end.
+    /// This many offsets before the end of the log.
     Last(i64),
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Time(i64),
 }
 
-impl Begin {
-    /// Whether it is one of the ends of the log, wherever that is.
-    fn is_an_end(self) -> bool {
-        matches!(self, Begin::Beginning | Begin::End)
+impl StartPosition {
+    /// Returns whether the position is the beginning or the end of the log.
+    fn is_log_boundary(self) -> bool {
+        matches!(self, StartPosition::Beginning | StartPosition::End)
     }
 
-    pub fn parse(text: &str) -> Result<Begin, String> {
+    pub fn parse(text: &str) -> Result<StartPosition, String> {
         match text {
-            "beginning" | "earliest" => Ok(Begin::Beginning),
-            "end" | "latest" => Ok(Begin::End),
+            "beginning" | "earliest" => Ok(StartPosition::Beginning),
+            "end" | "latest" => Ok(StartPosition::End),
             _ => {
                 if let Some(time) = text.strip_prefix('@') {
-                    return moment::parse(time).map(Begin::Time);
+                    return timestamp::parse(time).map(StartPosition::Time);
                 }
-                let expected = || format!("{text:?} is none of beginning, end, OFFSET, -COUNT, @TIME");
+                let expected =
+                    || format!("invalid start position {text:?}: expected beginning, end, OFFSET, -COUNT or @TIME");
                 match text.strip_prefix('-') {
-                    Some(count) => count.parse().ok().filter(|c| *c >= 0).map(Begin::Last).ok_or_else(expected),
-                    None => text.parse().ok().filter(|o| *o >= 0).map(Begin::Offset).ok_or_else(expected),
+                    Some(count) => count.parse().ok().filter(|c| *c >= 0).map(StartPosition::Last).ok_or_else(expected),
+                    None => text.parse().ok().filter(|o| *o >= 0).map(StartPosition::Offset).ok_or_else(expected),
                 }
             }
         }
     }
 }
 
-/// What is read, from where and until when.
-pub struct Plan {
-    pub from: Begin,
+/// The start position, stop conditions and isolation level of a consumer.
+pub struct ConsumeOptions {
+    pub from: StartPosition,
     pub count: Option<u64>,
     pub exit_at_end: bool,
-    pub idle: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
     pub isolation: Isolation,
-    /// Whether a group's progress is committed.
-    pub commits: bool,
+    /// Whether offsets are committed in group mode.
+    pub auto_commit: bool,
 }
 
-/// Prints one record.
+/// A callback that writes one record, given its topic and partition.
 pub type Printer<'p> = dyn FnMut(&mut dyn Write, &str, i32, &FetchedRecord) -> io::Result<()> + 'p;
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
-    let plan = Plan {
+    let options = ConsumeOptions {
         from: args.from,
         count: args.count,
         exit_at_end: args.exit_at_end,
-        idle: args.idle,
+        idle_timeout: args.idle,
         isolation: if args.uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted },
-        commits: true,
+        auto_commit: true,
     };
     let as_json = args.json || args.common.output == Output::Json;
     if as_json && args.format.is_some() {
-        return Err(Failure::Usage("--format says how a record is printed, and so does --output json".into()));
+        return Err(CliError::Usage("--format cannot be combined with --output json".into()));
     }
-    let format = args.format.map_or_else(|| Format::parse("%s\\n"), Ok).map_err(Failure::Usage)?;
+    let format = args.format.map_or_else(|| Format::parse("%s\\n"), Ok).map_err(CliError::Usage)?;
     let mut print = move |mut out: &mut dyn Write, topic: &str, partition: i32, record: &FetchedRecord| match as_json {
         true => writeln!(out, "{}", format::json(topic, partition, record)),
         false => format.write(&mut out, topic, partition, record),
@@ -132,70 +136,75 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     match args.group {
         Some(group) => {
             if args.topics.iter().any(|topic| topic.contains(':')) {
-                return Err(Failure::Usage("a group reads whole topics, not TOPIC:PARTITION".into()));
+                return Err(CliError::Usage(
+                    "--group consumes whole topics and cannot be combined with TOPIC:PARTITION".into(),
+                ));
             }
-            let topics = Topics::named(args.topics, Missing::Awaited);
-            read_as_group(&mut client, group, &topics, &plan, &mut print).await.map(drop)
+            let topics = Subscription::named(args.topics, MissingTopicPolicy::Wait);
+            read_as_group(&mut client, group, &topics, &options, &mut print).await.map(drop)
         }
         None => {
             let names = match args.partition {
                 Some(partition) => args.topics.iter().map(|topic| format!("{topic}:{partition}")).collect(),
                 None => args.topics,
             };
-            let topics = Topics::named(names, Missing::Refused);
-            read_topics(&mut client, &topics, &plan, &mut print).await.map(drop)
+            let topics = Subscription::named(names, MissingTopicPolicy::Fail);
+            read_topics(&mut client, &topics, &options, &mut print).await.map(drop)
         }
     }
 }
 
-/// Reads until the plan or a signal says so. Returns how many records were printed.
+/// Consumes topics without a group until a stop condition in `options` is met or a signal arrives. Returns the number
+/// of records printed.
 pub async fn read_topics(
     client: &mut Client,
-    topics: &Topics,
-    plan: &Plan,
+    topics: &Subscription,
+    options: &ConsumeOptions,
     print: &mut Printer<'_>,
-) -> Result<u64, Failure> {
-    let mut reader = Reader::new(client, plan);
-    until_stopped(read_what_there_is(&mut reader, topics, print), false).await.unwrap_or(Ok(()))?;
+) -> Result<u64, CliError> {
+    let mut reader = Reader::new(client, options);
+    run_until_signal(run_standalone_loop(&mut reader, topics, print), false).await.unwrap_or(Ok(()))?;
     Ok(reader.printed)
 }
 
-/// As [`read_topics`], as a member of a group: what was printed is committed.
+/// Consumes topics as a member of `group` until a stop condition in `options` is met or a signal arrives. Then commits
+/// the offsets of the printed records, if enabled, and leaves the group. Returns the number of records printed.
 pub async fn read_as_group(
     client: &mut Client,
     group: String,
-    topics: &Topics,
-    plan: &Plan,
+    topics: &Subscription,
+    options: &ConsumeOptions,
     print: &mut Printer<'_>,
-) -> Result<u64, Failure> {
-    let create_topics = topics.missing == Missing::Created;
+) -> Result<u64, CliError> {
+    let create_topics = topics.on_missing == MissingTopicPolicy::AutoCreate;
     let mut member = GroupMember::new(GroupOptions { create_topics, ..GroupOptions::new(group) });
-    let mut reader = Reader::new(client, plan);
-    let read = until_stopped(read_while_member(&mut reader, &mut member, topics, print), false).await;
+    let mut reader = Reader::new(client, options);
+    let read = run_until_signal(run_group_loop(&mut reader, &mut member, topics, print), false).await;
     if read.is_none() {
-        // The request under way is never answered on a connection of use.
+        // The signal may have interrupted a request. Its response would be left unread, so the connections cannot be
+        // reused.
         reader.client.disconnect();
     }
-    // However it ended: what was printed is not to be printed again, and others need not wait for the session to end. Who has
-    // no patience for that sends another signal.
+    // Commit and leave even after an error or a signal, so that records are not printed twice and the group can
+    // rebalance without waiting for the session timeout. A second signal aborts this cleanup.
     let closing = async {
         let committed = reader.commit(&mut member).await;
         member.leave(reader.client).await?;
         committed
     };
-    let closed = until_stopped(closing, true).await.unwrap_or(Ok(()));
+    let closed = run_until_signal(closing, true).await.unwrap_or(Ok(()));
     read.unwrap_or(Ok(()))?;
     closed?;
     Ok(reader.printed)
 }
 
-/// `None` where a signal came first, in whatever it was waiting for.
-async fn until_stopped(
-    work: impl Future<Output = Result<(), Failure>>,
+/// Runs `work` until it completes or a stop signal arrives. Returns `None` if the signal came first.
+async fn run_until_signal(
+    work: impl Future<Output = Result<(), CliError>>,
     is_closing: bool,
-) -> Option<Result<(), Failure>> {
+) -> Option<Result<(), CliError>> {
     let stopped = async {
-        // A terminal that goes away says so more than once.
+        // A closing terminal can send SIGHUP more than once, so SIGHUP is ignored during cleanup.
         while matches!(real::stop_signal().await, Ok(StopSignal::HangUp)) && is_closing {}
     };
     tokio::select! {
@@ -204,59 +213,67 @@ async fn until_stopped(
     }
 }
 
-async fn read_what_there_is(reader: &mut Reader<'_>, topics: &Topics, print: &mut Printer<'_>) -> Result<(), Failure> {
-    let there = topics.partitions(reader.client).await?;
-    reader.begin(&there).await?;
-    let mut looked = Instant::now();
+async fn run_standalone_loop(
+    reader: &mut Reader<'_>,
+    topics: &Subscription,
+    print: &mut Printer<'_>,
+) -> Result<(), CliError> {
+    let partitions = topics.partitions(reader.client).await?;
+    reader.start(&partitions).await?;
+    let mut last_refresh = Instant::now();
     while !reader.is_done() {
-        reader.step(print).await?;
-        if reader.is_without_partitions() || looked.elapsed() >= LOOK_EVERY {
-            looked = Instant::now();
+        reader.poll_and_print(print).await?;
+        if reader.has_no_partitions() || last_refresh.elapsed() >= METADATA_REFRESH_INTERVAL {
+            last_refresh = Instant::now();
             match topics.partitions(reader.client).await {
-                Ok(there) => reader.take_in(&there),
-                Err(failure) if reader.is_without_partitions() => return Err(failure),
-                // Fetches meet it, too, and know for how long to be patient.
+                Ok(partitions) => reader.add_new_partitions(&partitions),
+                Err(failure) if reader.has_no_partitions() => return Err(failure),
+                // The refresh error can be ignored, because fetches hit the same problem and apply their own timeout.
                 Err(_) => {}
             }
         }
     }
-    reader.verdict()
+    reader.check_complete()
 }
 
-async fn read_while_member(
+async fn run_group_loop(
     reader: &mut Reader<'_>,
     member: &mut GroupMember,
-    topics: &Topics,
+    topics: &Subscription,
     print: &mut Printer<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     member.subscribe(topics.names(reader.client).await?);
     member.join(reader.client).await?;
-    reader.take_over(member).await?;
-    let (mut committed, mut looked) = (Instant::now(), Instant::now());
+    reader.apply_assignment(member).await?;
+    let (mut last_commit, mut last_refresh) = (Instant::now(), Instant::now());
     while !reader.is_done() {
-        reader.step(print).await?;
-        if committed.elapsed() >= COMMIT_EVERY {
-            committed = Instant::now();
+        reader.poll_and_print(print).await?;
+        if last_commit.elapsed() >= COMMIT_INTERVAL {
+            last_commit = Instant::now();
             reader.commit(member).await?;
         }
-        let mut joins_again = member.heartbeat(reader.client).await?;
-        if looked.elapsed() >= LOOK_EVERY {
-            looked = Instant::now();
-            // What cannot be told now is asked for again.
+        let mut must_rejoin = member.heartbeat(reader.client).await?;
+        if last_refresh.elapsed() >= METADATA_REFRESH_INTERVAL {
+            last_refresh = Instant::now();
+            // A failed lookup is retried at the next refresh.
             if let Ok(names) = topics.names(reader.client).await {
-                joins_again |= member.subscribe(names);
+                must_rejoin |= member.subscribe(names);
             }
         }
-        if joins_again {
-            // The coordinator may be gone: what is not committed is read again by whoever gets the partition.
+        if must_rejoin {
+            // The commit can fail if the coordinator is down. The next owner of the partition then reads the
+            // uncommitted records again.
             if let Err(failure) = reader.commit(member).await {
-                eprintln!("chronik: the offsets are not committed: {failure}");
+                eprintln!(
+                    "chronik: failed to commit offsets before rejoining the group; records may be consumed again: \
+                     {failure}"
+                );
             }
             member.join(reader.client).await?;
-            reader.take_over(member).await?;
+            reader.apply_assignment(member).await?;
         }
     }
-    reader.verdict()
+    reader.check_complete()
 }
 
 #[cfg(test)]
@@ -264,18 +281,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beginnings_are_named_in_many_ways() {
+    fn parses_start_positions() {
         for (text, from) in [
-            ("beginning", Begin::Beginning),
-            ("end", Begin::End),
-            ("7", Begin::Offset(7)),
-            ("-7", Begin::Last(7)),
-            ("@1700000000000", Begin::Time(1_700_000_000_000)),
+            ("beginning", StartPosition::Beginning),
+            ("end", StartPosition::End),
+            ("7", StartPosition::Offset(7)),
+            ("-7", StartPosition::Last(7)),
+            ("@1700000000000", StartPosition::Time(1_700_000_000_000)),
         ] {
-            assert_eq!(Begin::parse(text), Ok(from));
+            assert_eq!(StartPosition::parse(text), Ok(from));
         }
         for bad in ["", "x", "@", "@soon", "--7", "1.5"] {
-            assert!(Begin::parse(bad).is_err(), "{bad}");
+            assert!(StartPosition::parse(bad).is_err(), "{bad}");
         }
     }
 }

@@ -1,326 +1,362 @@
-//! Reads partitions and prints what comes.
+//! The consumer's read loop: fetches and prints records, tracks offsets, and handles unavailable partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
-use chronik_client::{Absence, ApiError, Client, ClientError, FetchLimits, Fetcher, GroupMember, OffsetSpec, Position};
+use chronik_client::{
+    ApiError, Client, ClientError, FetchLimits, Fetcher, GroupMember, OffsetSpec, PartitionId, Unavailability,
+};
 use chronik_protocol::error::ErrorCode;
 use tokio::time::{Instant, sleep};
 
-use super::{Begin, Plan, Printer};
-use crate::failure::Failure;
+use super::{ConsumeOptions, Printer, StartPosition};
+use crate::error::CliError;
 use crate::report::partition_list;
 
-/// Partitions that the cluster has no leader for have one again after this long, or are told to be away.
-const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-/// Between questions for where a partition begins.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The time for which a partition may be unavailable, for example during a leader election, before a warning is
+/// printed.
+const UNAVAILABLE_GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// The backoff between lookups of a partition's start offset.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 pub struct Reader<'a> {
     pub client: &'a mut Client,
-    plan: &'a Plan,
+    options: &'a ConsumeOptions,
     fetcher: Fetcher,
-    /// Whether reading has begun. What comes later need not reach to the offset that was asked for.
-    begun: bool,
-    /// Whether it goes on where a group has committed, which retention may have passed by now.
+    /// Whether the initial start offsets have been looked up. After that, a requested offset beyond a partition's end
+    /// is clamped instead of rejected.
+    is_started: bool,
+    /// Whether the reader is a group member. A member resumes at committed offsets, which retention may have deleted.
     is_member: bool,
-    /// Where a group goes on.
-    committed: BTreeMap<Position, i64>,
-    /// Where reading ends, where it does.
-    ends: BTreeMap<Position, i64>,
-    /// When it was asked last where partitions begin.
-    asked: Instant,
+    /// The group's committed offsets, at which consumption resumes.
+    committed: BTreeMap<PartitionId, i64>,
+    /// The end offset of each partition when consumption started, which is the stopping point for `--exit-at-end`.
+    end_offsets: BTreeMap<PartitionId, i64>,
+    /// The time of the last lookup of start offsets.
+    last_offset_lookup: Instant,
     pub printed: u64,
-    last: Instant,
-    /// Next offsets of what was printed; what was fetched and not printed is not committed.
-    done: BTreeMap<Position, i64>,
-    /// Those whose absence was told.
-    told: BTreeSet<Position>,
+    last_record_time: Instant,
+    /// The offset to commit for each partition: the one after the last printed record. Records that were fetched but
+    /// not printed are excluded.
+    next_offsets: BTreeMap<PartitionId, i64>,
+    /// The unavailable partitions for which a warning has been printed.
+    warned: BTreeSet<PartitionId>,
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(client: &'a mut Client, plan: &'a Plan) -> Self {
+    pub fn new(client: &'a mut Client, options: &'a ConsumeOptions) -> Self {
         Reader {
             client,
-            plan,
-            fetcher: Fetcher::new(plan.isolation, FetchLimits::default()),
-            begun: false,
+            options,
+            fetcher: Fetcher::new(options.isolation, FetchLimits::default()),
+            is_started: false,
             is_member: false,
             committed: BTreeMap::new(),
-            ends: BTreeMap::new(),
-            asked: Instant::now(),
+            end_offsets: BTreeMap::new(),
+            last_offset_lookup: Instant::now(),
             printed: 0,
-            last: Instant::now(),
-            done: BTreeMap::new(),
-            told: BTreeSet::new(),
+            last_record_time: Instant::now(),
+            next_offsets: BTreeMap::new(),
+            warned: BTreeSet::new(),
         }
     }
 
-    /// Begins with the partitions there are. Those that nobody leads now follow once somebody does.
-    pub async fn begin(&mut self, partitions: &[Position]) -> Result<(), Failure> {
-        self.seek_starts(partitions).await?;
-        if !self.begun {
-            // The wait for partitions was none for records.
-            self.last = Instant::now();
-            self.begun = true;
+    /// Seeks `partitions` to their start offsets. Partitions that have no leader are retried later.
+    pub async fn start(&mut self, partitions: &[PartitionId]) -> Result<(), CliError> {
+        self.seek_to_start(partitions).await?;
+        if !self.is_started {
+            // The time spent looking up offsets does not count toward the idle timeout.
+            self.last_record_time = Instant::now();
+            self.is_started = true;
         }
         Ok(())
     }
 
-    /// Begins with those that are new, wherever reading began: all they hold has come since.
-    pub fn take_in(&mut self, partitions: &[Position]) {
-        for position in partitions {
-            if !self.fetcher.positions().contains_key(position) && !self.fetcher.absent().contains_key(position) {
-                self.fetcher.seek(&position.0, position.1, 0);
+    /// Adds newly discovered partitions at offset 0, regardless of the start position, because all of their records
+    /// were produced after consumption started.
+    pub fn add_new_partitions(&mut self, partitions: &[PartitionId]) {
+        for tp in partitions {
+            if !self.fetcher.positions().contains_key(tp) && !self.fetcher.unavailable().contains_key(tp) {
+                self.fetcher.seek(&tp.0, tp.1, 0);
             }
         }
     }
 
-    /// Whether there is nothing to read, neither now nor once somebody leads it.
-    pub fn is_without_partitions(&self) -> bool {
-        self.fetcher.positions().is_empty() && self.fetcher.absent().is_empty()
+    /// Returns whether the reader has no partitions at all, available or not.
+    pub fn has_no_partitions(&self) -> bool {
+        self.fetcher.positions().is_empty() && self.fetcher.unavailable().is_empty()
     }
 
-    /// Begins with what a group has been given: where it has committed, else where the plan says.
-    pub async fn take_over(&mut self, member: &mut GroupMember) -> Result<(), Failure> {
+    /// Replaces the reader's partitions with the member's assignment. Each partition starts at its committed offset, or
+    /// at the configured start position if it has none.
+    pub async fn apply_assignment(&mut self, member: &mut GroupMember) -> Result<(), CliError> {
         self.fetcher.clear();
-        self.ends.clear();
-        self.done.clear();
+        self.end_offsets.clear();
+        self.next_offsets.clear();
         self.is_member = true;
         let assigned = member.assignment().to_vec();
         let committed = self.client.committed_offsets(member.group(), Some(&assigned)).await?;
-        let known = committed.into_iter().filter(|c| c.offset >= 0);
-        self.committed = known.map(|c| ((c.topic, c.partition), c.offset)).collect();
-        self.begin(&assigned).await
+        let valid = committed.into_iter().filter(|c| c.offset >= 0);
+        self.committed = valid.map(|c| ((c.topic, c.partition), c.offset)).collect();
+        self.start(&assigned).await
     }
 
-    /// Has partitions read from where they begin. Those whose offsets nobody can tell now are absent.
-    async fn seek_starts(&mut self, partitions: &[Position]) -> Result<(), Failure> {
-        self.asked = Instant::now();
-        let first = self.offsets(partitions, OffsetSpec::Earliest).await?;
-        let ends = self.offsets(partitions, OffsetSpec::Latest).await?;
-        let young = match self.plan.from {
-            Begin::Time(timestamp_ms) => self.offsets(partitions, OffsetSpec::At(timestamp_ms)).await?,
-            _ => ends.clone(),
+    /// Looks up the start offset of each partition and seeks to it. Partitions whose lookup fails with a retriable
+    /// error are marked as unavailable.
+    async fn seek_to_start(&mut self, partitions: &[PartitionId]) -> Result<(), CliError> {
+        self.last_offset_lookup = Instant::now();
+        let first = self.lookup_offsets(partitions, OffsetSpec::Earliest).await?;
+        let end_offsets = self.lookup_offsets(partitions, OffsetSpec::Latest).await?;
+        let time_offsets = match self.options.from {
+            StartPosition::Time(timestamp_ms) => self.lookup_offsets(partitions, OffsetSpec::At(timestamp_ms)).await?,
+            _ => end_offsets.clone(),
         };
-        for position in partitions {
-            let found = (first.get(position), ends.get(position), young.get(position));
-            let (Some(&first), Some(&end), Some(&young)) = found else { continue };
-            let start = match (self.committed.get(position), self.plan.from) {
+        for tp in partitions {
+            let offsets = (first.get(tp), end_offsets.get(tp), time_offsets.get(tp));
+            let (Some(&first), Some(&end), Some(&time_offset)) = offsets else { continue };
+            let start = match (self.committed.get(tp), self.options.from) {
                 (Some(offset), _) => *offset,
-                (None, Begin::Beginning) => first,
-                (None, Begin::End) => end,
-                (None, Begin::Last(count)) => (end - count).max(first),
-                // Nothing is that young.
-                (None, Begin::Time(_)) if young < 0 => end,
-                (None, Begin::Time(_)) => young,
-                (None, Begin::Offset(offset)) if offset > end && !self.begun => {
-                    let place = place(position);
-                    return Err(Failure::Failed(format!("{place}: offset {offset} lies beyond the end, {end}")));
+                (None, StartPosition::Beginning) => first,
+                (None, StartPosition::End) => end,
+                (None, StartPosition::Last(count)) => (end - count).max(first),
+                // No record is at or after the timestamp.
+                (None, StartPosition::Time(_)) if time_offset < 0 => end,
+                (None, StartPosition::Time(_)) => time_offset,
+                (None, StartPosition::Offset(offset)) if offset > end && !self.is_started => {
+                    let label = partition_label(tp);
+                    return Err(CliError::Failed(format!("{label}: offset {offset} is beyond the end offset {end}")));
                 }
-                (None, Begin::Offset(offset)) if self.is_member => offset.max(first).min(end),
-                (None, Begin::Offset(offset)) => offset.min(end),
+                (None, StartPosition::Offset(offset)) if self.is_member => offset.max(first).min(end),
+                (None, StartPosition::Offset(offset)) => offset.min(end),
             };
-            self.fetcher.seek(&position.0, position.1, start);
-            self.done.insert(position.clone(), start);
-            self.ends.entry(position.clone()).or_insert(end);
+            self.fetcher.seek(&tp.0, tp.1, start);
+            self.next_offsets.insert(tp.clone(), start);
+            self.end_offsets.entry(tp.clone()).or_insert(end);
         }
         Ok(())
     }
 
-    async fn offsets(&mut self, partitions: &[Position], spec: OffsetSpec) -> Result<BTreeMap<Position, i64>, Failure> {
-        let asked: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
-        let told = match self.client.ask_for_offsets(&asked, self.plan.isolation).await {
-            Ok(told) => told,
+    async fn lookup_offsets(
+        &mut self,
+        partitions: &[PartitionId],
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<PartitionId, i64>, CliError> {
+        let queries: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
+        let results = match self.client.list_offsets_once(&queries, self.options.isolation).await {
+            Ok(results) => results,
             Err(e) if e.is_disconnect() => {
                 let reason = ApiError::from(&e);
-                asked.into_iter().map(|(topic, partition, _)| (topic, partition, Err(reason.clone()))).collect()
+                queries.into_iter().map(|(topic, partition, _)| (topic, partition, Err(reason.clone()))).collect()
             }
             Err(e) => return Err(e.into()),
         };
-        let mut found = BTreeMap::new();
-        for (topic, partition, offset) in told {
-            let position = (topic, partition);
+        let mut offsets = BTreeMap::new();
+        for (topic, partition, offset) in results {
+            let tp = (topic, partition);
             match offset {
-                Ok(offset) => drop(found.insert(position, offset)),
-                // Reading does not begin with what was never there.
-                Err(e) if e.is_passing() && (self.begun || !e.is(ErrorCode::UnknownTopicOrPartition)) => {
-                    self.fetcher.miss(position, e);
+                Ok(offset) => drop(offsets.insert(tp, offset)),
+                // At startup, an unknown partition is a fatal error. Later it is treated as temporarily unavailable.
+                Err(e) if e.is_retriable() && (self.is_started || !e.is(ErrorCode::UnknownTopicOrPartition)) => {
+                    self.fetcher.mark_unavailable(tp, e);
                 }
-                Err(e) => return Err(Failure::Failed(format!("{}: {e}", place(&position)))),
+                Err(e) => return Err(CliError::Failed(format!("{}: {e}", partition_label(&tp)))),
             }
         }
-        Ok(found)
+        Ok(offsets)
     }
 
     pub fn is_done(&self) -> bool {
-        let counted = self.plan.count.is_some_and(|count| self.printed >= count);
-        let idle = self.plan.idle.is_some_and(|idle| self.last.elapsed() >= idle);
-        counted || idle || (self.plan.exit_at_end && self.is_at_end())
+        let reached_count = self.options.count.is_some_and(|count| self.printed >= count);
+        let idle = self.options.idle_timeout.is_some_and(|idle| self.last_record_time.elapsed() >= idle);
+        reached_count || idle || (self.options.exit_at_end && self.is_at_end())
     }
 
-    /// Whether all has been read that there was at the beginning, but for what is away for too long.
+    /// Returns whether every partition has either been read to its initial end offset or has been unavailable past its
+    /// timeout.
     fn is_at_end(&self) -> bool {
-        let there = self.fetcher.positions().keys().filter(|position| !self.fetcher.absent().contains_key(*position));
-        let mut there = there.map(|position| self.is_read(position));
-        there.all(|is_read| is_read) && self.unread().all(|(_, absence)| self.is_given_up(absence))
+        let available = self.fetcher.positions().keys().filter(|tp| !self.fetcher.unavailable().contains_key(*tp));
+        let mut finished = available.map(|tp| self.is_fully_read(tp));
+        finished.all(|is_read| is_read)
+            && self.unread_partitions().all(|(_, unavailability)| self.has_timed_out(unavailability))
     }
 
-    /// Whether a partition has been read to its end. One that came later has none.
-    fn is_read(&self, position: &Position) -> bool {
-        match (self.fetcher.positions().get(position), self.ends.get(position)) {
+    /// Returns whether a partition has been read to its initial end offset. Partitions discovered after startup have no
+    /// such offset and count as fully read.
+    fn is_fully_read(&self, tp: &PartitionId) -> bool {
+        match (self.fetcher.positions().get(tp), self.end_offsets.get(tp)) {
             (Some(offset), Some(end)) => offset >= end,
-            (there, _) => there.is_some(),
+            (offset, _) => offset.is_some(),
         }
     }
 
-    /// What is not there and has something left to read, as far as anybody knows.
-    fn unread(&self) -> impl Iterator<Item = (&Position, &Absence)> {
-        self.fetcher.absent().iter().filter(|(position, _)| !self.is_read(position))
+    /// Returns the unavailable partitions that may still have unread records.
+    fn unread_partitions(&self) -> impl Iterator<Item = (&PartitionId, &Unavailability)> {
+        self.fetcher.unavailable().iter().filter(|(tp, _)| !self.is_fully_read(tp))
     }
 
-    /// A broker that does not answer may be about to come back. What the cluster says has been waited for already.
-    fn is_given_up(&self, absence: &Absence) -> bool {
-        let may_come_back = absence.reason.is(ErrorCode::NetworkException);
-        let patience = if may_come_back { self.client.options().request_timeout } else { SETTLES_WITHIN };
-        absence.since.elapsed() >= patience
+    /// Returns whether to stop waiting for an unavailable partition. An unreachable broker may be restarting, so a
+    /// network error gets the full request timeout. An error reported by the cluster gets only the grace period.
+    fn has_timed_out(&self, unavailability: &Unavailability) -> bool {
+        let is_network_error = unavailability.reason.is(ErrorCode::NetworkException);
+        let timeout = if is_network_error { self.client.options().request_timeout } else { UNAVAILABLE_GRACE_PERIOD };
+        unavailability.since.elapsed() >= timeout
     }
 
-    /// Whether all was read, where that was asked for.
+    /// Checks that `--exit-at-end`, if given, read every partition to its end.
     ///
     /// # Errors
-    /// Names the partitions that were not.
-    pub fn verdict(&self) -> Result<(), Failure> {
-        let unread: Vec<_> = self.unread().map(|(position, absence)| (position.clone(), absence.clone())).collect();
-        let counted = self.plan.count.is_some_and(|count| self.printed >= count);
-        if !self.plan.exit_at_end || counted || unread.is_empty() {
+    ///
+    /// Returns an error that lists the partitions that were unavailable and not fully read.
+    pub fn check_complete(&self) -> Result<(), CliError> {
+        let unread: Vec<_> =
+            self.unread_partitions().map(|(tp, unavailability)| (tp.clone(), unavailability.clone())).collect();
+        let reached_count = self.options.count.is_some_and(|count| self.printed >= count);
+        if !self.options.exit_at_end || reached_count || unread.is_empty() {
             return Ok(());
         }
-        Err(Failure::Failed(format!("not everything was read: {}", describe(&unread))))
+        Err(CliError::Failed(format!(
+            "some partitions were unavailable and were not read to the end: {}",
+            format_unavailable(&unread)
+        )))
     }
 
-    /// One fetch, printed.
-    pub async fn step(&mut self, print: &mut Printer<'_>) -> Result<(), Failure> {
-        if self.is_without_partitions() {
-            // A member without partitions waits to be given some.
+    /// Fetches once from every leader and prints the records.
+    pub async fn poll_and_print(&mut self, print: &mut Printer<'_>) -> Result<(), CliError> {
+        if self.has_no_partitions() {
+            // There is nothing to fetch until a partition is assigned or created, so sleep to avoid a busy loop.
             sleep(self.fetcher.limits.max_wait).await;
             return Ok(());
         }
-        let absent = self.fetcher.absent().keys();
-        let late: Vec<Position> = absent.filter(|p| !self.fetcher.positions().contains_key(*p)).cloned().collect();
-        if !late.is_empty() && self.asked.elapsed() >= RETRY_AFTER {
-            self.seek_starts(&late).await?;
+        let unavailable = self.fetcher.unavailable().keys();
+        let unpositioned: Vec<PartitionId> =
+            unavailable.filter(|p| !self.fetcher.positions().contains_key(*p)).cloned().collect();
+        if !unpositioned.is_empty() && self.last_offset_lookup.elapsed() >= RETRY_BACKOFF {
+            self.seek_to_start(&unpositioned).await?;
         }
         let fetched = self.fetcher.poll(self.client).await?;
         let mut out = BufWriter::new(io::stdout().lock());
-        let (mut printed, mut read_to, mut lost) = (0, Vec::new(), Vec::new());
+        let (mut printed, mut read_to, mut out_of_range) = (0, Vec::new(), Vec::new());
         for part in fetched {
-            let position = (part.topic, part.partition);
+            let tp = (part.topic, part.partition);
             let records = match part.result {
                 Ok(records) => records,
-                // As every consumer: what retention has taken is passed over.
-                Err(e) if e.is(ErrorCode::OffsetOutOfRange) && (self.is_member || self.plan.from.is_an_end()) => {
-                    lost.push(position);
+                // As in Kafka's consumer, an out-of-range position is reset, for example when retention has deleted the
+                // records.
+                Err(e)
+                    if e.is(ErrorCode::OffsetOutOfRange) && (self.is_member || self.options.from.is_log_boundary()) =>
+                {
+                    out_of_range.push(tp);
                     continue;
                 }
                 Err(e) if e.is(ErrorCode::OffsetOutOfRange) => {
-                    return Err(Failure::Failed(format!("{}: the log does not reach there: {e}", place(&position))));
+                    return Err(CliError::Failed(format!(
+                        "{}: the requested offset is outside the range of the log: {e}",
+                        partition_label(&tp)
+                    )));
                 }
                 Err(e) => return Err(ClientError::from(e).into()),
             };
             let mut next = None;
             for record in records {
-                if self.plan.count.is_some_and(|count| self.printed + printed >= count) {
+                if self.options.count.is_some_and(|count| self.printed + printed >= count) {
                     break;
                 }
-                print(&mut out, &position.0, position.1, &record)?;
+                print(&mut out, &tp.0, tp.1, &record)?;
                 printed += 1;
                 next = Some(record.offset + 1);
             }
-            read_to.extend(next.map(|next| (position, next)));
+            read_to.extend(next.map(|next| (tp, next)));
         }
         out.flush()?;
         drop(out);
-        self.done.extend(read_to);
+        self.next_offsets.extend(read_to);
         if printed > 0 {
             self.printed += printed;
-            self.last = Instant::now();
+            self.last_record_time = Instant::now();
         }
-        self.pass_over(&lost).await?;
-        self.tell_absent()
+        self.reset_offsets(&out_of_range).await?;
+        self.report_unavailable()
     }
 
-    /// Goes on where the log of these partitions begins, or as the plan says.
-    async fn pass_over(&mut self, lost: &[Position]) -> Result<(), Failure> {
-        if lost.is_empty() {
+    /// Resets partitions whose position is out of range to the configured start position, and prints a warning for
+    /// each.
+    async fn reset_offsets(&mut self, out_of_range: &[PartitionId]) -> Result<(), CliError> {
+        if out_of_range.is_empty() {
             return Ok(());
         }
-        self.committed.retain(|position, _| !lost.contains(position));
-        self.seek_starts(lost).await?;
-        for position in lost {
-            let goes_on = self.fetcher.positions().get(position);
-            if let Some(offset) = goes_on.filter(|_| !self.fetcher.absent().contains_key(position)) {
-                let place = place(position);
-                eprintln!("chronik: {place}: the log does not reach where reading was; goes on at {offset}");
+        self.committed.retain(|tp, _| !out_of_range.contains(tp));
+        self.seek_to_start(out_of_range).await?;
+        for tp in out_of_range {
+            let new_offset = self.fetcher.positions().get(tp);
+            if let Some(offset) = new_offset.filter(|_| !self.fetcher.unavailable().contains_key(tp)) {
+                let label = partition_label(tp);
+                eprintln!("chronik: {label}: the fetch position is out of range; resetting to offset {offset}");
             }
         }
         Ok(())
     }
 
-    /// Says once of each partition that it is not there.
+    /// Prints one warning for each partition that has been unavailable for longer than the grace period.
     ///
     /// # Errors
-    /// Nothing is there, and has not been for long.
-    fn tell_absent(&mut self) -> Result<(), Failure> {
-        let absent = self.fetcher.absent();
-        let is_alone = self.fetcher.positions().keys().all(|position| absent.contains_key(position));
-        let patience = self.client.options().request_timeout;
-        if is_alone && !absent.is_empty() && absent.values().all(|absence| absence.since.elapsed() >= patience) {
-            let absent: Vec<_> = absent.clone().into_iter().collect();
-            return Err(Failure::Failed(format!("nothing can be read: {}", describe(&absent))));
+    ///
+    /// Fails if every partition has been unavailable for at least the request timeout.
+    fn report_unavailable(&mut self) -> Result<(), CliError> {
+        let unavailable = self.fetcher.unavailable();
+        let none_available = self.fetcher.positions().keys().all(|tp| unavailable.contains_key(tp));
+        let timeout = self.client.options().request_timeout;
+        if none_available
+            && !unavailable.is_empty()
+            && unavailable.values().all(|unavailability| unavailability.since.elapsed() >= timeout)
+        {
+            let unavailable: Vec<_> = unavailable.clone().into_iter().collect();
+            return Err(CliError::Failed(format!(
+                "cannot consume because all partitions are unavailable: {}",
+                format_unavailable(&unavailable)
+            )));
         }
-        self.told.retain(|position| absent.contains_key(position));
-        let is_new = |position: &Position, absence: &Absence| {
-            // What is given up is told at the end.
-            let is_over = self.plan.exit_at_end && self.is_given_up(absence);
-            !self.told.contains(position) && !is_over && absence.since.elapsed() >= SETTLES_WITHIN
+        self.warned.retain(|tp| unavailable.contains_key(tp));
+        let is_new = |tp: &PartitionId, unavailability: &Unavailability| {
+            // With `--exit-at-end`, partitions that have timed out are listed in the final error instead.
+            let is_abandoned = self.options.exit_at_end && self.has_timed_out(unavailability);
+            !self.warned.contains(tp) && !is_abandoned && unavailability.since.elapsed() >= UNAVAILABLE_GRACE_PERIOD
         };
-        let new = absent.iter().filter(|(position, absence)| is_new(position, absence));
-        let new: Vec<_> = new.map(|(position, absence)| (position.clone(), absence.clone())).collect();
+        let new = unavailable.iter().filter(|(tp, unavailability)| is_new(tp, unavailability));
+        let new: Vec<_> = new.map(|(tp, unavailability)| (tp.clone(), unavailability.clone())).collect();
         if !new.is_empty() {
-            eprintln!("chronik: waits for {}", describe(&new));
-            self.told.extend(new.into_iter().map(|(position, _)| position));
+            eprintln!("chronik: waiting for unavailable partitions: {}", format_unavailable(&new));
+            self.warned.extend(new.into_iter().map(|(tp, _)| tp));
         }
         Ok(())
     }
 
-    pub async fn commit(&mut self, member: &mut GroupMember) -> Result<(), Failure> {
-        if !self.plan.commits {
+    pub async fn commit(&mut self, member: &mut GroupMember) -> Result<(), CliError> {
+        if !self.options.auto_commit {
             return Ok(());
         }
-        let done: Vec<_> =
-            self.done.iter().map(|((topic, partition), next)| (topic.clone(), *partition, *next)).collect();
-        for (topic, partition, result) in member.commit(self.client, &done).await? {
+        let offsets: Vec<_> =
+            self.next_offsets.iter().map(|((topic, partition), next)| (topic.clone(), *partition, *next)).collect();
+        for (topic, partition, result) in member.commit(self.client, &offsets).await? {
             if let Err(e) = result {
-                eprintln!("chronik: {topic} partition {partition}: the offset is not committed: {e}");
+                eprintln!("chronik: failed to commit the offset for {topic} partition {partition}: {e}");
             }
         }
         Ok(())
     }
 }
 
-fn place((topic, partition): &Position) -> String {
+fn partition_label((topic, partition): &PartitionId) -> String {
     format!("{topic} partition {partition}")
 }
 
-/// Partitions by topic and reason: `t partitions 0, 2: REASON; u partition 1: REASON`.
-fn describe(absent: &[(Position, Absence)]) -> String {
-    let mut alike: BTreeMap<(&str, String), Vec<i32>> = BTreeMap::new();
-    for ((topic, partition), absence) in absent {
-        alike.entry((topic, absence.reason.to_string())).or_default().push(*partition);
+/// Formats unavailable partitions grouped by topic and reason: `t partitions 0, 2: REASON; u partition 1: REASON`.
+fn format_unavailable(unavailable: &[(PartitionId, Unavailability)]) -> String {
+    let mut grouped: BTreeMap<(&str, String), Vec<i32>> = BTreeMap::new();
+    for ((topic, partition), unavailability) in unavailable {
+        grouped.entry((topic, unavailability.reason.to_string())).or_default().push(*partition);
     }
-    let told =
-        alike.iter().map(|((topic, reason), partitions)| format!("{topic} {}: {reason}", partition_list(partitions)));
-    told.collect::<Vec<_>>().join("; ")
+    let parts =
+        grouped.iter().map(|((topic, reason), partitions)| format!("{topic} {}: {reason}", partition_list(partitions)));
+    parts.collect::<Vec<_>>().join("; ")
 }

@@ -1,72 +1,74 @@
-//! Which topics are read. Asked again and again while reading goes on: topics come, and grow.
+//! The consumer's topic subscription. It is resolved periodically, because topics and partitions can be created during
+//! consumption.
 
 use chronik_client::{ApiError, Client};
 use chronik_protocol::error::ErrorCode;
 use regex::Regex;
 
-use crate::failure::Failure;
-use crate::topic::partitions_of;
+use crate::error::CliError;
+use crate::topic::resolve_partitions;
 
 #[derive(Clone, Debug)]
-pub struct Topics {
-    pub wanted: Wanted,
-    pub missing: Missing,
+pub struct Subscription {
+    pub selector: TopicSelector,
+    pub on_missing: MissingTopicPolicy,
 }
 
 #[derive(Clone, Debug)]
-pub enum Wanted {
-    /// `TOPIC`, or `TOPIC:PARTITION` where no group distributes partitions.
+pub enum TopicSelector {
+    /// Topics given as `TOPIC`, or as `TOPIC:PARTITION` when consuming without a group.
     Named(Vec<String>),
-    /// All that are not internal.
+    /// All non-internal topics whose name matches the regular expression.
     Matching(Regex),
 }
 
-/// What becomes of a topic that is not there when reading begins.
+/// The action to take if a subscribed topic does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missing {
-    Refused,
-    Awaited,
-    /// Awaited, and made where the broker makes topics on demand.
-    Created,
+pub enum MissingTopicPolicy {
+    Fail,
+    Wait,
+    /// Requests auto-creation of the topic and waits for it to appear.
+    AutoCreate,
 }
 
-impl Topics {
-    pub fn named(names: Vec<String>, missing: Missing) -> Self {
-        Topics { wanted: Wanted::Named(names), missing }
+impl Subscription {
+    pub fn named(names: Vec<String>, on_missing: MissingTopicPolicy) -> Self {
+        Subscription { selector: TopicSelector::Named(names), on_missing }
     }
 
-    /// The names as they are now, for a group.
-    pub async fn names(&self, client: &mut Client) -> Result<Vec<String>, Failure> {
-        match &self.wanted {
-            Wanted::Named(names) => Ok(names.clone()),
-            Wanted::Matching(filter) => {
+    /// Returns the subscribed topic names, resolving a regular expression against current metadata.
+    pub async fn names(&self, client: &mut Client) -> Result<Vec<String>, CliError> {
+        match &self.selector {
+            TopicSelector::Named(names) => Ok(names.clone()),
+            TopicSelector::Matching(filter) => {
                 let metadata = client.metadata(None, false).await?;
-                let matching = metadata.found().filter(|topic| !topic.internal && filter.is_match(&topic.name));
+                let matching = metadata.valid_topics().filter(|topic| !topic.internal && filter.is_match(&topic.name));
                 Ok(matching.map(|topic| topic.name.clone()).collect())
             }
         }
     }
 
-    /// The partitions as they are now.
-    pub async fn partitions(&self, client: &mut Client) -> Result<Vec<(String, i32)>, Failure> {
+    /// Returns the current partitions of the subscribed topics, and applies the missing topic policy to topics that do
+    /// not exist.
+    pub async fn partitions(&self, client: &mut Client) -> Result<Vec<(String, i32)>, CliError> {
         let names = self.names(client).await?;
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        let (found, missing) = partitions_of(client, &names).await?;
+        let (partitions, missing) = resolve_partitions(client, &names).await?;
         for (topic, e) in missing {
-            if self.missing == Missing::Refused || !is_awaited(&e) {
-                return Err(Failure::Failed(format!("topic {topic}: {e}")));
+            if self.on_missing == MissingTopicPolicy::Fail || !is_pending_creation(&e) {
+                return Err(CliError::Failed(format!("topic {topic}: {e}")));
             }
-            if self.missing == Missing::Created {
+            if self.on_missing == MissingTopicPolicy::AutoCreate {
                 client.metadata(Some(&[&topic]), true).await?;
             }
         }
-        Ok(found)
+        Ok(partitions)
     }
 }
 
-/// Whether a topic may still come.
-fn is_awaited(e: &ApiError) -> bool {
+/// Returns whether the error means that the topic does not exist yet or is still being created.
+fn is_pending_creation(e: &ApiError) -> bool {
     e.is(ErrorCode::UnknownTopicOrPartition) || e.is(ErrorCode::LeaderNotAvailable)
 }

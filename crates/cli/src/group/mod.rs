@@ -1,4 +1,4 @@
-//! `chronik group`: consumer groups, their lag, their offsets.
+//! `chronik group`: lists, describes and deletes consumer groups, shows their lag, and resets their offsets.
 
 mod reset;
 pub mod state;
@@ -7,57 +7,59 @@ use chronik_client::{Client, ClientError, GroupDescription};
 use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 
-use crate::common::Common;
-use crate::failure::Failure;
-use crate::report::{Output, Report, line, print_json};
-use crate::topic::partitions_of;
-use state::{Progress, progress_of};
+use crate::common::CommonArgs;
+use crate::error::CliError;
+use crate::report::{Output, Report, print_json, print_line};
+use crate::topic::resolve_partitions;
+use state::{PartitionProgress, group_progress};
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List groups
+    /// List consumer groups
     List,
-    /// Show members, offsets and lag of groups
+    /// Show the members, committed offsets and lag of consumer groups
     Describe(Describe),
-    /// Show how far groups are behind, topic by topic
+    /// Show the total lag of consumer groups for each topic
     Lag(Lag),
-    /// Move a group's offsets; nobody may be reading
+    /// Reset a group's committed offsets. The group must have no active members
     Reset(reset::Reset),
-    /// Delete groups, or what they have committed for some topics
+    /// Delete consumer groups, or only their committed offsets for some topics
     Delete(Delete),
 }
 
 #[derive(Debug, ClapArgs)]
 struct Describe {
+    /// Groups to describe
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Lag {
-    /// Which groups [default: all]
+    /// Groups to show [default: all]
     #[arg(value_name = "GROUP")]
     groups: Vec<String>,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Delete {
+    /// Groups to delete, or to delete offsets from
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Delete only the offsets of these; the groups stay
+    /// Delete only the committed offsets for this topic or partition, and keep the groups
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     let output = args.common.output;
     match args.command {
@@ -69,11 +71,11 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-async fn run_list(client: &mut Client, output: Output) -> Result<(), Failure> {
+async fn run_list(client: &mut Client, output: Output) -> Result<(), CliError> {
     let mut report = Report::new(&["group", "type", "protocol_type", "state", "coordinator"]);
     for g in client.list_groups().await? {
         let text = |text: String| if text.is_empty() { Value::Null } else { json!(text) };
-        report.row(vec![
+        report.add_row(vec![
             json!(g.group),
             text(g.group_type),
             text(g.protocol_type),
@@ -84,20 +86,20 @@ async fn run_list(client: &mut Client, output: Output) -> Result<(), Failure> {
     report.print(output)
 }
 
-async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> Result<(), Failure> {
+async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> Result<(), CliError> {
     let mut failures = Report::new(&["group"]);
     let mut documents = Vec::new();
     for name in &args.groups {
         match client.describe_group(name).await {
             Ok(group) => {
-                let progress = progress_of(client, &group).await?;
+                let progress = group_progress(client, &group).await?;
                 match output {
                     Output::Table => describe_table(&group, &progress)?,
                     Output::Json => documents.push(describe_json(&group, &progress)),
                 }
             }
             Err(ClientError::Api(e)) => {
-                failures.failed(vec![json!(name)], &e);
+                failures.add_api_error(vec![json!(name)], &e);
                 documents.push(failures.json().as_array().and_then(|a| a.last().cloned()).unwrap_or_default());
             }
             Err(e) => return Err(e.into()),
@@ -108,42 +110,44 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
         Output::Table => failures.print(output),
         Output::Json => {
             print_json(&Value::Array(documents))?;
-            failures.verdict()
+            failures.result()
         }
     }
 }
 
-fn number(number: Option<i64>) -> Value {
-    number.map_or(Value::Null, |number| json!(number))
+fn number_or_null(number_or_null: Option<i64>) -> Value {
+    number_or_null.map_or(Value::Null, |number| json!(number))
 }
 
-fn describe_table(group: &GroupDescription, progress: &[Progress]) -> Result<(), Failure> {
+fn describe_table(group: &GroupDescription, progress: &[PartitionProgress]) -> Result<(), CliError> {
     let GroupDescription { group: name, state, group_type, protocol, coordinator, members, .. } = group;
     let protocol = if protocol.is_empty() { "-" } else { protocol };
     let count = members.len();
-    line(&format!("{name}  {state}  {group_type}  assignor {protocol}  coordinator {coordinator}  members {count}"))?;
+    print_line(&format!(
+        "{name}  {state}  {group_type}  assignor {protocol}  coordinator {coordinator}  members {count}"
+    ))?;
     let mut report =
         Report::new(&["topic", "partition", "current_offset", "end_offset", "lag", "member", "client", "host"]);
     for p in progress {
         let member = |field: fn(&chronik_client::MemberDescription) -> &String| {
             p.member.as_ref().map_or(Value::Null, |member| json!(field(member)))
         };
-        report.row(vec![
+        report.add_row(vec![
             json!(p.topic),
             json!(p.partition),
-            number(p.current),
-            number(p.end.as_ref().ok().copied()),
-            number(p.lag()),
+            number_or_null(p.current),
+            number_or_null(p.end.as_ref().ok().copied()),
+            number_or_null(p.lag()),
             member(|m| &m.member_id),
             member(|m| &m.client_id),
             member(|m| &m.host),
         ]);
     }
     report.print(Output::Table)?;
-    line("")
+    print_line("")
 }
 
-fn describe_json(group: &GroupDescription, progress: &[Progress]) -> Value {
+fn describe_json(group: &GroupDescription, progress: &[PartitionProgress]) -> Value {
     let member = |m: &chronik_client::MemberDescription| {
         let assigned = |(topic, partition): &(String, i32)| json!({ "topic": topic, "partition": partition });
         json!({
@@ -151,7 +155,7 @@ fn describe_json(group: &GroupDescription, progress: &[Progress]) -> Value {
             "assignment": m.assignment.iter().map(assigned).collect::<Vec<_>>(),
         })
     };
-    let offset = |p: &Progress| {
+    let offset = |p: &PartitionProgress| {
         json!({
             "topic": p.topic, "partition": p.partition, "current_offset": p.current,
             "end_offset": p.end.as_ref().ok(), "lag": p.lag(),
@@ -166,7 +170,7 @@ fn describe_json(group: &GroupDescription, progress: &[Progress]) -> Value {
     })
 }
 
-async fn run_lag(client: &mut Client, output: Output, args: &Lag) -> Result<(), Failure> {
+async fn run_lag(client: &mut Client, output: Output, args: &Lag) -> Result<(), CliError> {
     let groups = match args.groups.is_empty() {
         false => args.groups.clone(),
         true => client.list_groups().await?.into_iter().map(|g| g.group).collect(),
@@ -176,16 +180,17 @@ async fn run_lag(client: &mut Client, output: Output, args: &Lag) -> Result<(), 
         let group = match client.describe_group(&name).await {
             Ok(group) => group,
             Err(ClientError::Api(e)) => {
-                report.failed(vec![json!(name)], &e);
+                report.add_api_error(vec![json!(name)], &e);
                 continue;
             }
             Err(e) => return Err(e.into()),
         };
-        // The lag is not known where nothing is committed yet.
+        // Each entry is (topic, partition count, total lag). The total is `None` if any partition has no committed
+        // offset.
         let mut topics: Vec<(String, usize, Option<i64>)> = Vec::new();
-        for p in progress_of(client, &group).await? {
+        for p in group_progress(client, &group).await? {
             if let Err(e) = &p.end {
-                report.failed(vec![json!(name), json!(group.state), json!(p.topic), json!(1)], e);
+                report.add_api_error(vec![json!(name), json!(group.state), json!(p.topic), json!(1)], e);
                 continue;
             }
             match topics.iter_mut().find(|(topic, _, _)| *topic == p.topic) {
@@ -197,31 +202,31 @@ async fn run_lag(client: &mut Client, output: Output, args: &Lag) -> Result<(), 
             }
         }
         if topics.is_empty() {
-            report.row(vec![json!(name), json!(group.state), Value::Null, json!(0), json!(0)]);
+            report.add_row(vec![json!(name), json!(group.state), Value::Null, json!(0), json!(0)]);
         }
         for (topic, partitions, lag) in topics {
-            report.row(vec![json!(name), json!(group.state), json!(topic), json!(partitions), json!(lag)]);
+            report.add_row(vec![json!(name), json!(group.state), json!(topic), json!(partitions), json!(lag)]);
         }
     }
     report.print(output)
 }
 
-async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Result<(), Failure> {
+async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Result<(), CliError> {
     if args.topics.is_empty() {
         let mut report = Report::new(&["group", "result"]);
         for group in &args.groups {
             match client.delete_group(group).await {
-                Ok(()) => report.row(vec![json!(group), json!("deleted")]),
-                Err(ClientError::Api(e)) => report.failed(vec![json!(group)], &e),
+                Ok(()) => report.add_row(vec![json!(group), json!("deleted")]),
+                Err(ClientError::Api(e)) => report.add_api_error(vec![json!(group)], &e),
                 Err(e) => return Err(e.into()),
             }
         }
         return report.print(output);
     }
     let mut report = Report::new(&["group", "topic", "partition", "result"]);
-    let (partitions, missing) = partitions_of(client, &args.topics).await?;
+    let (partitions, missing) = resolve_partitions(client, &args.topics).await?;
     for (topic, e) in &missing {
-        report.failed(vec![Value::Null, json!(topic)], e);
+        report.add_api_error(vec![Value::Null, json!(topic)], e);
     }
     for group in &args.groups {
         match client.delete_offsets(group, &partitions).await {
@@ -229,12 +234,12 @@ async fn run_delete(client: &mut Client, output: Output, args: &Delete) -> Resul
                 for (topic, partition, result) in results {
                     let name = vec![json!(group), json!(topic), json!(partition)];
                     match result {
-                        Ok(()) => report.row([name, vec![json!("deleted")]].concat()),
-                        Err(e) => report.failed(name, &e),
+                        Ok(()) => report.add_row([name, vec![json!("deleted")]].concat()),
+                        Err(e) => report.add_api_error(name, &e),
                     }
                 }
             }
-            Err(ClientError::Api(e)) => report.failed(vec![json!(group)], &e),
+            Err(ClientError::Api(e)) => report.add_api_error(vec![json!(group)], &e),
             Err(e) => return Err(e.into()),
         }
     }

@@ -1,112 +1,117 @@
-//! Where a group is, and where a reset would put it. Shared with the tool of Kafka's name.
+//! Computes a consumer group's lag and the target offsets of a reset. Shared by `chronik group` and
+//! `kafka-consumer-groups`.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{ApiError, Client, CommittedOffset, GroupDescription, MemberDescription, OffsetSpec};
 
-use crate::failure::Failure;
-use crate::topic::ask_offsets;
+use crate::error::CliError;
+use crate::topic::query_offsets;
 
-/// One partition a group reads or has committed for.
+/// A group's progress on one partition that is assigned or has a committed offset.
 #[derive(Clone, Debug)]
-pub struct Progress {
+pub struct PartitionProgress {
     pub topic: String,
     pub partition: i32,
-    /// What is read next; `None` where nothing is committed.
+    /// The committed offset, or `None` if the group has not committed one.
     pub current: Option<i64>,
-    /// Under which leader it was committed.
+    /// The leader epoch that was committed with the offset, if any.
     pub leader_epoch: Option<i32>,
     pub end: Result<i64, ApiError>,
-    /// Who reads it.
+    /// The member that the partition is assigned to, if any.
     pub member: Option<MemberDescription>,
 }
 
-impl Progress {
+impl PartitionProgress {
     pub fn lag(&self) -> Option<i64> {
         Some((*self.end.as_ref().ok()? - self.current?).max(0))
     }
 }
 
-/// The partitions of a group, committed or assigned, by topic and partition.
-pub async fn progress_of(client: &mut Client, group: &GroupDescription) -> Result<Vec<Progress>, Failure> {
+/// Returns the group's progress on every partition that is assigned or has a committed offset, sorted by topic and
+/// partition.
+pub async fn group_progress(client: &mut Client, group: &GroupDescription) -> Result<Vec<PartitionProgress>, CliError> {
     let mut partitions: BTreeMap<(String, i32), (Option<CommittedOffset>, Option<MemberDescription>)> = BTreeMap::new();
     for committed in client.committed_offsets(&group.group, None).await? {
-        let position = (committed.topic.clone(), committed.partition);
-        partitions.entry(position).or_default().0 = Some(committed);
+        let tp = (committed.topic.clone(), committed.partition);
+        partitions.entry(tp).or_default().0 = Some(committed);
     }
     for member in &group.members {
-        for position in &member.assignment {
-            partitions.entry(position.clone()).or_default().1 = Some(member.clone());
+        for tp in &member.assignment {
+            partitions.entry(tp.clone()).or_default().1 = Some(member.clone());
         }
     }
-    let asked: Vec<(String, i32)> = partitions.keys().cloned().collect();
-    let ends = ask_offsets(client, &asked, OffsetSpec::Latest).await?;
+    let partition_ids: Vec<(String, i32)> = partitions.keys().cloned().collect();
+    let ends = query_offsets(client, &partition_ids, OffsetSpec::Latest).await?;
     let with_end = |((topic, partition), (committed, member)): ((String, i32), (Option<CommittedOffset>, _))| {
         let end = ends.get(&(topic.clone(), partition)).cloned()?;
         let current = committed.as_ref().map(|c| c.offset).filter(|offset| *offset >= 0);
         let leader_epoch = committed.map(|c| c.leader_epoch).filter(|epoch| *epoch >= 0);
-        Some(Progress { topic, partition, current, leader_epoch, end, member })
+        Some(PartitionProgress { topic, partition, current, leader_epoch, end, member })
     };
     Ok(partitions.into_iter().filter_map(with_end).collect())
 }
 
-/// Where partitions are put.
+/// The target of an offset reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum ResetTarget {
     Earliest,
     Latest,
     Offset(i64),
     Time(i64),
-    /// So far from where the group is.
+    /// The committed offset plus this amount, which may be negative.
     Shift(i64),
-    /// Where the group is.
+    /// The committed offset, or the end of the log if there is none.
     Current,
 }
 
-/// The new offset of one partition, within what its log holds.
+/// A topic name, a partition index, and the offset that a reset would commit.
 pub type NewOffset = (String, i32, Result<i64, ApiError>);
 
-/// What a reset would commit. Offsets outside the log are brought to its nearest end, as Kafka's tool does.
-pub async fn new_offsets(
+/// Computes the offsets that a reset would commit. As in Kafka's tool, an offset outside the log is clamped to the
+/// log's start or end.
+pub async fn compute_reset_offsets(
     client: &mut Client,
     group: &str,
     partitions: &[(String, i32)],
-    target: Target,
-) -> Result<Vec<NewOffset>, Failure> {
-    let first = ask_offsets(client, partitions, OffsetSpec::Earliest).await?;
-    let ends = ask_offsets(client, partitions, OffsetSpec::Latest).await?;
-    let at = match target {
-        Target::Time(timestamp_ms) => ask_offsets(client, partitions, OffsetSpec::At(timestamp_ms)).await?,
+    target: ResetTarget,
+) -> Result<Vec<NewOffset>, CliError> {
+    let first = query_offsets(client, partitions, OffsetSpec::Earliest).await?;
+    let ends = query_offsets(client, partitions, OffsetSpec::Latest).await?;
+    let time_offsets = match target {
+        ResetTarget::Time(timestamp_ms) => query_offsets(client, partitions, OffsetSpec::At(timestamp_ms)).await?,
         _ => BTreeMap::new(),
     };
     let committed: BTreeMap<(String, i32), i64> = match target {
-        Target::Shift(_) | Target::Current => {
+        ResetTarget::Shift(_) | ResetTarget::Current => {
             let committed = client.committed_offsets(group, None).await?;
             committed.into_iter().map(|c| ((c.topic, c.partition), c.offset)).collect()
         }
         _ => BTreeMap::new(),
     };
     let new = |key: &(String, i32)| -> Result<i64, ApiError> {
-        let of = |offsets: &BTreeMap<(String, i32), Result<i64, ApiError>>| match offsets.get(key) {
+        let lookup = |offsets: &BTreeMap<(String, i32), Result<i64, ApiError>>| match offsets.get(key) {
             Some(offset) => offset.clone(),
             None => Err(chronik_protocol::error::ErrorCode::UnknownTopicOrPartition.into()),
         };
-        let (first, end) = (of(&first)?, of(&ends)?);
+        let (first, end) = (lookup(&first)?, lookup(&ends)?);
         let current = committed.get(key).copied().filter(|offset| *offset >= 0);
-        let wanted = match target {
-            Target::Earliest => first,
-            Target::Latest => end,
-            Target::Offset(offset) => offset,
-            // No record is that young.
-            Target::Time(_) => Some(of(&at)?).filter(|offset| *offset >= 0).unwrap_or(end),
-            Target::Shift(by) => {
-                let none =
-                    || ApiError { code: -1, message: Some("no offset is committed that could be shifted".into()) };
-                current.ok_or_else(none)?.saturating_add(by)
+        let unclamped = match target {
+            ResetTarget::Earliest => first,
+            ResetTarget::Latest => end,
+            ResetTarget::Offset(offset) => offset,
+            // If no record is at or after the timestamp, the offset is reset to the end of the log.
+            ResetTarget::Time(_) => Some(lookup(&time_offsets)?).filter(|offset| *offset >= 0).unwrap_or(end),
+            ResetTarget::Shift(by) => {
+                let no_commit = || ApiError {
+                    code: -1,
+                    message: Some("cannot shift the offset because the partition has no committed offset".into()),
+                };
+                current.ok_or_else(no_commit)?.saturating_add(by)
             }
-            Target::Current => current.unwrap_or(end),
+            ResetTarget::Current => current.unwrap_or(end),
         };
-        Ok(wanted.clamp(first, end.max(first)))
+        Ok(unclamped.clamp(first, end.max(first)))
     };
     Ok(partitions.iter().map(|key| (key.0.clone(), key.1, new(key))).collect())
 }

@@ -1,4 +1,4 @@
-//! `kafka-broker-api-versions`.
+//! The `kafka-broker-api-versions` tool, which prints the API versions that each broker supports.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use chronik_client::BrokerInfo;
 use chronik_protocol::messages::ApiVersionsResponse;
 use clap::Args as ClapArgs;
 
-use super::Connection;
-use crate::failure::Failure;
-use crate::report::line;
+use super::ConnectionArgs;
+use crate::error::CliError;
+use crate::report::print_line;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
 }
 
-/// What the clients of Apache Kafka 4.3.1 know: key and name of each API, the oldest version and the latest.
-const KNOWN: [(i16, &str, i16, i16); 77] = [
+/// The APIs that Apache Kafka 4.3.1 clients support, as (API key, name, oldest version, latest version).
+const KAFKA_CLIENT_APIS: [(i16, &str, i16, i16); 77] = [
     (0, "Produce", 3, 13),
     (1, "Fetch", 4, 18),
     (2, "ListOffsets", 1, 11),
@@ -97,42 +97,45 @@ const KNOWN: [(i16, &str, i16, i16); 77] = [
     (92, "DeleteShareGroupOffsets", 0, 0),
 ];
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.connection.client()?;
     let mut brokers = client.metadata(Some(&[]), false).await?.brokers;
     brokers.sort_by_key(|broker| broker.id);
     let mut failed = 0;
     for broker in brokers {
-        let told = match client.broker(broker.id).await {
-            Ok(connection) => versions(connection.versions()),
+        let description = match client.broker(broker.id).await {
+            Ok(connection) => format_versions(connection.versions()),
             Err(e) => {
                 failed += 1;
                 format!("ERROR: {e}")
             }
         };
-        line(&format!("{} -> {told}", node(&broker)))?;
+        print_line(&format!("{} -> {description}", format_node(&broker)))?;
     }
-    if failed == 0 { Ok(()) } else { Err(Failure::Items(failed)) }
+    if failed == 0 { Ok(()) } else { Err(CliError::ItemsFailed(failed)) }
 }
 
-/// As Kafka's clients write a node. Clients are told of brokers that are not fenced.
-fn node(broker: &BrokerInfo) -> String {
+/// Formats a broker as Kafka's `Node.toString` does. `isFenced` is always false because Metadata responses omit fenced
+/// brokers.
+fn format_node(broker: &BrokerInfo) -> String {
     let rack = broker.rack.as_deref().unwrap_or("null");
     format!("{} (id: {} rack: {rack} isFenced: false)", broker.address, broker.id)
 }
 
-/// The APIs of a broker, and those that only the client knows.
-fn versions(told: &ApiVersionsResponse) -> String {
-    let unsupported = KNOWN.iter().map(|(key, name, ..)| (*key, format!("{name}({key}): UNSUPPORTED")));
+/// Formats a broker's API versions. APIs that Kafka's client has but the broker lacks are listed as `UNSUPPORTED`.
+fn format_versions(response: &ApiVersionsResponse) -> String {
+    let unsupported = KAFKA_CLIENT_APIS.iter().map(|(key, name, ..)| (*key, format!("{name}({key}): UNSUPPORTED")));
     let mut lines: BTreeMap<i16, String> = unsupported.collect();
-    lines.extend(told.api_keys.iter().map(|api| (api.api_key, range(api.api_key, api.min_version, api.max_version))));
+    lines.extend(
+        response.api_keys.iter().map(|api| (api.api_key, format_range(api.api_key, api.min_version, api.max_version))),
+    );
     let lines: Vec<String> = lines.into_values().collect();
     format!("(\n\t{}\n)", lines.join(",\n\t"))
 }
 
-fn range(key: i16, min: i16, max: i16) -> String {
+fn format_range(key: i16, min: i16, max: i16) -> String {
     let versions = if min == max { min.to_string() } else { format!("{min} to {max}") };
-    let Some((_, name, oldest, latest)) = KNOWN.iter().find(|known| known.0 == key) else {
+    let Some((_, name, oldest, latest)) = KAFKA_CLIENT_APIS.iter().find(|api| api.0 == key) else {
         return format!("UNKNOWN({key}): {versions}");
     };
     let usable = if *latest < min {
@@ -150,13 +153,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_told_as_kafka_tells_them() {
-        assert_eq!(range(1, 4, 18), "Fetch(1): 4 to 18 [usable: 18]");
-        assert_eq!(range(47, 0, 0), "OffsetDelete(47): 0 [usable: 0]");
-        assert_eq!(range(1, 4, 99), "Fetch(1): 4 to 99 [usable: 18]");
-        assert_eq!(range(1, 0, 3), "Fetch(1): 0 to 3 [unusable: node too old]");
-        assert_eq!(range(1, 19, 20), "Fetch(1): 19 to 20 [unusable: node too new]");
-        assert_eq!(range(999, 0, 1), "UNKNOWN(999): 0 to 1");
-        assert!(versions(&ApiVersionsResponse::default()).contains(",\n\tPushTelemetry(72): UNSUPPORTED,\n\t"));
+    fn version_output_matches_kafka() {
+        assert_eq!(format_range(1, 4, 18), "Fetch(1): 4 to 18 [usable: 18]");
+        assert_eq!(format_range(47, 0, 0), "OffsetDelete(47): 0 [usable: 0]");
+        assert_eq!(format_range(1, 4, 99), "Fetch(1): 4 to 99 [usable: 18]");
+        assert_eq!(format_range(1, 0, 3), "Fetch(1): 0 to 3 [unusable: node too old]");
+        assert_eq!(format_range(1, 19, 20), "Fetch(1): 19 to 20 [unusable: node too new]");
+        assert_eq!(format_range(999, 0, 1), "UNKNOWN(999): 0 to 1");
+        assert!(format_versions(&ApiVersionsResponse::default()).contains(",\n\tPushTelemetry(72): UNSUPPORTED,\n\t"));
     }
 }

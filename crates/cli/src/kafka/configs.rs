@@ -1,8 +1,8 @@
-//! `kafka-configs`.
+//! The `kafka-configs` tool, which describes and alters configs, client quotas and SCRAM credentials.
 
 mod entity;
-mod passwords;
 mod quotas;
+mod scram;
 
 use std::path::PathBuf;
 
@@ -12,38 +12,41 @@ use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 
 use self::entity::{Entity, EntityArgs};
-use super::{Connection, errors};
+use super::{ConnectionArgs, errors};
 use crate::common::read_text;
 use crate::config::source_name;
-use crate::failure::Failure;
-use crate::report::line;
+use crate::error::CliError;
+use crate::report::print_line;
 
 #[derive(Debug, ClapArgs)]
 #[command(group(clap::ArgGroup::new("action").required(true)))]
 pub struct Args {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
+    /// Describe the configs of an entity
     #[arg(long, group = "action")]
     describe: bool,
+    /// Alter the configs of an entity
     #[arg(long, group = "action")]
     alter: bool,
     #[command(flatten)]
     entity: EntityArgs,
-    /// key=value,key=[value,value]
+    /// Set these configs, as key=value,key=[value,value]. Enclose values that contain commas in brackets
     #[arg(long, conflicts_with = "add_config_file")]
     add_config: Option<String>,
+    /// Set the configs listed in this properties file
     #[arg(long, value_name = "FILE")]
     add_config_file: Option<PathBuf>,
-    /// key,key
+    /// Delete these configs, as key,key
     #[arg(long)]
     delete_config: Option<String>,
-    /// With those at their default
+    /// Describe all configs, including static and default values
     #[arg(long)]
     all: bool,
 }
 
-/// What an entity is called in the lines printed.
-fn noun(kind: ResourceType) -> &'static str {
+/// Returns the name that Kafka's tool prints for a resource type.
+fn entity_label(kind: ResourceType) -> &'static str {
     match kind {
         ResourceType::Topic => "topic",
         ResourceType::Broker => "broker",
@@ -53,31 +56,32 @@ fn noun(kind: ResourceType) -> &'static str {
     }
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
-    match act(&args).await {
+pub async fn run(args: Args) -> Result<(), CliError> {
+    match execute(&args).await {
         Err(failure) if !failure.is_closed_pipe() => {
-            let given: Vec<_> = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-            eprintln!("Error while executing config command with args '{}'", given.join(" "));
+            let command_line: Vec<_> =
+                std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
+            eprintln!("Error while executing config command with args '{}'", command_line.join(" "));
             eprintln!("java.util.concurrent.ExecutionException: {}", errors::text_with_class(&failure));
-            Err(Failure::Items(1))
+            Err(CliError::ItemsFailed(1))
         }
         result => result,
     }
 }
 
-async fn act(args: &Args) -> Result<(), Failure> {
+async fn execute(args: &Args) -> Result<(), CliError> {
     let mut client = args.connection.client()?;
     let (kind, name) = match args.entity.entity()? {
-        Entity::Quotas(of) if args.alter => {
-            let Changes { added, deleted } = changes(args)?;
-            return quotas::alter(&mut client, &of, added, deleted).await;
+        Entity::Quotas(selector) if args.alter => {
+            let ConfigEdits { added, deleted } = parse_edits(args)?;
+            return quotas::alter(&mut client, &selector, added, deleted).await;
         }
-        Entity::Quotas(of) => return quotas::describe(&mut client, &of).await,
+        Entity::Quotas(selector) => return quotas::describe(&mut client, &selector).await,
         Entity::Resource(kind, name) => (kind, name),
     };
     if args.alter {
         let name =
-            name.ok_or_else(|| Failure::Failed("At least one entity name must be specified with --alter".into()))?;
+            name.ok_or_else(|| CliError::Failed("At least one entity name must be specified with --alter".into()))?;
         return alter(&mut client, args, kind, name).await;
     }
     let names = match name {
@@ -90,22 +94,24 @@ async fn act(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn all_names(client: &mut Client, kind: ResourceType) -> Result<Vec<String>, Failure> {
+async fn all_names(client: &mut Client, kind: ResourceType) -> Result<Vec<String>, CliError> {
     Ok(match kind {
-        ResourceType::Topic => client.metadata(None, false).await?.found().map(|topic| topic.name.clone()).collect(),
+        ResourceType::Topic => {
+            client.metadata(None, false).await?.valid_topics().map(|topic| topic.name.clone()).collect()
+        }
         ResourceType::Group => client.list_groups().await?.into_iter().map(|group| group.group).collect(),
         ResourceType::ClientMetrics => client.config_resources(kind).await?,
         ResourceType::Broker | ResourceType::BrokerLogger => {
             let metadata = client.metadata(Some(&[]), false).await?;
             let ids = metadata.brokers.iter().map(|broker| broker.id.to_string());
-            // Loggers have no defaults for all brokers.
+            // The empty name selects the cluster-wide defaults, which exist for brokers but not for broker loggers.
             ids.chain((kind == ResourceType::Broker).then(String::new)).collect()
         }
     })
 }
 
-/// Set on this very entity, as DescribeConfigs numbers sources.
-fn own_source(resource: &Resource) -> i8 {
+/// Returns the DescribeConfigs source ID of configs that are set dynamically on this resource itself.
+fn dynamic_source(resource: &Resource) -> i8 {
     match (resource.kind, resource.name.is_empty()) {
         (ResourceType::Topic, _) => 1,
         (ResourceType::Broker, false) => 2,
@@ -116,22 +122,22 @@ fn own_source(resource: &Resource) -> i8 {
     }
 }
 
-async fn describe(client: &mut Client, args: &Args, resource: &Resource) -> Result<(), Failure> {
-    let entries = crate::config::described(client, resource, None).await?;
-    let (noun, name) = (noun(resource.kind), &resource.name);
-    let own = own_source(resource);
-    let is_set = entries.iter().any(|entry| entry.source == own);
+async fn describe(client: &mut Client, args: &Args, resource: &Resource) -> Result<(), CliError> {
+    let entries = crate::config::describe_existing(client, resource, None).await?;
+    let (noun, name) = (entity_label(resource.kind), &resource.name);
+    let source_id = dynamic_source(resource);
+    let is_set = entries.iter().any(|entry| entry.source == source_id);
     if resource.kind == ResourceType::Group && !is_set && !client.list_groups().await?.iter().any(|g| g.group == *name)
     {
-        return line(&format!("The group '{name}' doesn't exist and doesn't have dynamic config."));
+        return print_line(&format!("The group '{name}' doesn't exist and doesn't have dynamic config."));
     }
     if name.is_empty() {
-        line(&format!("Default configs for {noun}s in the cluster are:"))?;
+        print_line(&format!("Default configs for {noun}s in the cluster are:"))?;
     } else {
-        line(&format!("{} configs for {noun} {name} are:", if args.all { "All" } else { "Dynamic" }))?;
+        print_line(&format!("{} configs for {noun} {name} are:", if args.all { "All" } else { "Dynamic" }))?;
     }
-    for entry in entries.iter().filter(|entry| args.all || entry.source == own) {
-        line(&entry_line(entry))?;
+    for entry in entries.iter().filter(|entry| args.all || entry.source == source_id) {
+        print_line(&entry_line(entry))?;
     }
     Ok(())
 }
@@ -146,35 +152,35 @@ fn entry_line(entry: &ConfigEntry) -> String {
     format!("  {name}={text} sensitive={sensitive} synonyms={{{synonyms}}}")
 }
 
-/// What is asked for with --alter.
-struct Changes {
+/// The configs to set and delete with `--alter`.
+struct ConfigEdits {
     added: Vec<(String, String)>,
     deleted: Vec<String>,
 }
 
-fn changes(args: &Args) -> Result<Changes, Failure> {
+fn parse_edits(args: &Args) -> Result<ConfigEdits, CliError> {
     let mut added = args.add_config.as_deref().map(parse_configs).transpose()?.unwrap_or_default();
     if let Some(path) = &args.add_config_file {
-        let entries = parse_properties(&read_text(path)?).map_err(|e| Failure::Failed(e.to_string()))?;
+        let entries = parse_properties(&read_text(path)?).map_err(|e| CliError::Failed(e.to_string()))?;
         added.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
     }
     let deleted: Vec<String> =
         args.delete_config.iter().flat_map(|keys| keys.split(',')).map(|key| key.trim().to_owned()).collect();
     if added.is_empty() && deleted.is_empty() {
-        return Err(Failure::Failed(
+        return Err(CliError::Failed(
             "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter".into(),
         ));
     }
-    Ok(Changes { added, deleted })
+    Ok(ConfigEdits { added, deleted })
 }
 
-async fn alter(client: &mut Client, args: &Args, kind: ResourceType, name: String) -> Result<(), Failure> {
-    let Changes { added, deleted } = changes(args)?;
+async fn alter(client: &mut Client, args: &Args, kind: ResourceType, name: String) -> Result<(), CliError> {
+    let ConfigEdits { added, deleted } = parse_edits(args)?;
     let resource = Resource { kind, name };
     if !deleted.is_empty() {
-        let entries = crate::config::described(client, &resource, None).await?;
-        let own = own_source(&resource);
-        let unknown = |key: &&String| !entries.iter().any(|entry| entry.name == **key && entry.source == own);
+        let entries = crate::config::describe_existing(client, &resource, None).await?;
+        let source_id = dynamic_source(&resource);
+        let unknown = |key: &&String| !entries.iter().any(|entry| entry.name == **key && entry.source == source_id);
         let unknown: Vec<&str> = deleted.iter().filter(unknown).map(String::as_str).collect();
         if !unknown.is_empty() {
             let text = format!("Invalid config(s): {}", unknown.join(","));
@@ -186,34 +192,34 @@ async fn alter(client: &mut Client, args: &Args, kind: ResourceType, name: Strin
     let sets = added.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
     let changes: Vec<ConfigChange> = sets.chain(deleted.into_iter().map(ConfigChange::Delete)).collect();
     client.alter_configs(&resource, &changes, false).await?;
-    crate::config::warn_without_effect(client, &resource, &changes).await;
-    let noun = noun(resource.kind);
+    crate::config::warn_if_ignored(client, &resource, &changes).await;
+    let noun = entity_label(resource.kind);
     match resource.name.as_str() {
-        "" => line(&format!("Completed updating default config for {noun}s in the cluster.")),
-        name => line(&format!("Completed updating config for {noun} {name}.")),
+        "" => print_line(&format!("Completed updating default config for {noun}s in the cluster.")),
+        name => print_line(&format!("Completed updating config for {noun} {name}.")),
     }
 }
 
-/// `a=b,c=[d,e]`: commas within brackets belong to the value.
-fn parse_configs(text: &str) -> Result<Vec<(String, String)>, Failure> {
-    let wrong = |part: &str| Failure::Failed(format!("Invalid config: {part:?} must be in the form \"key=val\""));
+/// Parses a list of configs such as `a=b,c=[d,e]`. Commas inside brackets are part of the value.
+fn parse_configs(text: &str) -> Result<Vec<(String, String)>, CliError> {
+    let invalid = |part: &str| CliError::Failed(format!("Invalid config: {part:?} must be in the form \"key=val\""));
     let mut configs = Vec::new();
     let mut rest = text.trim();
     while !rest.is_empty() {
-        let (key, after) = rest.split_once('=').ok_or_else(|| wrong(rest))?;
+        let (key, after) = rest.split_once('=').ok_or_else(|| invalid(rest))?;
         let after = after.trim_start();
-        let (value, left) = match after.strip_prefix('[') {
+        let (value, remainder) = match after.strip_prefix('[') {
             Some(inner) => {
-                let (value, left) = inner.split_once(']').ok_or_else(|| wrong(rest))?;
-                (value, left.trim_start().strip_prefix(',').unwrap_or(left))
+                let (value, remainder) = inner.split_once(']').ok_or_else(|| invalid(rest))?;
+                (value, remainder.trim_start().strip_prefix(',').unwrap_or(remainder))
             }
             None => after.split_once(',').unwrap_or((after, "")),
         };
         if key.trim().is_empty() {
-            return Err(wrong(rest));
+            return Err(invalid(rest));
         }
         configs.push((key.trim().to_owned(), value.trim().to_owned()));
-        rest = left.trim();
+        rest = remainder.trim();
     }
     Ok(configs)
 }
@@ -224,16 +230,16 @@ mod tests {
 
     #[test]
     fn configs_are_separated_by_commas_outside_brackets() {
-        let of = |text: &str| parse_configs(text).ok();
+        let parsed = |text: &str| parse_configs(text).ok();
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        assert_eq!(of("a=1, b=[x,y],c="), Some(vec![pair("a", "1"), pair("b", "x,y"), pair("c", "")]));
+        assert_eq!(parsed("a=1, b=[x,y],c="), Some(vec![pair("a", "1"), pair("b", "x,y"), pair("c", "")]));
         for bad in ["a", "=b", "a=[b", "a=1,b"] {
-            assert_eq!(of(bad), None, "{bad}");
+            assert_eq!(parsed(bad), None, "{bad}");
         }
     }
 
     #[test]
-    fn entries_look_as_kafka_prints_them() {
+    fn config_entry_output_matches_kafka() {
         let entry = ConfigEntry {
             name: "cleanup.policy".into(),
             value: Some("compact".into()),

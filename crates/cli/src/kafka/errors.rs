@@ -1,16 +1,17 @@
-//! Errors in the words of Kafka's Java client.
+//! Formats errors as the exceptions of Kafka's Java client.
 
 use chronik_client::{ApiError, ClientError};
 use chronik_protocol::error::ErrorCode;
 
-use crate::failure::Failure;
+use crate::error::CliError;
 
-/// The text of an exception: the broker's own, else what Java's `Errors` says where that is short and known here.
+/// Returns the exception message for an error: the broker's message if there is one, otherwise the Java client's
+/// default text for common codes, otherwise the name of the error code.
 pub fn message(error: &ApiError) -> String {
     if let Some(message) = error.message.as_ref().filter(|message| !message.is_empty()) {
         return message.clone();
     }
-    let known = match ErrorCode::from_code(error.code) {
+    let default_message = match ErrorCode::from_code(error.code) {
         Some(ErrorCode::UnknownTopicOrPartition) => "This server does not host this topic-partition.",
         Some(ErrorCode::GroupIdNotFound) => "The group id does not exist.",
         Some(ErrorCode::NonEmptyGroup) => "The group is not empty.",
@@ -23,10 +24,11 @@ pub fn message(error: &ApiError) -> String {
         Some(ErrorCode::UnknownMemberId) => "The coordinator is not aware of this member.",
         _ => return error.name(),
     };
-    known.to_owned()
+    default_message.to_owned()
 }
 
-/// `org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist.`
+/// Formats an error as a Java exception, such as `org.apache.kafka.common.errors.GroupIdNotFoundException: The group id
+/// does not exist.`
 pub fn exception(error: &ApiError) -> String {
     format!("org.apache.kafka.common.errors.{}: {}", class(error), message(error))
 }
@@ -40,30 +42,30 @@ fn class(error: &ApiError) -> String {
         Some(ErrorCode::GroupSubscribedToTopic) => "GroupSubscribedToTopicException".into(),
         Some(ErrorCode::InvalidTopicException) => "InvalidTopicException".into(),
         _ => {
-            let mut class: String = error.name().split('_').map(capitalised).collect();
+            let mut class: String = error.name().split('_').map(capitalize).collect();
             class.push_str("Exception");
             class
         }
     }
 }
 
-fn capitalised(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map(|first| first.to_string() + &chars.as_str().to_lowercase()).unwrap_or_default()
 }
 
-/// What an exception would say of a failure.
-pub fn text(failure: &Failure) -> String {
+/// Returns the message for a command error, using the Java client's wording if it is a Kafka error code.
+pub fn text(failure: &CliError) -> String {
     match failure {
-        Failure::Client(ClientError::Api(e)) => message(e),
+        CliError::Client(ClientError::Api(e)) => message(e),
         other => other.to_string(),
     }
 }
 
-/// As [`text`], with the exception's name where there is one.
-pub fn text_with_class(failure: &Failure) -> String {
+/// Returns the same message as [`text`], prefixed with the Java exception class if the error is a Kafka error code.
+pub fn text_with_class(failure: &CliError) -> String {
     match failure {
-        Failure::Client(ClientError::Api(e)) => exception(e),
+        CliError::Client(ClientError::Api(e)) => exception(e),
         other => other.to_string(),
     }
 }
@@ -73,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exceptions_are_named_as_in_java() {
-        let of = |code: ErrorCode| exception(&code.into());
+    fn exception_names_match_java_client() {
+        let formatted = |code: ErrorCode| exception(&code.into());
         assert_eq!(
-            of(ErrorCode::GroupIdNotFound),
+            formatted(ErrorCode::GroupIdNotFound),
             "org.apache.kafka.common.errors.GroupIdNotFoundException: The group id does not exist."
         );
         assert_eq!(
-            of(ErrorCode::UnknownTopicOrPartition),
+            formatted(ErrorCode::UnknownTopicOrPartition),
             "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server does not host this topic-partition."
         );
         let exists = ApiError { code: 36, message: Some("Topic 't' already exists.".into()) };

@@ -1,36 +1,38 @@
-//! `kafka-get-offsets`.
+//! The `kafka-get-offsets` tool, which prints the offsets of partitions.
 
 use chronik_client::{ApiError, Isolation, Metadata, OffsetSpec};
 use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 use regex::Regex;
 
-use super::{Connection, errors, topic_filter};
-use crate::failure::Failure;
-use crate::report::line;
+use super::{ConnectionArgs, errors, topic_filter};
+use crate::error::CliError;
+use crate::report::print_line;
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    connection: Connection,
-    /// A regular expression, or several separated by commas [default: all topics]
+    connection: ConnectionArgs,
+    /// Select topics by regular expression, or by a comma-separated list of them [default: all topics]
     #[arg(long, conflicts_with = "topic_partitions")]
     topic: Option<String>,
-    /// TOPIC:PARTITION or TOPIC:FROM-TO, separated by commas; the end is exclusive, the topic a regular expression
+    /// Select partitions by a comma-separated list of TOPIC:PARTITION or TOPIC:FROM-TO. TOPIC is a regular expression
+    /// and TO is exclusive
     #[arg(long)]
     topic_partitions: Option<String>,
-    /// Of --topic, separated by commas [default: all]
+    /// Select these comma-separated partitions of --topic [default: all]
     #[arg(long, value_delimiter = ',', requires = "topic")]
     partitions: Vec<i32>,
-    /// latest (-1), earliest (-2), max-timestamp (-3), earliest-local (-4), latest-tiered (-5), earliest-pending-upload (-6),
-    /// or milliseconds
-    #[arg(long, default_value = "latest", value_parser = time, allow_negative_numbers = true)]
+    /// Look up this offset: latest (-1), earliest (-2), max-timestamp (-3), earliest-local (-4), latest-tiered (-5),
+    /// earliest-pending-upload (-6), or a timestamp in milliseconds
+    #[arg(long, default_value = "latest", value_parser = parse_time, allow_negative_numbers = true)]
     time: OffsetSpec,
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal_topics: bool,
 }
 
-fn time(text: &str) -> Result<OffsetSpec, String> {
+fn parse_time(text: &str) -> Result<OffsetSpec, String> {
     Ok(match text {
         "latest" | "-1" => OffsetSpec::Latest,
         "earliest" | "-2" => OffsetSpec::Earliest,
@@ -50,78 +52,79 @@ fn time(text: &str) -> Result<OffsetSpec, String> {
     })
 }
 
-/// Partitions of topics whose name matches.
-struct Rule {
+/// A filter that selects partitions by topic name and partition range.
+struct PartitionFilter {
     topic: Option<Regex>,
-    /// From, and to but exclusively.
+    /// Partition ranges as (inclusive start, exclusive end). An empty list matches all partitions.
     partitions: Vec<(i32, i32)>,
 }
 
-impl Rule {
-    fn takes(&self, topic: &str, partition: i32) -> bool {
+impl PartitionFilter {
+    fn matches(&self, topic: &str, partition: i32) -> bool {
         self.topic.as_ref().is_none_or(|regex| regex.is_match(topic))
             && (self.partitions.is_empty()
                 || self.partitions.iter().any(|(from, to)| (*from..*to).contains(&partition)))
     }
 }
 
-fn rules(args: &Args) -> Result<Vec<Rule>, Failure> {
+fn build_filters(args: &Args) -> Result<Vec<PartitionFilter>, CliError> {
     match &args.topic_partitions {
-        Some(list) => list.split(',').map(rule).collect(),
+        Some(list) => list.split(',').map(parse_filter).collect(),
         None => {
             let partitions = args.partitions.iter().map(|p| (*p, p.saturating_add(1))).collect();
-            Ok(vec![Rule { topic: args.topic.as_deref().map(topic_filter).transpose()?, partitions }])
+            Ok(vec![PartitionFilter { topic: args.topic.as_deref().map(topic_filter).transpose()?, partitions }])
         }
     }
 }
 
-fn rule(text: &str) -> Result<Rule, Failure> {
-    let wrong = || Failure::Failed(format!("Invalid topic-partition rule: {text}"));
+fn parse_filter(text: &str) -> Result<PartitionFilter, CliError> {
+    let invalid = || CliError::Failed(format!("Invalid topic-partition rule: {text}"));
     let (topic, range) = text.trim().split_once(':').unwrap_or((text.trim(), ""));
-    let number = |text: &str, default| if text.is_empty() { Ok(default) } else { text.parse().map_err(|_| wrong()) };
+    let number = |text: &str, default| if text.is_empty() { Ok(default) } else { text.parse().map_err(|_| invalid()) };
     let partitions = match range.split_once('-') {
         Some((from, to)) => vec![(number(from, 0)?, number(to, i32::MAX)?)],
         None if range.is_empty() => Vec::new(),
         None => {
-            let one = number(range, 0)?;
-            vec![(one, one.saturating_add(1))]
+            let partition = number(range, 0)?;
+            vec![(partition, partition.saturating_add(1))]
         }
     };
     let topic = if topic.is_empty() { None } else { Some(topic_filter(topic)?) };
-    Ok(Rule { topic, partitions })
+    Ok(PartitionFilter { topic, partitions })
 }
 
-fn chosen(metadata: &Metadata, rules: &[Rule], args: &Args) -> Vec<(String, i32, OffsetSpec)> {
-    let topics = metadata.found().filter(|topic| !(args.exclude_internal_topics && topic.internal));
-    let each = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic.name.clone(), p.index, args.time)));
-    each.filter(|(topic, partition, _)| rules.iter().any(|rule| rule.takes(topic, *partition))).collect()
+fn select_partitions(metadata: &Metadata, rules: &[PartitionFilter], args: &Args) -> Vec<(String, i32, OffsetSpec)> {
+    let topics = metadata.valid_topics().filter(|topic| !(args.exclude_internal_topics && topic.internal));
+    let all_partitions =
+        topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic.name.clone(), p.index, args.time)));
+    all_partitions.filter(|(topic, partition, _)| rules.iter().any(|rule| rule.matches(topic, *partition))).collect()
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
-    let occurred = |failure: Failure| Failure::Failed(format!("Error occurred: {}", errors::text(&failure)));
-    let mut client = args.connection.client().map_err(occurred)?;
-    let rules = rules(&args).map_err(occurred)?;
-    let metadata = client.metadata(None, false).await.map_err(|e| occurred(e.into()))?;
-    let asked = chosen(&metadata, &rules, &args);
-    if asked.is_empty() {
-        return Err(Failure::Failed(
+pub async fn run(args: Args) -> Result<(), CliError> {
+    let wrap_error = |failure: CliError| CliError::Failed(format!("Error occurred: {}", errors::text(&failure)));
+    let mut client = args.connection.client().map_err(wrap_error)?;
+    let rules = build_filters(&args).map_err(wrap_error)?;
+    let metadata = client.metadata(None, false).await.map_err(|e| wrap_error(e.into()))?;
+    let queries = select_partitions(&metadata, &rules, &args);
+    if queries.is_empty() {
+        return Err(CliError::Failed(
             "Error occurred: Could not match any topic-partitions with the specified filters".into(),
         ));
     }
     let mut failed = 0;
-    let answers = client.list_offsets(&asked, Isolation::ReadUncommitted).await.map_err(|e| occurred(e.into()))?;
-    for (topic, partition, offset) in answers {
+    let results = client.list_offsets(&queries, Isolation::ReadUncommitted).await.map_err(|e| wrap_error(e.into()))?;
+    for (topic, partition, offset) in results {
         match offset {
-            // Nothing is that young.
-            Ok(offset) if offset < 0 => line(&format!("{topic}:{partition}:"))?,
-            Ok(offset) => line(&format!("{topic}:{partition}:{offset}"))?,
+            // No record is at or after the timestamp, so the offset is left blank.
+            Ok(offset) if offset < 0 => print_line(&format!("{topic}:{partition}:"))?,
+            Ok(offset) => print_line(&format!("{topic}:{partition}:{offset}"))?,
             Err(e) => {
                 failed += 1;
                 eprintln!("Skip getting offsets for topic-partition {topic}-{partition} due to error: {}", reason(&e));
             }
         }
     }
-    if failed > 0 { Err(Failure::Items(failed)) } else { Ok(()) }
+    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
 }
 
 fn reason(error: &ApiError) -> String {
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_names_and_numbers() {
+    fn time_flag_accepts_names_and_numbers() {
         for (text, spec) in [("-1", OffsetSpec::Latest), ("earliest", OffsetSpec::Earliest), ("5", OffsetSpec::At(5))] {
             assert_eq!(parsed(&format!("--time {text}")).expect(text).time, spec);
         }
@@ -151,14 +154,15 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_ranges_with_an_open_end() {
-        let takes = |text: &str, topic: &str, partition| rule(text).map(|rule| rule.takes(topic, partition)).ok();
-        assert_eq!(takes("t:0-2", "t", 1), Some(true));
-        assert_eq!(takes("t:0-2", "t", 2), Some(false));
-        assert_eq!(takes("t:3-", "t", 9), Some(true));
-        assert_eq!(takes("t.*:1", "tx", 1), Some(true));
-        assert_eq!(takes(":1", "any", 1), Some(true));
-        assert_eq!(takes("t", "u", 0), Some(false));
-        assert_eq!(takes("t:x", "t", 0), None);
+    fn partition_ranges_exclude_their_end() {
+        let matches =
+            |text: &str, topic: &str, partition| parse_filter(text).map(|rule| rule.matches(topic, partition)).ok();
+        assert_eq!(matches("t:0-2", "t", 1), Some(true));
+        assert_eq!(matches("t:0-2", "t", 2), Some(false));
+        assert_eq!(matches("t:3-", "t", 9), Some(true));
+        assert_eq!(matches("t.*:1", "tx", 1), Some(true));
+        assert_eq!(matches(":1", "any", 1), Some(true));
+        assert_eq!(matches("t", "u", 0), Some(false));
+        assert_eq!(matches("t:x", "t", 0), None);
     }
 }

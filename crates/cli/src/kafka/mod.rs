@@ -1,7 +1,8 @@
-//! Kafka's own tools by name: the flags they take, the lines they print.
+//! Drop-in replacements for Apache Kafka's command-line tools, selected by the name under which the binary is invoked.
 //!
-//! Scripts that parse those lines go on working. One thing differs on purpose: whatever fails makes the exit code 1, where
-//! some of Kafka's tools say 0. Flags that make no difference here are taken and ignored only where that loses nothing.
+//! They accept the same flags and print the same output, so existing scripts keep working. One difference is
+//! deliberate: every failure exits with 1, even if Kafka's tool exits with 0. An unsupported flag is accepted and
+//! ignored only if that does not change the result.
 
 mod acls;
 mod broker_api_versions;
@@ -17,90 +18,96 @@ mod topics;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use chronik_client::{Client, bootstrap_server};
+use chronik_client::{Client, parse_bootstrap_server};
 use chronik_config::HostPort;
 use clap::Args as ClapArgs;
 use regex::Regex;
 
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::settings::{self, Settings};
 
-// Where every tool connects. A docstring here would be shown as what each tool is for.
+// The connection flags of every tool. This is not a doc comment because clap would show it as each tool's description.
 #[derive(Debug, ClapArgs)]
-struct Connection {
-    /// Brokers to begin with
-    #[arg(long = "bootstrap-server", value_name = "HOST:PORT,..", required = true, value_delimiter = ',', value_parser = bootstrap_server)]
+struct ConnectionArgs {
+    /// Connect to these bootstrap servers
+    #[arg(long = "bootstrap-server", value_name = "HOST:PORT,..", required = true, value_delimiter = ',', value_parser = parse_bootstrap_server)]
     bootstrap: Vec<HostPort>,
-    /// A properties file with a client's settings
+    /// Read client settings from this properties file
     #[arg(long = "command-config", value_name = "FILE", aliases = ["producer.config", "consumer.config"])]
     command_config: Option<PathBuf>,
 }
 
-impl Connection {
-    /// What the client is told: by the file, and over it by flags.
-    fn settings(&self, flags: &[(String, String)]) -> Result<Settings, Failure> {
-        let mut settings = self.command_config.as_deref().map(settings::of_file).transpose()?.unwrap_or_default();
+impl ConnectionArgs {
+    /// Returns the client settings from `--command-config`, overridden by the properties in `flags`.
+    fn settings(&self, flags: &[(String, String)]) -> Result<Settings, CliError> {
+        let mut settings = self.command_config.as_deref().map(settings::load_file).transpose()?.unwrap_or_default();
         settings.extend(flags.iter().cloned());
         Ok(settings)
     }
 
-    fn client_with(&self, settings: &Settings) -> Result<Client, Failure> {
-        settings::client(&self.bootstrap, settings)
+    fn client_with(&self, settings: &Settings) -> Result<Client, CliError> {
+        settings::build_client(&self.bootstrap, settings)
     }
 
-    fn client(&self) -> Result<Client, Failure> {
+    fn client(&self) -> Result<Client, CliError> {
         self.client_with(&self.settings(&[])?)
     }
 }
 
-/// Settings that are no matter of speed or patience: a client without them would do something else than it was told.
-fn refuse(settings: &Settings, keys: &[&str]) -> Result<(), Failure> {
+/// Fails if any of the unsupported `keys` has a non-empty value. Unlike tuning settings, these change the client's
+/// behavior and cannot safely be ignored.
+fn reject_unsupported(settings: &Settings, keys: &[&str]) -> Result<(), CliError> {
     match keys.iter().find(|key| settings.get(**key).is_some_and(|value| !value.is_empty())) {
-        Some(key) => Err(Failure::Failed(format!("The setting {key} is not supported here"))),
+        Some(key) => {
+            Err(CliError::Failed(format!("The setting {key} is not supported by Chronik's version of this tool")))
+        }
         None => Ok(()),
     }
 }
 
-/// The tool that a program's path names; with or without `.sh`.
-fn tool_of(program: &Path) -> Option<&str> {
+/// Returns the Kafka tool name in a program path, without any `.sh` suffix, or `None` if the file name does not start
+/// with `kafka-`.
+fn tool_name(program: &Path) -> Option<&str> {
     let name = program.file_name()?.to_str()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
     name.starts_with("kafka-").then_some(name)
 }
 
-/// Runs the tool that `args[0]` names and returns its exit code; `None` where it names none.
+/// Runs the Kafka tool named by `args[0]` and returns its exit code. Returns `None` if the program name does not start
+/// with `kafka-`.
 pub fn run(args: &[OsString]) -> Option<u8> {
-    let tool = tool_of(Path::new(args.first()?))?;
+    let tool = tool_name(Path::new(args.first()?))?;
     Some(match tool {
-        "kafka-topics" => start(args, topics::run),
-        "kafka-console-producer" => start(args, producer::run),
-        "kafka-console-consumer" => start(args, consumer::run),
-        "kafka-consumer-groups" => start(args, groups::run),
-        "kafka-broker-api-versions" => start(args, broker_api_versions::run),
-        "kafka-configs" => start(args, configs::run),
-        "kafka-acls" => start(args, acls::run),
-        "kafka-get-offsets" => start(args, get_offsets::run),
-        "kafka-delete-records" => start(args, delete_records::run),
+        "kafka-topics" => run_tool(args, topics::run),
+        "kafka-console-producer" => run_tool(args, producer::run),
+        "kafka-console-consumer" => run_tool(args, consumer::run),
+        "kafka-consumer-groups" => run_tool(args, groups::run),
+        "kafka-broker-api-versions" => run_tool(args, broker_api_versions::run),
+        "kafka-configs" => run_tool(args, configs::run),
+        "kafka-acls" => run_tool(args, acls::run),
+        "kafka-get-offsets" => run_tool(args, get_offsets::run),
+        "kafka-delete-records" => run_tool(args, delete_records::run),
         other => {
-            eprintln!("chronik: {other} is not one of Kafka's tools that are built in");
+            eprintln!("chronik: {other} is not one of the Kafka tools that Chronik implements");
             2
         }
     })
 }
 
-/// Parses as Kafka's own parser does, which takes any unambiguous beginning of a flag.
+/// Parses a tool's arguments. Like Kafka's parser, accepts any unambiguous prefix of a flag.
 fn parse<A: ClapArgs>(args: &[OsString]) -> Result<A, clap::Error> {
-    let name = args.first().and_then(|program| tool_of(Path::new(program))).unwrap_or("kafka").to_owned();
+    let name = args.first().and_then(|program| tool_name(Path::new(program))).unwrap_or("kafka").to_owned();
     let version = env!("CARGO_PKG_VERSION");
     let command = clap::Command::new("kafka").bin_name(name).infer_long_args(true).version(version);
     A::augment_args(command).try_get_matches_from(args).and_then(|matches| A::from_arg_matches(&matches))
 }
 
-fn start<A: ClapArgs, F: Future<Output = Result<(), Failure>>>(args: &[OsString], tool: fn(A) -> F) -> u8 {
+fn run_tool<A: ClapArgs, F: Future<Output = Result<(), CliError>>>(args: &[OsString], tool: fn(A) -> F) -> u8 {
     let parsed = match parse::<A>(args) {
         Ok(parsed) => parsed,
         Err(e) => {
-            // Nobody may be reading. A wrong flag is 1, as with Kafka's tools.
+            // Printing fails if the output pipe is closed, which is ignored. As with Kafka's tools, a usage error exits
+            // with 1.
             let _ = e.print();
             return u8::from(e.use_stderr());
         }
@@ -108,7 +115,7 @@ fn start<A: ClapArgs, F: Future<Output = Result<(), Failure>>>(args: &[OsString]
     match crate::block_on(tool(parsed)) {
         Ok(()) => 0,
         Err(failure) if failure.is_closed_pipe() => 0,
-        Err(Failure::Items(_)) => 1,
+        Err(CliError::ItemsFailed(_)) => 1,
         Err(failure) => {
             eprintln!("{failure}");
             1
@@ -116,17 +123,21 @@ fn start<A: ClapArgs, F: Future<Output = Result<(), Failure>>>(args: &[OsString]
     }
 }
 
-/// A topic filter: a list of regular expressions, separated by commas, that match whole names.
-fn topic_filter(text: &str) -> Result<Regex, Failure> {
+/// Compiles a comma-separated list of regular expressions into a filter that matches whole topic names.
+fn topic_filter(text: &str) -> Result<Regex, CliError> {
     let alternatives = text.trim().trim_matches(['"', '\'']).replace(',', "|").replace(' ', "");
     Regex::new(&format!("^(?:{alternatives})$"))
-        .map_err(|e| Failure::Failed(format!("{text} is an invalid regex: {e}")))
+        .map_err(|e| CliError::Failed(format!("{text} is an invalid regex: {e}")))
 }
 
-/// `KEY=VALUE`, or `KEY` alone for the empty value.
-fn property(text: &str) -> Result<(String, String), String> {
+/// Parses `KEY=VALUE`. A bare `KEY` has an empty value.
+fn parse_property(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
-    if key.is_empty() { Err(format!("{text:?} has no key")) } else { Ok((key.to_owned(), value.to_owned())) }
+    if key.is_empty() {
+        Err(format!("the key is empty in {text:?}: expected KEY=VALUE"))
+    } else {
+        Ok((key.to_owned(), value.to_owned()))
+    }
 }
 
 fn is_true(text: &str) -> bool {
@@ -138,17 +149,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tools_are_known_by_their_names() {
-        assert_eq!(tool_of(Path::new("/usr/bin/kafka-topics.sh")), Some("kafka-topics"));
-        assert_eq!(tool_of(Path::new("kafka-configs")), Some("kafka-configs"));
-        assert_eq!(tool_of(Path::new("/usr/bin/chronik")), None);
+    fn tool_is_selected_by_program_name() {
+        assert_eq!(tool_name(Path::new("/usr/bin/kafka-topics.sh")), Some("kafka-topics"));
+        assert_eq!(tool_name(Path::new("kafka-configs")), Some("kafka-configs"));
+        assert_eq!(tool_name(Path::new("/usr/bin/chronik")), None);
         assert_eq!(run(&["/x/chronik".into()]), None);
         assert_eq!(run(&["/x/kafka-streams-groups.sh".into()]), Some(2));
     }
 
     #[test]
-    fn filters_match_whole_names() {
-        let filter = topic_filter("a.*,b").expect("a regex");
+    fn topic_filter_matches_whole_names() {
+        let filter = topic_filter("a.*,b").expect("the regex should compile");
         assert!(filter.is_match("abc") && filter.is_match("b") && !filter.is_match("xa") && !filter.is_match("bb"));
         assert!(topic_filter("(").is_err());
     }

@@ -1,4 +1,4 @@
-//! `kafka-console-producer`.
+//! The `kafka-console-producer` tool, which produces each line of standard input as a record.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -7,90 +7,99 @@ use chronik_client::{Acks, ProducerOptions};
 use chronik_protocol::batch::Compression;
 use clap::Args as ClapArgs;
 
-use super::{Connection, is_true, property, refuse};
-use crate::failure::Failure;
-use crate::produce::{HeaderDelimiters, LineShape, Lines, parse_acks};
+use super::{ConnectionArgs, is_true, parse_property, reject_unsupported};
+use crate::error::CliError;
+use crate::produce::{HeaderDelimiters, LineFormat, LineProducer, parse_acks};
 use crate::settings::{self, Settings};
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
+    /// Produce to this topic
     #[arg(long)]
     topic: String,
-    /// none, gzip, snappy, lz4 or zstd; gzip where nothing follows
-    #[arg(long, num_args = 0..=1, default_missing_value = "gzip", value_parser = codec)]
+    /// Compress batches with none, gzip, snappy, lz4 or zstd. Without a value, uses gzip
+    #[arg(long, num_args = 0..=1, default_missing_value = "gzip", value_parser = parse_codec)]
     compression_codec: Option<Compression>,
-    /// all, -1, 1 or 0
+    /// Wait for these acknowledgments: all, -1, 1 or 0
     #[arg(long, value_parser = parse_acks, allow_negative_numbers = true)]
     request_required_acks: Option<Acks>,
-    /// Only the default one
-    #[arg(long, value_parser = line_reader)]
+    /// Use this line reader class. Only LineMessageReader is supported
+    #[arg(long, value_parser = parse_line_reader)]
     line_reader: Option<String>,
-    /// A properties file for the reader
+    /// Read line reader properties from this file
     #[arg(long, value_name = "FILE")]
     reader_config: Option<PathBuf>,
-    /// Of the reader: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
-    /// headers.key.separator, null.marker
-    #[arg(long = "reader-property", alias = "property", value_name = "KEY=VALUE", value_parser = property)]
+    /// Set a line reader property: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator,
+    /// headers.key.separator or null.marker
+    #[arg(long = "reader-property", alias = "property", value_name = "KEY=VALUE", value_parser = parse_property)]
     reader_properties: Vec<(String, String)>,
-    /// Of the producer, over what is in its file: acks, compression.type, enable.idempotence, delivery.timeout.ms and what
-    /// every client takes
-    #[arg(long = "command-property", alias = "producer-property", value_name = "KEY=VALUE", value_parser = property)]
+    /// Set a producer property, overriding --command-config: acks, compression.type, enable.idempotence,
+    /// delivery.timeout.ms, or any common client setting
+    #[arg(long = "command-property", alias = "producer-property", value_name = "KEY=VALUE", value_parser = parse_property)]
     producer_properties: Vec<(String, String)>,
-    /// Milliseconds
+    /// Set the request timeout, in milliseconds
     #[arg(long)]
     request_timeout_ms: Option<u32>,
-    /// Every record is acknowledged before the program ends, with this or without
+    /// Ignored: the tool always waits for outstanding acknowledgments before it exits
     #[arg(long)]
     sync: bool,
-    /// Batches follow the input
+    /// Ignored: batches are sized by the available input
     #[arg(long)]
     batch_size: Option<u32>,
+    /// Ignored: accepted for compatibility
     #[arg(long)]
     max_partition_memory_bytes: Option<u64>,
+    /// Ignored: accepted for compatibility
     #[arg(long)]
     max_memory_bytes: Option<u64>,
-    /// What is waiting is sent after a few milliseconds
+    /// Ignored: buffered records are sent after 5 ms without new input
     #[arg(long)]
     timeout: Option<u64>,
-    /// A batch is tried again until its time is up
+    /// Ignored: a batch is retried until delivery.timeout.ms expires
     #[arg(long)]
     message_send_max_retries: Option<u32>,
+    /// Ignored: accepted for compatibility
     #[arg(long)]
     retry_backoff_ms: Option<u64>,
+    /// Ignored: accepted for compatibility
     #[arg(long)]
     metadata_expiry_ms: Option<u64>,
+    /// Ignored: accepted for compatibility
     #[arg(long)]
     max_block_ms: Option<u64>,
+    /// Ignored: accepted for compatibility
     #[arg(long)]
     socket_buffer_size: Option<u64>,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut settings = args.connection.settings(&args.producer_properties)?;
     settings.entry("client.id".into()).or_insert("console-producer".into());
     settings.extend(args.request_timeout_ms.map(|ms| ("request.timeout.ms".into(), ms.to_string())));
-    let mut options = options_of(&settings)?;
+    let mut options = producer_options(&settings)?;
     options.codec = args.compression_codec.unwrap_or(options.codec);
     options.acks = args.request_required_acks.unwrap_or(options.acks);
     options.idempotent &= options.acks == Acks::All;
-    let mut reader = args.reader_config.as_deref().map(settings::of_file).transpose()?.unwrap_or_default();
+    let mut reader = args.reader_config.as_deref().map(settings::load_file).transpose()?.unwrap_or_default();
     reader.extend(args.reader_properties);
-    let shape = shape(&reader).map_err(Failure::Failed)?;
+    let line_format = parse_line_format(&reader).map_err(CliError::Failed)?;
     let mut client = args.connection.client_with(&settings)?;
     if std::io::stdin().is_terminal() {
-        eprintln!("Lines are sent as they are entered; end with Ctrl-D.");
+        eprintln!("Each line is sent as a record. Press Ctrl-D to finish.");
     }
-    Lines::new(&mut client, &args.topic, options, shape).await?.send_all(tokio::io::stdin()).await
+    LineProducer::new(&mut client, &args.topic, options, line_format).await?.send_all(tokio::io::stdin()).await
 }
 
-fn line_reader(text: &str) -> Result<String, String> {
-    let known = text == "org.apache.kafka.tools.LineMessageReader";
-    known.then(|| text.to_owned()).ok_or_else(|| "only org.apache.kafka.tools.LineMessageReader is here".into())
+fn parse_line_reader(text: &str) -> Result<String, String> {
+    let is_supported = text == "org.apache.kafka.tools.LineMessageReader";
+    is_supported
+        .then(|| text.to_owned())
+        .ok_or_else(|| "only org.apache.kafka.tools.LineMessageReader is supported".into())
 }
 
-fn codec(text: &str) -> Result<Compression, String> {
+fn parse_codec(text: &str) -> Result<Compression, String> {
     Ok(match text {
         "none" => Compression::None,
         "gzip" => Compression::Gzip,
@@ -101,50 +110,57 @@ fn codec(text: &str) -> Result<Compression, String> {
     })
 }
 
-fn options_of(settings: &Settings) -> Result<ProducerOptions, Failure> {
-    refuse(settings, &["transactional.id", "partitioner.class", "interceptor.classes"])?;
+fn producer_options(settings: &Settings) -> Result<ProducerOptions, CliError> {
+    reject_unsupported(settings, &["transactional.id", "partitioner.class", "interceptor.classes"])?;
     let mut options = ProducerOptions::default();
     for (key, value) in settings {
-        let wrong = |e| Failure::Failed(format!("{key}={value}: {e}"));
+        let invalid = |e| CliError::Failed(format!("{key}={value}: {e}"));
         match key.as_str() {
-            "acks" => options.acks = parse_acks(value).map_err(wrong)?,
-            "compression.type" => options.codec = codec(value).map_err(wrong)?,
+            "acks" => options.acks = parse_acks(value).map_err(invalid)?,
+            "compression.type" => options.codec = parse_codec(value).map_err(invalid)?,
             "enable.idempotence" => options.idempotent = is_true(value),
-            "delivery.timeout.ms" => options.delivery_timeout = settings::milliseconds(value).map_err(wrong)?,
+            "delivery.timeout.ms" => options.delivery_timeout = settings::parse_millis(value).map_err(invalid)?,
             _ => {}
         }
     }
     Ok(options)
 }
 
-/// How lines are read, as Kafka's `LineMessageReader`.
-fn shape(properties: &Settings) -> Result<LineShape, String> {
-    let mut set = properties.clone();
-    let mut take = |key: &str, default: &str| set.remove(key).unwrap_or_else(|| default.to_owned());
+/// Builds the input line format from the properties of Kafka's `LineMessageReader`. Fails on an unknown property.
+fn parse_line_format(properties: &Settings) -> Result<LineFormat, String> {
+    let mut remaining = properties.clone();
+    let mut take = |key: &str, default: &str| remaining.remove(key).unwrap_or_else(|| default.to_owned());
     let parse_key = is_true(&take("parse.key", "false"));
     let parse_headers = is_true(&take("parse.headers", "false"));
     let key_separator = take("key.separator", "\t");
-    let after = take("headers.delimiter", "\t");
-    let between = take("headers.separator", ",");
+    let headers_delimiter = take("headers.delimiter", "\t");
+    let headers_separator = take("headers.separator", ",");
     let header_key = take("headers.key.separator", ":");
     let null_marker = take("null.marker", "");
     let ignore_error = is_true(&take("ignore.error", "false"));
-    if let Some(key) = set.keys().next() {
-        return Err(format!("The reader property {key} is not honoured here"));
+    if let Some(key) = remaining.keys().next() {
+        return Err(format!("The reader property {key} is not supported"));
     }
-    if parse_headers && after == between {
+    if parse_headers && headers_delimiter == headers_separator {
         return Err("headers.delimiter and headers.separator may not be equal".into());
     }
-    if [&key_separator, &after, &between, &header_key].iter().any(|separator| separator.is_empty()) {
-        return Err("a separator may not be empty".into());
+    if [&key_separator, &headers_delimiter, &headers_separator, &header_key]
+        .iter()
+        .any(|separator| separator.is_empty())
+    {
+        return Err("separators and delimiters must not be empty".into());
     }
-    let delimiters = HeaderDelimiters { after: after.into(), between: between.into(), key: header_key.into() };
-    Ok(LineShape {
+    let delimiters = HeaderDelimiters {
+        terminator: headers_delimiter.into(),
+        separator: headers_separator.into(),
+        key_separator: header_key.into(),
+    };
+    Ok(LineFormat {
         key_delimiter: parse_key.then(|| key_separator.into_bytes()),
         header_delimiters: parse_headers.then_some(delimiters),
         null_marker: Some(null_marker.into_bytes()).filter(|marker| !marker.is_empty()),
         key_optional: ignore_error,
-        ..LineShape::default()
+        ..LineFormat::default()
     })
 }
 
@@ -159,33 +175,34 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_flags_are_taken() {
+    fn accepts_kafka_flags() {
         let args = parsed(
             "--compression-codec --property parse.key=true --property key.separator=: --producer-property acks=1",
         );
-        let args = args.expect("flags");
+        let args = args.expect("the flags should parse");
         assert_eq!(args.compression_codec, Some(Compression::Gzip));
         assert_eq!(args.reader_properties.len(), 2);
-        let zstd = parsed("--compression-codec zstd").expect("flags");
+        let zstd = parsed("--compression-codec zstd").expect("the flags should parse");
         assert_eq!(zstd.compression_codec, Some(Compression::Zstd));
-        let all = parsed("--request-required-acks -1").expect("flags");
+        let all = parsed("--request-required-acks -1").expect("the flags should parse");
         assert_eq!(all.request_required_acks, Some(Acks::All));
         assert!(parsed("--compression-codec rar").is_err());
     }
 
     #[test]
-    fn properties_are_honoured_or_refused() {
+    fn properties_are_applied_or_rejected() {
         let settings = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
-        let of = |pairs: &[(&str, &str)]| shape(&settings(pairs));
-        let keyed = of(&[("parse.key", "true"), ("key.separator", ":")]).expect("known");
+        let line_format = |pairs: &[(&str, &str)]| parse_line_format(&settings(pairs));
+        let keyed =
+            line_format(&[("parse.key", "true"), ("key.separator", ":")]).expect("the properties should be valid");
         assert_eq!(keyed.key_delimiter.as_deref(), Some(&b":"[..]));
         assert!(!keyed.key_optional);
-        assert!(of(&[("parse.keys", "true")]).is_err());
-        assert!(of(&[("parse.headers", "true"), ("headers.separator", "\t")]).is_err());
-        let options = options_of(&settings(&[("compression.type", "lz4"), ("acks", "1"), ("linger.ms", "5")]));
-        let options = options.expect("known");
+        assert!(line_format(&[("parse.keys", "true")]).is_err());
+        assert!(line_format(&[("parse.headers", "true"), ("headers.separator", "\t")]).is_err());
+        let options = producer_options(&settings(&[("compression.type", "lz4"), ("acks", "1"), ("linger.ms", "5")]));
+        let options = options.expect("the settings should be valid");
         assert_eq!((options.codec, options.acks), (Compression::Lz4, Acks::Leader));
-        assert!(options_of(&settings(&[("transactional.id", "x")])).is_err());
-        assert!(options_of(&settings(&[("transactional.id", ""), ("acks", "2")])).is_err());
+        assert!(producer_options(&settings(&[("transactional.id", "x")])).is_err());
+        assert!(producer_options(&settings(&[("transactional.id", ""), ("acks", "2")])).is_err());
     }
 }

@@ -1,100 +1,118 @@
-//! `kafka-topics`.
+//! The `kafka-topics` tool, which creates, lists, describes, alters and deletes topics.
 
 use chronik_client::{Client, Metadata, NewTopic, PartitionInfo, Resource, ResourceType, TopicInfo};
 use chronik_protocol::error::ErrorCode;
 use chronik_storage::partition_metadata::encode_id;
 use clap::Args as ClapArgs;
 
-use super::{Connection, errors, topic_filter};
-use crate::common::key_value;
-use crate::failure::Failure;
-use crate::report::line;
+use super::{ConnectionArgs, errors, topic_filter};
+use crate::common::parse_key_value;
+use crate::error::CliError;
+use crate::report::print_line;
 
-/// As DescribeConfigs numbers it.
+/// The DescribeConfigs source ID of a config that has its default value.
 const DEFAULT_CONFIG: i8 = 5;
 
 #[derive(Debug, ClapArgs)]
 #[command(group(clap::ArgGroup::new("action").required(true)))]
 pub struct Args {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
+    /// Create a topic
     #[arg(long, group = "action", requires = "topic")]
     create: bool,
+    /// List topics
     #[arg(long, group = "action")]
     list: bool,
+    /// Describe topics
     #[arg(long, group = "action")]
     describe: bool,
+    /// Increase the partition count of topics
     #[arg(long, group = "action", requires = "topic")]
     alter: bool,
+    /// Delete topics
     #[arg(long, group = "action", requires = "topic")]
     delete: bool,
-    /// With --create the name of a topic, else a regular expression, or several separated by commas
+    /// Select topics by regular expression, or by a comma-separated list of them. With --create, the name of the new
+    /// topic
     #[arg(long)]
     topic: Option<String>,
-    /// A topic by its id, to describe
+    /// Select the topic to describe by its ID
     #[arg(long)]
     topic_id: Option<String>,
+    /// Set the number of partitions, with --create or --alter
     #[arg(long)]
     partitions: Option<i32>,
+    /// Set the replication factor, with --create
     #[arg(long)]
     replication_factor: Option<i16>,
-    /// Brokers of each partition: 1:2,2:3
+    /// Assign replicas manually, with --create. Separate broker IDs with colons and partitions with commas, as in
+    /// 1:2,2:3
     #[arg(long, conflicts_with_all = ["partitions", "replication_factor"])]
     replica_assignment: Option<String>,
-    /// No longer does anything with Kafka's tool
+    /// Ignored, as it is by Kafka's tool
     #[arg(long = "delete-config", value_name = "KEY", hide = true)]
     deleted_configs: Vec<String>,
-    /// Taken and passed over: a description comes whole
+    /// Ignored: topic descriptions are not paginated
     #[arg(long)]
     partition_size_limit_per_response: Option<u32>,
-    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    /// Set a topic config, with --create
+    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     configs: Vec<(String, String)>,
+    /// Do not fail if the topic does not exist
     #[arg(long)]
     if_exists: bool,
+    /// With --create, do not fail if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal: bool,
+    /// With --describe, show only under-replicated partitions
     #[arg(long)]
     under_replicated_partitions: bool,
+    /// With --describe, show only partitions without a leader
     #[arg(long)]
     unavailable_partitions: bool,
+    /// With --describe, show only partitions whose ISR is smaller than min.insync.replicas
     #[arg(long)]
     under_min_isr_partitions: bool,
+    /// With --describe, show only partitions whose ISR size equals min.insync.replicas
     #[arg(long)]
     at_min_isr_partitions: bool,
+    /// With --describe, show only topics that have config overrides
     #[arg(long)]
     topics_with_overrides: bool,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
-    match act(&args).await {
+pub async fn run(args: Args) -> Result<(), CliError> {
+    match execute(&args).await {
         Err(failure) if !failure.is_closed_pipe() => {
-            line(&format!("Error while executing topic command : {}", errors::text(&failure)))?;
+            print_line(&format!("Error while executing topic command : {}", errors::text(&failure)))?;
             eprintln!("{}", errors::text_with_class(&failure));
-            Err(Failure::Items(1))
+            Err(CliError::ItemsFailed(1))
         }
         result => result,
     }
 }
 
-async fn act(args: &Args) -> Result<(), Failure> {
+async fn execute(args: &Args) -> Result<(), CliError> {
     if !args.create && !args.configs.is_empty() {
         let action = if args.alter { "alter" } else { "given" };
-        return Err(Failure::Failed(format!("Option \"[config]\" can't be used with option \"[{action}]\"")));
+        return Err(CliError::Failed(format!("Option \"[config]\" can't be used with option \"[{action}]\"")));
     }
     let mut client = args.connection.client()?;
     if args.create {
         return create(&mut client, args).await;
     }
     let metadata = client.metadata(None, false).await?;
-    let topics = matching(&metadata, args)?;
+    let topics = matching_topics(&metadata, args)?;
     if args.list {
-        return topics.iter().try_for_each(|topic| line(&topic.name));
+        return topics.iter().try_for_each(|topic| print_line(&topic.name));
     }
-    let given = args.topic.as_ref().or(args.topic_id.as_ref());
-    if let (true, Some(name), false) = (topics.is_empty(), given, args.if_exists) {
-        return Err(Failure::Failed(format!("Topic '{name}' does not exist as expected")));
+    let requested = args.topic.as_ref().or(args.topic_id.as_ref());
+    if let (true, Some(name), false) = (topics.is_empty(), requested, args.if_exists) {
+        return Err(CliError::Failed(format!("Topic '{name}' does not exist as expected")));
     }
     if args.describe {
         for topic in topics {
@@ -109,34 +127,35 @@ async fn act(args: &Args) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    let count = args.partitions.ok_or_else(|| Failure::Failed("Missing required argument \"[partitions]\"".into()))?;
-    let raised: Vec<(&str, i32)> = names.iter().map(|name| (*name, count)).collect();
-    for (_, result) in client.create_partitions(&raised, false).await? {
+    let count = args.partitions.ok_or_else(|| CliError::Failed("Missing required argument \"[partitions]\"".into()))?;
+    let new_counts: Vec<(&str, i32)> = names.iter().map(|name| (*name, count)).collect();
+    for (_, result) in client.create_partitions(&new_counts, false).await? {
         result.map_err(chronik_client::ClientError::from)?;
     }
     Ok(())
 }
 
-/// The topics that the filter names; all where there is none.
-fn matching<'m>(metadata: &'m Metadata, args: &Args) -> Result<Vec<&'m TopicInfo>, Failure> {
+/// Returns the topics selected by `--topic`, `--topic-id` and `--exclude-internal`, or all topics if there is no
+/// filter.
+fn matching_topics<'m>(metadata: &'m Metadata, args: &Args) -> Result<Vec<&'m TopicInfo>, CliError> {
     let filter = args.topic.as_deref().map(topic_filter).transpose()?;
-    let wanted = |topic: &&TopicInfo| {
-        let named = filter.as_ref().is_none_or(|filter| filter.is_match(&topic.name));
+    let is_selected = |topic: &&TopicInfo| {
+        let by_name = filter.as_ref().is_none_or(|filter| filter.is_match(&topic.name));
         let by_id = args.topic_id.as_ref().is_none_or(|id| encode_id(topic.id) == *id);
-        named && by_id && !(args.exclude_internal && topic.internal)
+        by_name && by_id && !(args.exclude_internal && topic.internal)
     };
-    Ok(metadata.found().filter(wanted).collect())
+    Ok(metadata.valid_topics().filter(is_selected).collect())
 }
 
-async fn create(client: &mut Client, args: &Args) -> Result<(), Failure> {
+async fn create(client: &mut Client, args: &Args) -> Result<(), CliError> {
     let name = args.topic.clone().unwrap_or_default();
     if name.contains(['.', '_']) {
-        line(
+        print_line(
             "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. \
              To avoid issues it is best to use either, but not both.",
         )?;
     }
-    let assignments = args.replica_assignment.as_deref().map(assignment).transpose()?.unwrap_or_default();
+    let assignments = args.replica_assignment.as_deref().map(parse_assignment).transpose()?.unwrap_or_default();
     let topic = NewTopic {
         name: name.clone(),
         partitions: args.partitions,
@@ -147,8 +166,8 @@ async fn create(client: &mut Client, args: &Args) -> Result<(), Failure> {
     for (_, result) in client.create_topics(&[topic], false).await? {
         match result {
             Ok(_) => {
-                client.await_leaders(&[&name]).await?;
-                line(&format!("Created topic {name}."))?;
+                client.wait_for_leaders(&[&name]).await?;
+                print_line(&format!("Created topic {name}."))?;
             }
             Err(e) if args.if_not_exists && e.is(ErrorCode::TopicAlreadyExists) => {}
             Err(e) => return Err(chronik_client::ClientError::from(e).into()),
@@ -157,53 +176,56 @@ async fn create(client: &mut Client, args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `1:2,2:3`: brokers 1 and 2 for partition 0, 2 and 3 for partition 1.
-fn assignment(text: &str) -> Result<Vec<Vec<i32>>, Failure> {
-    let id = |id: &str| id.trim().parse().map_err(|_| Failure::Failed(format!("{id:?} is no broker's id")));
+/// Parses a replica assignment. For example, `1:2,2:3` places partition 0 on brokers 1 and 2, and partition 1 on
+/// brokers 2 and 3.
+fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>, CliError> {
+    let id = |id: &str| {
+        id.trim().parse().map_err(|_| CliError::Failed(format!("Invalid broker ID {id:?} in --replica-assignment")))
+    };
     text.split(',').map(|partition| partition.split(':').map(id).collect()).collect()
 }
 
-async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result<(), Failure> {
+async fn describe(client: &mut Client, args: &Args, topic: &TopicInfo) -> Result<(), CliError> {
     let resource = Resource { kind: ResourceType::Topic, name: topic.name.clone() };
     let configs = client.describe_configs(&resource, None).await?;
     let min_isr = configs.iter().find(|c| c.name == "min.insync.replicas").and_then(|c| c.value.as_ref()?.parse().ok());
-    let set: Vec<String> = configs
+    let overrides: Vec<String> = configs
         .iter()
         .filter(|c| c.source != DEFAULT_CONFIG)
         .map(|c| format!("{}={}", c.name, c.value.as_deref().unwrap_or_default()))
         .collect();
-    let picked = [
+    let partition_filters = [
         args.under_replicated_partitions,
         args.unavailable_partitions,
         args.under_min_isr_partitions,
         args.at_min_isr_partitions,
     ];
-    let some_only = picked.contains(&true);
+    let is_filtered = partition_filters.contains(&true);
     if args.topics_with_overrides && !configs.iter().any(|c| c.source == crate::topic::DYNAMIC_TOPIC_CONFIG) {
         return Ok(());
     }
-    if !some_only {
+    if !is_filtered {
         let factor = topic.partitions.first().map_or(0, |p| p.replicas.len());
         let (id, count) = (encode_id(topic.id), topic.partitions.len());
-        line(&format!(
+        print_line(&format!(
             "Topic: {}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {}",
             topic.name,
-            set.join(",")
+            overrides.join(",")
         ))?;
     }
     if args.topics_with_overrides {
         return Ok(());
     }
     let min_isr: usize = min_isr.unwrap_or(1);
-    let wanted = |p: &&PartitionInfo| {
-        !some_only
+    let is_selected = |p: &&PartitionInfo| {
+        !is_filtered
             || (args.under_replicated_partitions && p.isr.len() < p.replicas.len())
             || (args.unavailable_partitions && p.leader < 0)
             || (args.under_min_isr_partitions && p.isr.len() < min_isr)
             || (args.at_min_isr_partitions && p.isr.len() == min_isr)
     };
-    for p in topic.partitions.iter().filter(wanted) {
-        line(&partition_line(&topic.name, p))?;
+    for p in topic.partitions.iter().filter(is_selected) {
+        print_line(&partition_line(&topic.name, p))?;
     }
     Ok(())
 }
@@ -228,27 +250,30 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_flags_are_taken() {
+    fn accepts_kafka_flags() {
         let args = parsed("--create --topic t --partitions=3 --replication-factor 1 --config a=b --config c=d")
-            .expect("flags");
+            .expect("the flags should parse");
         assert_eq!((args.partitions, args.replication_factor, args.configs.len()), (Some(3), Some(1), 2));
-        // Any beginning of a flag that only one flag has.
+        // A flag can be abbreviated to any unambiguous prefix.
         assert!(parsed("--desc --topic t --under-rep").is_ok());
         assert!(parsed("--describe --topic t --under").is_err());
     }
 
     #[test]
-    fn wrong_flags_are_refused() {
+    fn invalid_flags_are_rejected() {
         for flags in
             ["", "--create", "--list --describe", "--list --nonsense", "--delete", "--create --topic t --partitions x"]
         {
             assert!(parsed(flags.trim()).is_err(), "{flags}");
         }
-        assert!(parse::<Args>(&["kafka-topics".into(), "--list".into()]).is_err(), "no bootstrap server");
+        assert!(
+            parse::<Args>(&["kafka-topics".into(), "--list".into()]).is_err(),
+            "--bootstrap-server should be required"
+        );
     }
 
     #[test]
-    fn partitions_are_described_in_kafkas_columns() {
+    fn partition_line_and_replica_assignment_match_kafka() {
         let p = PartitionInfo {
             index: 2,
             leader: -1,
@@ -259,7 +284,7 @@ mod tests {
         };
         let expect = "\tTopic: t\tPartition: 2\tLeader: none\tReplicas: 1,2\tIsr: 1\tElr: \tLastKnownElr: ";
         assert_eq!(partition_line("t", &p), expect);
-        assert_eq!(assignment("1:2,2:3").ok(), Some(vec![vec![1, 2], vec![2, 3]]));
-        assert!(assignment("1:x").is_err());
+        assert_eq!(parse_assignment("1:2,2:3").ok(), Some(vec![vec![1, 2], vec![2, 3]]));
+        assert!(parse_assignment("1:x").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! `chronik node`: the nodes of a cluster, and how one of them leaves it.
+//! `chronik node list|drain|remove`: lists the nodes of a cluster and takes a node out of service.
 
 mod drain;
 
@@ -7,40 +7,44 @@ use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::common::{Common, PATIENCE};
-use crate::failure::Failure;
+use crate::common::{CommonArgs, NODE_QUERY_TIMEOUT};
+use crate::error::CliError;
 use crate::report::{Output, Report};
 
-/// This broker's own setting, by which the controller drains it.
-const DRAIN: &str = "broker.drain";
-/// The metadata log as a topic. Its leader is the controller, and no other node is told to hold it.
-const META: &str = "__meta";
+/// The Chronik-specific broker config that makes the controller move leadership off a broker and assign it no new
+/// partitions.
+const DRAIN_CONFIG: &str = "broker.drain";
+/// The topic name under which the metadata log appears in Metadata responses. It is excluded from replica counts and
+/// reassignments.
+const METADATA_TOPIC: &str = "__meta";
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(flatten)]
-    pub common: Common,
+    pub common: CommonArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// List nodes: what they do in the quorum, whether they are up, what they lead and hold
+    /// List nodes with their quorum role, state, and leader and replica counts
     List,
-    /// Have others hold, lead and coordinate what a node does, and give it no new partitions
+    /// Move a node's replicas, partition leadership and group coordination to other nodes, and assign it no new
+    /// partitions
     Drain(drain::Drain),
-    /// Remove a node for good that is stopped and holds nothing
+    /// Permanently remove a node that is stopped and hosts no replicas
     Remove(Remove),
 }
 
 #[derive(Debug, ClapArgs)]
 struct Remove {
+    /// ID of the node to remove
     #[arg(value_name = "NODE")]
     id: i32,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
+pub async fn run(args: Args) -> Result<(), CliError> {
     let mut client = args.common.client()?;
     match args.command {
         Command::List => list(&mut client, args.common.output).await,
@@ -49,20 +53,20 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// The partitions that clients write to, each with its topic.
+/// Returns every partition with its topic name, excluding the metadata log.
 pub fn partitions(metadata: &Metadata) -> impl Iterator<Item = (&str, &PartitionInfo)> {
-    let topics = metadata.found().filter(|topic| topic.name != META);
+    let topics = metadata.valid_topics().filter(|topic| topic.name != METADATA_TOPIC);
     topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.name.as_str(), partition)))
 }
 
-async fn list(client: &mut Client, output: Output) -> Result<(), Failure> {
+async fn list(client: &mut Client, output: Output) -> Result<(), CliError> {
     let (nodes, quorum) = (client.nodes().await?, client.quorum().await?);
     let metadata = client.metadata(None, false).await?;
     let columns =
         &["node", "host", "port", "rack", "role", "controller", "state", "log_end_offset", "lag", "leads", "replicas"];
     let mut report = Report::new(columns);
-    let unregistered = quorum.members.iter().map(|member| member.node_id);
-    let mut ids: Vec<i32> = nodes.iter().map(|node| node.id).chain(unregistered).collect();
+    let quorum_ids = quorum.members.iter().map(|member| member.node_id);
+    let mut ids: Vec<i32> = nodes.iter().map(|node| node.id).chain(quorum_ids).collect();
     ids.sort_unstable();
     ids.dedup();
     for id in ids {
@@ -74,12 +78,12 @@ async fn list(client: &mut Client, output: Output) -> Result<(), Failure> {
             Some(_) if is_drained(client, id).await => Some("drained"),
             Some(_) => Some("up"),
         };
-        report.row(vec![
+        report.add_row(vec![
             json!(id),
             json!(node.map(|node| &node.address.host)),
             json!(node.map(|node| node.address.port)),
             json!(node.and_then(|node| node.rack.as_ref())),
-            json!(member.map(|member| if member.votes { "voter" } else { "observer" })),
+            json!(member.map(|member| if member.is_voter { "voter" } else { "observer" })),
             json!(id == quorum.leader_id),
             json!(state),
             json!(member.and_then(|member| member.log_end_offset)),
@@ -91,29 +95,30 @@ async fn list(client: &mut Client, output: Output) -> Result<(), Failure> {
     report.print(output)
 }
 
-fn broker(id: i32) -> Resource {
+fn broker_resource(id: i32) -> Resource {
     Resource { kind: ResourceType::Broker, name: id.to_string() }
 }
 
-/// As the node itself tells, where it answers and knows.
+/// Returns whether `broker.drain` is set on a node. Returns `false` if the node does not respond in time or does not
+/// have that config.
 pub async fn is_drained(client: &mut Client, id: i32) -> bool {
-    let keys = [DRAIN.to_owned()];
-    let configs = timeout(PATIENCE, client.describe_configs(&broker(id), Some(&keys))).await;
-    let is_set = |config: &ConfigEntry| config.name == DRAIN && config.value.as_deref() == Some("true");
+    let keys = [DRAIN_CONFIG.to_owned()];
+    let configs = timeout(NODE_QUERY_TIMEOUT, client.describe_configs(&broker_resource(id), Some(&keys))).await;
+    let is_set = |config: &ConfigEntry| config.name == DRAIN_CONFIG && config.value.as_deref() == Some("true");
     matches!(configs, Ok(Ok(configs)) if configs.iter().any(is_set))
 }
 
-async fn run_remove(client: &mut Client, output: Output, args: &Remove) -> Result<(), Failure> {
+async fn run_remove(client: &mut Client, output: Output, args: &Remove) -> Result<(), CliError> {
     let mut report = Report::new(&["node", "result"]);
     match client.unregister_broker(args.id).await {
-        Ok(()) => report.row(vec![json!(args.id), json!("removed")]),
-        Err(ClientError::Api(e)) => report.failed(vec![json!(args.id)], &e),
+        Ok(()) => report.add_row(vec![json!(args.id), json!("removed")]),
+        Err(ClientError::Api(e)) => report.add_api_error(vec![json!(args.id)], &e),
         Err(e) => return Err(e.into()),
     }
     report.print(output)
 }
 
-/// A partition as rows name it.
-fn named(id: i32, topic: &str, partition: i32) -> Vec<Value> {
+/// Returns the cells that identify a partition on a node in a report row.
+fn partition_cells(id: i32, topic: &str, partition: i32) -> Vec<Value> {
     vec![json!(id), json!(topic), json!(partition)]
 }

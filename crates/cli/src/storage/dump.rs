@@ -1,4 +1,4 @@
-//! `storage dump`.
+//! `chronik storage dump`: prints the record batches or records in log segments.
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
@@ -10,66 +10,68 @@ use chronik_protocol::records;
 use clap::Args as ClapArgs;
 use serde_json::{Map, Value, json};
 
-use super::MAX_BATCH;
-use super::files::{self, Batch, Batches};
-use crate::failure::Failure;
+use super::DECOMPRESSION_LIMITS;
+use super::files::{self, Batch, BatchReader};
+use crate::error::CliError;
 use crate::format;
-use crate::moment;
 use crate::report::Output;
+use crate::timestamp;
 
 #[derive(Debug, ClapArgs)]
 pub struct Dump {
-    /// A partition's directory, or one .log file
+    /// Partition directory, or a single .log segment file
     path: PathBuf,
-    /// Print records, not batches
+    /// Print individual records instead of batch headers
     #[arg(long)]
     deep: bool,
-    /// Begin with the batch that holds this offset
+    /// Start at the batch that contains this offset
     #[arg(long, default_value_t = 0)]
     from: i64,
-    /// End after so many batches
+    /// Stop after this many batches
     #[arg(short = 'c', long)]
     count: Option<u64>,
 }
 
 impl Dump {
-    /// A line for each batch, or with `--deep` for each record; with JSON an object a line.
+    /// Prints one line for each batch, or for each record with `--deep`. With JSON output, each line is one object.
     ///
     /// # Errors
-    /// Something is damaged: all before it is printed.
-    pub fn run(&self, output: Output) -> Result<(), Failure> {
+    ///
+    /// Fails if a segment cannot be read or a batch is corrupt. Everything before the corrupt batch is printed first.
+    pub fn run(&self, output: Output) -> Result<(), CliError> {
         let is_file = self.path.extension().is_some_and(|extension| extension == "log");
         let segments = match is_file {
-            true => vec![files::segment(&self.path)?],
-            false => files::segments(&self.path)?,
+            true => vec![files::segment_at(&self.path)?],
+            false => files::list_segments(&self.path)?,
         };
         if segments.is_empty() && RealDisk.exists(&self.path)? {
             let path = self.path.display();
-            return Err(Failure::Failed(format!(
-                "{path} holds no segments; those of a partition are in {path}/TOPIC-PARTITION"
+            return Err(CliError::Failed(format!(
+                "{path} contains no log segments; pass a partition directory, such as {path}/TOPIC-PARTITION"
             )));
         }
         let mut out = BufWriter::new(io::stdout().lock());
-        let mut left = self.count.unwrap_or(u64::MAX);
-        // All before the last segment that begins at or below `from` lies before it.
+        let mut remaining = self.count.unwrap_or(u64::MAX);
+        // Start at the last segment whose base offset is at most `from`, because earlier segments contain only lower
+        // offsets.
         let first = segments.iter().rposition(|segment| segment.base_offset <= self.from).unwrap_or(0);
         for segment in &segments[first..] {
-            for batch in Batches::open(segment)? {
+            for batch in BatchReader::open(segment)? {
                 let batch = match batch {
                     Ok(batch) => batch,
                     Err(fault) => {
                         out.flush()?;
-                        let place = format!("{} at byte {}", segment.path.display(), fault.position);
-                        return Err(Failure::Failed(format!("{place}: {}", fault.what)));
+                        let location = format!("{} at byte {}", segment.path.display(), fault.position);
+                        return Err(CliError::Failed(format!("{location}: {}", fault.reason)));
                     }
                 };
                 if batch.header.last_offset() < self.from {
                     continue;
                 }
-                if left == 0 {
+                if remaining == 0 {
                     return Ok(out.flush()?);
                 }
-                left -= 1;
+                remaining -= 1;
                 match self.deep {
                     false => print_batch(&mut out, &batch, output)?,
                     true => print_records(&mut out, &batch, output)?,
@@ -80,7 +82,7 @@ impl Dump {
     }
 }
 
-fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<(), Failure> {
+fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<(), CliError> {
     let h = &batch.header;
     let codec = h.compression().map_or("unknown".to_owned(), |codec| format!("{codec:?}").to_lowercase());
     match output {
@@ -108,7 +110,7 @@ fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<()
             h.producer_id,
             h.producer_epoch,
             h.base_sequence,
-            moment::shown(h.max_timestamp),
+            timestamp::format_utc(h.max_timestamp),
             if h.is_transactional() { "  transactional" } else { "" },
             if h.is_control() { "  control" } else { "" },
         )?,
@@ -116,26 +118,28 @@ fn print_batch(out: &mut impl Write, batch: &Batch, output: Output) -> Result<()
     Ok(())
 }
 
-fn print_records(out: &mut impl Write, batch: &Batch, output: Output) -> Result<(), Failure> {
-    let damaged =
-        |e: records::RecordsError| Failure::Failed(format!("the batch at offset {}: {e}", batch.header.base_offset));
-    let found = records::iterate(&batch.header, &batch.bytes.slice(HEADER_LEN..), MAX_BATCH).map_err(damaged)?;
-    for record in found {
-        let record = record.map_err(damaged)?;
-        let shown = |field: &Option<bytes::Bytes>| {
+fn print_records(out: &mut impl Write, batch: &Batch, output: Output) -> Result<(), CliError> {
+    let corrupt = |e: records::RecordsError| {
+        CliError::Failed(format!("cannot decode the batch at offset {}: {e}", batch.header.base_offset))
+    };
+    let batch_records =
+        records::iterate(&batch.header, &batch.bytes.slice(HEADER_LEN..), DECOMPRESSION_LIMITS).map_err(corrupt)?;
+    for record in batch_records {
+        let record = record.map_err(corrupt)?;
+        let display = |field: &Option<bytes::Bytes>| {
             field.as_ref().map_or("-".to_owned(), |bytes| String::from_utf8_lossy(bytes).into_owned())
         };
         match output {
             Output::Json => {
                 let mut object = Map::new();
                 object.insert("offset".into(), json!(record.offset));
-                format::fields(&record, &mut object);
+                format::insert_record_fields(&record, &mut object);
                 let object = Value::Object(object);
                 writeln!(out, "{object}")?;
             }
             Output::Table => {
-                let time = moment::shown(record.timestamp);
-                writeln!(out, "{:>12}  {time}  {}  {}", record.offset, shown(&record.key), shown(&record.value))?;
+                let time = timestamp::format_utc(record.timestamp);
+                writeln!(out, "{:>12}  {time}  {}  {}", record.offset, display(&record.key), display(&record.value))?;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A data directory and its logs as files, read and never written.
+//! Read-only access to a data directory: its partitions, log segments and record batches.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,21 +11,22 @@ use chronik_env::real::RealDisk;
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
 
 use crate::common::read_text;
-use crate::failure::Failure;
+use crate::error::CliError;
 
-/// Written last at a clean stop, removed at a start.
-const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// Holds a directory for each topic that the metadata did not know, by id.
-const STRAY: &str = "stray";
+/// The marker file that a broker writes at the end of a clean shutdown and removes at startup.
+const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
+/// The directory for stray partitions, whose topics are not in the cluster metadata. It has one subdirectory per topic
+/// ID.
+const STRAY_DIR: &str = "stray";
 
-/// What a data directory says about itself.
+/// The properties, shutdown state and partitions of a data directory.
 pub struct DataDir {
     pub path: PathBuf,
-    /// `meta.properties`, in its order.
+    /// The entries of `meta.properties`, in file order.
     pub properties: Vec<(String, String)>,
     pub clean: bool,
     pub partitions: Vec<PartitionDir>,
-    /// Set aside because the metadata did not know their topics; with the topics' ids.
+    /// The stray partitions, whose topics are not in the cluster metadata, each with its topic ID.
     pub strays: Vec<(String, PartitionDir)>,
 }
 
@@ -45,63 +46,70 @@ impl PartitionDir {
 pub struct Segment {
     pub base_offset: i64,
     pub path: PathBuf,
-    /// Bytes.
+    /// The file size in bytes.
     pub len: u64,
 }
 
-fn because(path: &Path) -> impl Fn(io::Error) -> Failure {
-    move |e| Failure::Failed(format!("cannot read {}: {e}", path.display()))
+fn read_error(path: &Path) -> impl Fn(io::Error) -> CliError {
+    move |e| CliError::Failed(format!("cannot read {}: {e}", path.display()))
 }
 
-/// Opens a directory that a broker has stamped.
-pub fn data_dir(path: &Path) -> Result<DataDir, Failure> {
-    let stamp = path.join("meta.properties");
-    if !RealDisk.exists(&stamp).map_err(because(&stamp))? {
-        return Err(Failure::Failed(format!("{} is no data directory: it has no meta.properties", path.display())));
+/// Reads a data directory, which must contain `meta.properties`.
+pub fn read_data_dir(path: &Path) -> Result<DataDir, CliError> {
+    let meta_file = path.join("meta.properties");
+    if !RealDisk.exists(&meta_file).map_err(read_error(&meta_file))? {
+        return Err(CliError::Failed(format!("{} is not a data directory: it has no meta.properties", path.display())));
     }
-    let entries =
-        parse_properties(&read_text(&stamp)?).map_err(|e| Failure::Failed(format!("{}: {e}", stamp.display())))?;
-    let clean = RealDisk.exists(&path.join(CLEAN_SHUTDOWN)).map_err(because(path))?;
+    let entries = parse_properties(&read_text(&meta_file)?)
+        .map_err(|e| CliError::Failed(format!("{}: {e}", meta_file.display())))?;
+    let clean = RealDisk.exists(&path.join(CLEAN_SHUTDOWN_FILE)).map_err(read_error(path))?;
     let properties = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
-    Ok(DataDir { path: path.to_owned(), properties, clean, partitions: partitions(path)?, strays: strays(path)? })
+    Ok(DataDir {
+        path: path.to_owned(),
+        properties,
+        clean,
+        partitions: list_partitions(path)?,
+        strays: list_strays(path)?,
+    })
 }
 
-/// The directories of partitions in a directory, by topic and number.
-fn partitions(path: &Path) -> Result<Vec<PartitionDir>, Failure> {
+/// Lists the partition directories in `path`, sorted by topic and partition.
+fn list_partitions(path: &Path) -> Result<Vec<PartitionDir>, CliError> {
     let mut partitions = Vec::new();
-    for entry in RealDisk.list(path).map_err(because(path))?.into_iter().filter(|entry| entry.is_dir) {
-        // Others are about to be deleted, or not a broker's.
-        let Some((topic, partition)) = partition_of(&entry.name) else { continue };
-        let segments = segments(&path.join(&entry.name))?;
+    for entry in RealDisk.list(path).map_err(read_error(path))?.into_iter().filter(|entry| entry.is_dir) {
+        // A directory with any other name is either pending deletion or not a partition.
+        let Some((topic, partition)) = parse_partition_dir(&entry.name) else { continue };
+        let segments = list_segments(&path.join(&entry.name))?;
         partitions.push(PartitionDir { topic, partition, segments });
     }
     partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(partitions)
 }
 
-fn strays(path: &Path) -> Result<Vec<(String, PartitionDir)>, Failure> {
-    let dir = path.join(STRAY);
-    if !RealDisk.exists(&dir).map_err(because(&dir))? {
+fn list_strays(path: &Path) -> Result<Vec<(String, PartitionDir)>, CliError> {
+    let dir = path.join(STRAY_DIR);
+    if !RealDisk.exists(&dir).map_err(read_error(&dir))? {
         return Ok(Vec::new());
     }
     let mut strays = Vec::new();
-    for topic_id in RealDisk.names(&dir).map_err(because(&dir))? {
-        strays.extend(partitions(&dir.join(&topic_id))?.into_iter().map(|partition| (topic_id.clone(), partition)));
+    for topic_id in RealDisk.names(&dir).map_err(read_error(&dir))? {
+        strays
+            .extend(list_partitions(&dir.join(&topic_id))?.into_iter().map(|partition| (topic_id.clone(), partition)));
     }
     Ok(strays)
 }
 
-/// Topic and partition of a directory's name.
-fn partition_of(name: &str) -> Option<(String, i32)> {
+/// Parses a directory name of the form `TOPIC-PARTITION`. Returns `None` for any other name.
+fn parse_partition_dir(name: &str) -> Option<(String, i32)> {
     let (topic, partition) = name.rsplit_once('-')?;
     let number: i32 = partition.parse().ok().filter(|p| *p >= 0)?;
     (!topic.is_empty() && number.to_string() == partition).then(|| (topic.to_owned(), number))
 }
 
-/// The segments of a partition's directory, by offset.
-pub fn segments(dir: &Path) -> Result<Vec<Segment>, Failure> {
+/// Lists the log segments in a partition directory, sorted by base offset.
+pub fn list_segments(dir: &Path) -> Result<Vec<Segment>, CliError> {
     let mut segments = Vec::new();
-    for entry in RealDisk.list(dir).map_err(because(dir))?.into_iter().filter(|entry| !entry.is_dir) {
+    for entry in RealDisk.list(dir).map_err(read_error(dir))?.into_iter().filter(|entry| !entry.is_dir) {
         let base = entry.name.strip_suffix(".log").filter(|base| base.len() == 20);
         if let Some(base_offset) = base.and_then(|base| base.parse().ok()) {
             segments.push(Segment { base_offset, path: dir.join(&entry.name), len: entry.len });
@@ -111,30 +119,30 @@ pub fn segments(dir: &Path) -> Result<Vec<Segment>, Failure> {
     Ok(segments)
 }
 
-/// A segment by its own path.
-pub fn segment(path: &Path) -> Result<Segment, Failure> {
+/// Returns the segment for a single `.log` file. The base offset is 0 if the file name is not a number.
+pub fn segment_at(path: &Path) -> Result<Segment, CliError> {
     let base = path.file_stem().and_then(|stem| stem.to_str()).and_then(|stem| stem.parse().ok());
-    let len = RealDisk.open(path, OpenMode::Read).and_then(|file| file.len()).map_err(because(path))?;
+    let len = RealDisk.open(path, OpenMode::Read).and_then(|file| file.len()).map_err(read_error(path))?;
     Ok(Segment { base_offset: base.unwrap_or(0), path: path.to_owned(), len })
 }
 
-/// A whole batch whose checksum is right.
+/// A complete record batch with a valid CRC.
 pub struct Batch {
-    /// Bytes from the start of the file.
+    /// The byte position of the batch in the segment file.
     pub position: u64,
     pub header: BatchHeader,
     pub bytes: Bytes,
 }
 
-/// Where a file stops being batches.
+/// The byte position and cause of the first invalid or unreadable batch in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct InvalidBatch {
     pub position: u64,
-    pub what: String,
+    pub reason: String,
 }
 
-/// The batches of a segment, front to back. Ends after its first fault.
-pub struct Batches {
+/// An iterator over the batches of a segment in file order. It ends after the first invalid batch.
+pub struct BatchReader {
     file: Arc<dyn File>,
     len: u64,
     position: u64,
@@ -142,39 +150,47 @@ pub struct Batches {
     ended: bool,
 }
 
-impl Batches {
-    pub fn open(segment: &Segment) -> Result<Self, Failure> {
-        let file = RealDisk.open(&segment.path, OpenMode::Read).map_err(because(&segment.path))?;
-        // It may have grown since it was listed.
-        let len = file.len().map_err(because(&segment.path))?;
-        Ok(Batches { file, len, position: 0, next_offset: segment.base_offset, ended: false })
+impl BatchReader {
+    pub fn open(segment: &Segment) -> Result<Self, CliError> {
+        let file = RealDisk.open(&segment.path, OpenMode::Read).map_err(read_error(&segment.path))?;
+        // The size is read again because a running broker may have appended to the file since it was listed.
+        let len = file.len().map_err(read_error(&segment.path))?;
+        Ok(BatchReader { file, len, position: 0, next_offset: segment.base_offset, ended: false })
     }
 
-    fn read(&mut self) -> Result<Batch, Fault> {
+    fn read(&mut self) -> Result<Batch, InvalidBatch> {
         let position = self.position;
-        let fault = |what: String| Fault { position, what };
-        let left = self.len - position;
-        if left < HEADER_LEN as u64 {
-            return Err(fault(format!("{left} bytes are too few for a batch")));
+        let fault = |reason: String| InvalidBatch { position, reason };
+        let remaining = self.len - position;
+        if remaining < HEADER_LEN as u64 {
+            return Err(fault(format!("truncated batch header: only {remaining} bytes remain in the segment")));
         }
         let mut head = [0; HEADER_LEN];
         read_exact_at(&*self.file, &mut head, position).map_err(|e| fault(e.to_string()))?;
-        let header = BatchHeader::parse(&head).ok_or_else(|| fault("no header".into()))?;
+        let header = BatchHeader::parse(&head).ok_or_else(|| fault("invalid batch header".into()))?;
         if header.magic != 2 {
-            return Err(fault(format!("a batch of format {}, not 2", header.magic)));
+            return Err(fault(format!("unsupported magic value {}: expected 2", header.magic)));
         }
-        let size = header.size().ok_or_else(|| fault(format!("a batch of length {}", header.batch_length)))?;
-        if size as u64 > left {
-            return Err(fault(format!("a batch of {size} bytes where {left} are left")));
+        let size = header.size().ok_or_else(|| fault(format!("invalid batch length {}", header.batch_length)))?;
+        if size as u64 > remaining {
+            return Err(fault(format!(
+                "truncated batch: its size is {size} bytes, but only {remaining} bytes remain in the segment"
+            )));
         }
         if header.base_offset < self.next_offset {
-            return Err(fault(format!("offset {} where {} or more is due", header.base_offset, self.next_offset)));
+            return Err(fault(format!(
+                "out-of-order batch: base offset is {}, expected at least {}",
+                header.base_offset, self.next_offset
+            )));
         }
         let mut bytes = vec![0; size];
         read_exact_at(&*self.file, &mut bytes, position).map_err(|e| fault(e.to_string()))?;
         let computed = crc_of(&bytes);
         if computed != header.crc {
-            return Err(fault(format!("the checksum is {computed:08x}, not {:08x}", header.crc)));
+            return Err(fault(format!(
+                "checksum mismatch: computed {computed:08x}, but the batch header has {:08x}",
+                header.crc
+            )));
         }
         self.position += size as u64;
         self.next_offset = header.next_offset();
@@ -182,8 +198,8 @@ impl Batches {
     }
 }
 
-impl Iterator for Batches {
-    type Item = Result<Batch, Fault>;
+impl Iterator for BatchReader {
+    type Item = Result<Batch, InvalidBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.ended || self.position >= self.len {
@@ -200,10 +216,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_are_named_after_partitions() {
-        assert_eq!(partition_of("a-b-7"), Some(("a-b".to_owned(), 7)));
+    fn parses_partition_directory_names() {
+        assert_eq!(parse_partition_dir("a-b-7"), Some(("a-b".to_owned(), 7)));
         for other in ["a", "a-", "-1", "a-01", "a.b52f-delete", "a--1x"] {
-            assert_eq!(partition_of(other), None, "{other}");
+            assert_eq!(parse_partition_dir(other), None, "{other}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! `chronik storage`: looks into a data directory, of Chronik or of Apache Kafka, without a broker and without writing.
+//! `chronik storage info|check|dump`: inspects a Chronik or Apache Kafka data directory, read-only and without a
+//! broker.
 
 mod dump;
 pub mod files;
@@ -14,17 +15,17 @@ use clap::{Args as ClapArgs, Subcommand};
 use serde_json::{Map, Value, json};
 use std::ops::ControlFlow;
 
-use crate::failure::Failure;
+use crate::error::CliError;
 use crate::progress::Progress;
-use crate::report::{Output, Report, line, print_json};
-use files::{Batches, DataDir, PartitionDir};
+use crate::report::{Output, Report, print_json, print_line};
+use files::{BatchReader, DataDir, PartitionDir};
 
-/// The most that one compressed batch may hold, in bytes.
-pub const MAX_BATCH: Limits = Limits { max_output_bytes: 1 << 30 };
+/// The limit on the decompressed size of one record batch (1 GiB).
+pub const DECOMPRESSION_LIMITS: Limits = Limits { max_output_bytes: 1 << 30 };
 
 #[derive(Debug, ClapArgs)]
 pub struct Args {
-    /// How results are told
+    /// Print results in this format
     #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
     pub output: Output,
     #[command(subcommand)]
@@ -33,30 +34,32 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show whose directory it is and what it holds
+    /// Show a data directory's cluster and node IDs, shutdown state and partitions
     Info(Info),
-    /// Check every batch; fails when one is damaged
+    /// Verify every record batch. Exits with 1 if any batch is corrupt
     Check(Check),
-    /// Print the batches of a partition, or its records
+    /// Print the record batches or records of a partition
     Dump(dump::Dump),
 }
 
 #[derive(Debug, ClapArgs)]
 struct Info {
+    /// Data directory
     #[arg(default_value = "chronik-data", value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(Debug, ClapArgs)]
 struct Check {
+    /// Data directory
     #[arg(default_value = "chronik-data", value_name = "DIR")]
     dir: PathBuf,
-    /// Only these partitions
+    /// Check only this partition. Can be repeated
     #[arg(long = "partition", value_name = "TOPIC-PARTITION")]
     partitions: Vec<String>,
 }
 
-pub fn run(args: Args) -> Result<(), Failure> {
+pub fn run(args: Args) -> Result<(), CliError> {
     match args.command {
         Command::Info(info) => run_info(&info, args.output),
         Command::Check(check) => run_check(&check, args.output),
@@ -64,26 +67,26 @@ pub fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-fn run_info(args: &Info, output: Output) -> Result<(), Failure> {
-    let dir = files::data_dir(&args.dir)?;
-    let starts = offsets(&dir.path, checkpoint::LOG_START)?;
-    let recovery_points = offsets(&dir.path, checkpoint::RECOVERY_POINT)?;
+fn run_info(args: &Info, output: Output) -> Result<(), CliError> {
+    let dir = files::read_data_dir(&args.dir)?;
+    let start_offsets = read_checkpoint(&dir.path, checkpoint::LOG_START)?;
+    let recovery_points = read_checkpoint(&dir.path, checkpoint::RECOVERY_POINT)?;
     let mut report = Report::new(&["topic", "partition", "segments", "bytes", "log_start_offset", "recovery_point"]);
     for p in &dir.partitions {
         let key = (p.topic.clone(), p.partition);
         let first = p.segments.first().map(|segment| segment.base_offset);
-        report.row(vec![
+        report.add_row(vec![
             json!(p.topic),
             json!(p.partition),
             json!(p.segments.len()),
             json!(p.bytes()),
-            json!(starts.get(&key).copied().or(first)),
+            json!(start_offsets.get(&key).copied().or(first)),
             json!(recovery_points.get(&key)),
         ]);
     }
     let mut strays = Report::new(&["stray topic", "partition", "topic_id", "segments", "bytes"]);
     for (topic_id, p) in &dir.strays {
-        strays.row(vec![
+        strays.add_row(vec![
             json!(p.topic),
             json!(p.partition),
             json!(topic_id),
@@ -107,26 +110,29 @@ fn run_info(args: &Info, output: Output) -> Result<(), Failure> {
         }
         Output::Table => {
             for (key, value) in dir.properties.iter().filter(|(key, _)| key != "version") {
-                line(&format!("{key}={value}"))?;
+                print_line(&format!("{key}={value}"))?;
             }
-            line(&format!("{stopped}  partitions {}  bytes {bytes}\n", dir.partitions.len()))?;
+            print_line(&format!("{stopped}  partitions {}  bytes {bytes}\n", dir.partitions.len()))?;
             report.print(output)?;
             if dir.strays.is_empty() {
                 return Ok(());
             }
-            line("\nThe metadata did not know these; `chronik topic restore TOPIC` takes them back:")?;
+            print_line(
+                "\nThese stray partitions belong to topics that are not in the cluster metadata. Run `chronik topic \
+                 restore TOPIC` to restore them:",
+            )?;
             strays.print(output)
         }
     }
 }
 
-fn offsets(dir: &Path, file: &str) -> Result<Offsets, Failure> {
-    checkpoint::read_offsets(&RealDisk, &dir.join(file)).map_err(|e| Failure::Failed(e.to_string()))
+fn read_checkpoint(dir: &Path, file: &str) -> Result<Offsets, CliError> {
+    checkpoint::read_offsets(&RealDisk, &dir.join(file)).map_err(|e| CliError::Failed(e.to_string()))
 }
 
-fn run_check(args: &Check, output: Output) -> Result<(), Failure> {
-    let dir = files::data_dir(&args.dir)?;
-    let recovery_points = offsets(&dir.path, checkpoint::RECOVERY_POINT)?;
+fn run_check(args: &Check, output: Output) -> Result<(), CliError> {
+    let dir = files::read_data_dir(&args.dir)?;
+    let recovery_points = read_checkpoint(&dir.path, checkpoint::RECOVERY_POINT)?;
     let mut report = Report::new(&["topic", "partition", "batches", "records", "end_offset", "finding"]);
     let progress = Progress::until_done("bytes checked");
     let name = |p: &PartitionDir| format!("{}-{}", p.topic, p.partition);
@@ -139,7 +145,7 @@ fn run_check(args: &Check, output: Output) -> Result<(), Failure> {
         check_partition(&dir, p, recovery_point, &progress, &mut report)?;
     }
     for name in unknown.keys() {
-        report.failed_because(vec![json!(name)], "there is no such partition here");
+        report.add_failure(vec![json!(name)], "the partition does not exist in this data directory");
     }
     drop(progress);
     report.print(output)
@@ -151,23 +157,24 @@ fn check_partition(
     recovery_point: i64,
     progress: &Progress,
     report: &mut Report,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let (mut batches, mut count) = (0u64, 0u64);
     let mut end = partition.segments.first().map_or(0, |segment| segment.base_offset);
     let mut finding = Value::from("good");
     let name = vec![json!(partition.topic), json!(partition.partition)];
     for (index, segment) in partition.segments.iter().enumerate() {
         if segment.base_offset < end {
-            let reason = format!("{} begins below offset {end}, where the one before ends", segment.path.display());
-            report.failed_because(name, &reason);
+            let reason =
+                format!("segment {} overlaps the previous segment, which ends at offset {end}", segment.path.display());
+            report.add_failure(name, &reason);
             return Ok(());
         }
-        for batch in Batches::open(segment)? {
+        for batch in BatchReader::open(segment)? {
             let problem = match batch {
                 Ok(batch) => {
                     let body = &batch.bytes[HEADER_LEN..];
                     progress.add(batch.bytes.len() as u64);
-                    match records::walk(&batch.header, body, MAX_BATCH, |_| ControlFlow::Continue(())) {
+                    match records::walk(&batch.header, body, DECOMPRESSION_LIMITS, |_| ControlFlow::Continue(())) {
                         Ok(()) => {
                             batches += 1;
                             count += u64::try_from(batch.header.records_count).unwrap_or(0);
@@ -177,18 +184,21 @@ fn check_partition(
                         Err(e) => (batch.position, e.to_string()),
                     }
                 }
-                Err(fault) => (fault.position, fault.what),
+                Err(fault) => (fault.position, fault.reason),
             };
-            let place = format!("{} at byte {}: {}", segment.path.display(), problem.0, problem.1);
-            // Bytes past the recovery point were not promised to anybody until the next start has looked at them.
+            let location = format!("{} at byte {}: {}", segment.path.display(), problem.0, problem.1);
+            // After an unclean shutdown, invalid data in the last segment beyond the recovery point may be a torn
+            // write. Log recovery handles it at the next startup, so it is not reported as corruption.
             let is_tail = index + 1 == partition.segments.len() && end >= recovery_point && !dir.clean;
             if !is_tail {
-                report.failed_because(name, &place);
+                report.add_failure(name, &location);
                 return Ok(());
             }
-            finding = json!(format!("ends within a write, which the next start looks at: {place}"));
+            finding = json!(format!(
+                "the log ends with an incomplete write, which recovery will check at the next startup: {location}"
+            ));
         }
     }
-    report.row([name, vec![json!(batches), json!(count), json!(end), finding]].concat());
+    report.add_row([name, vec![json!(batches), json!(count), json!(end), finding]].concat());
     Ok(())
 }

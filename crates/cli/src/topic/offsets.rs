@@ -1,4 +1,4 @@
-//! `topic offsets` and `topic trim`.
+//! `chronik topic offsets|trim`: shows partition offsets and deletes the oldest records of partitions.
 
 use std::collections::BTreeMap;
 
@@ -7,87 +7,89 @@ use chronik_protocol::error::ErrorCode;
 use clap::Args as ClapArgs;
 use serde_json::json;
 
-use super::partitions_of;
-use crate::failure::Failure;
-use crate::moment;
+use super::resolve_partitions;
+use crate::error::CliError;
 use crate::report::{Output, Report};
+use crate::timestamp;
 
 #[derive(Debug, ClapArgs)]
 pub struct Offsets {
-    /// Which topics or partitions [default: all topics]
+    /// Topics or partitions to show [default: all non-internal topics]
     #[arg(value_name = "TOPIC[:PARTITION]")]
     partitions: Vec<String>,
-    /// Show the offset at: earliest, latest, max-timestamp, or the first at or after a time
-    #[arg(long, value_name = "WHEN", value_parser = offset_spec)]
+    /// Show only this offset: earliest, latest, max-timestamp, or the first offset at or after a time
+    #[arg(long, value_name = "WHEN", value_parser = parse_offset_spec)]
     at: Option<OffsetSpec>,
 }
 
 #[derive(Debug, ClapArgs)]
 #[command(group(clap::ArgGroup::new("where").required(true)))]
 pub struct Trim {
+    /// Topics or partitions to trim
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     partitions: Vec<String>,
     /// Delete the records below this offset
     #[arg(long, group = "where", value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to: Option<i64>,
-    /// Delete the records before the first at or after a time
-    #[arg(long, group = "where", value_name = "TIME", value_parser = moment::parse)]
+    /// Delete the records before the first one whose timestamp is at or after this time
+    #[arg(long, group = "where", value_name = "TIME", value_parser = timestamp::parse)]
     before: Option<i64>,
     /// Delete all records
     #[arg(long, group = "where")]
     all: bool,
-    /// Only show what would be done
+    /// Show the new start offsets without deleting any records
     #[arg(long)]
     dry_run: bool,
 }
 
-fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
+fn parse_offset_spec(text: &str) -> Result<OffsetSpec, String> {
     Ok(match text {
         "earliest" => OffsetSpec::Earliest,
         "latest" => OffsetSpec::Latest,
         "max-timestamp" => OffsetSpec::MaxTimestamp,
-        time => OffsetSpec::At(moment::parse(time)?),
+        time => OffsetSpec::At(timestamp::parse(time)?),
     })
 }
 
-type Offset = Result<i64, ApiError>;
+type OffsetResult = Result<i64, ApiError>;
 
-/// The offsets of partitions for one question.
-pub async fn ask(
+/// Looks up the offset given by `spec` for each partition, with read_uncommitted isolation.
+pub async fn query_offsets(
     client: &mut Client,
     partitions: &[(String, i32)],
     spec: OffsetSpec,
-) -> Result<BTreeMap<(String, i32), Offset>, Failure> {
-    let asked: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
-    let answers = client.list_offsets(&asked, Isolation::ReadUncommitted).await?;
-    Ok(answers.into_iter().map(|(topic, p, offset)| ((topic, p), offset)).collect())
+) -> Result<BTreeMap<(String, i32), OffsetResult>, CliError> {
+    let queries: Vec<_> = partitions.iter().map(|(topic, p)| (topic.clone(), *p, spec)).collect();
+    let results = client.list_offsets(&queries, Isolation::ReadUncommitted).await?;
+    Ok(results.into_iter().map(|(topic, p, offset)| ((topic, p), offset)).collect())
 }
 
 impl Offsets {
-    pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        let (partitions, missing) = partitions_of(client, &self.partitions).await?;
+    pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
+        let (partitions, missing) = resolve_partitions(client, &self.partitions).await?;
         let mut report = match self.at {
             None => Report::new(&["topic", "partition", "start_offset", "end_offset", "records"]),
             Some(_) => Report::new(&["topic", "partition", "offset"]),
         };
         for (topic, e) in &missing {
-            report.failed(vec![json!(topic)], e);
+            report.add_api_error(vec![json!(topic)], e);
         }
-        let first = ask(client, &partitions, self.at.unwrap_or(OffsetSpec::Earliest)).await?;
+        let first = query_offsets(client, &partitions, self.at.unwrap_or(OffsetSpec::Earliest)).await?;
         let ends = match self.at {
-            None => ask(client, &partitions, OffsetSpec::Latest).await?,
+            None => query_offsets(client, &partitions, OffsetSpec::Latest).await?,
             Some(_) => BTreeMap::new(),
         };
         for ((topic, partition), offset) in &first {
             let name = vec![json!(topic), json!(partition)];
             match (offset, ends.get(&(topic.clone(), *partition))) {
-                (Err(e), _) | (_, Some(Err(e))) => report.failed(name, e),
+                (Err(e), _) | (_, Some(Err(e))) => report.add_api_error(name, e),
                 (Ok(start), Some(Ok(end))) => {
-                    report.row([name, vec![json!(start), json!(end), json!(end - start)]].concat());
+                    report.add_row([name, vec![json!(start), json!(end), json!(end - start)]].concat());
                 }
-                // -1: no record is that young.
+                // An offset of -1 means that no record matches, for example because all records are older than the
+                // timestamp.
                 (Ok(offset), None) => {
-                    report.row([name, vec![if *offset < 0 { json!(null) } else { json!(offset) }]].concat());
+                    report.add_row([name, vec![if *offset < 0 { json!(null) } else { json!(offset) }]].concat());
                 }
             }
         }
@@ -96,48 +98,49 @@ impl Offsets {
 }
 
 impl Trim {
-    pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), Failure> {
-        let (partitions, missing) = partitions_of(client, &self.partitions).await?;
+    pub async fn run(&self, client: &mut Client, output: Output) -> Result<(), CliError> {
+        let (partitions, missing) = resolve_partitions(client, &self.partitions).await?;
         let mut report = Report::new(&["topic", "partition", "start_offset", "result"]);
         for (topic, e) in &missing {
-            report.failed(vec![json!(topic)], e);
+            report.add_api_error(vec![json!(topic)], e);
         }
-        let mut wanted = Vec::new();
-        let ends = ask(client, &partitions, OffsetSpec::Latest).await?;
-        let at = match self.before {
-            Some(timestamp_ms) => ask(client, &partitions, OffsetSpec::At(timestamp_ms)).await?,
+        let mut targets = Vec::new();
+        let ends = query_offsets(client, &partitions, OffsetSpec::Latest).await?;
+        let time_offsets = match self.before {
+            Some(timestamp_ms) => query_offsets(client, &partitions, OffsetSpec::At(timestamp_ms)).await?,
             None => BTreeMap::new(),
         };
         for ((topic, partition), end) in ends {
-            let target = match (self.to, at.get(&(topic.clone(), partition))) {
+            let target = match (self.to, time_offsets.get(&(topic.clone(), partition))) {
                 (Some(offset), _) => Ok(offset),
-                // Nothing is that young: all records are older.
+                // A negative offset means that all records are older than the timestamp. That case falls through to the
+                // end offset.
                 (None, Some(Ok(offset))) if *offset >= 0 => Ok(*offset),
                 (None, Some(Err(e))) => Err(e.clone()),
                 (None, _) => end.clone(),
             };
-            let within = |target: i64, end: i64| {
-                let beyond = || ApiError {
+            let check_range = |target: i64, end: i64| {
+                let out_of_range = || ApiError {
                     code: ErrorCode::OffsetOutOfRange.code(),
-                    message: Some(format!("{target} lies beyond the end, {end}")),
+                    message: Some(format!("offset {target} is beyond the end offset {end}")),
                 };
-                (target <= end).then_some(target).ok_or_else(beyond)
+                (target <= end).then_some(target).ok_or_else(out_of_range)
             };
-            match target.and_then(|target| end.and_then(|end| within(target, end))) {
-                Ok(offset) => wanted.push((topic, partition, offset)),
-                Err(e) => report.failed(vec![json!(topic), json!(partition)], &e),
+            match target.and_then(|target| end.and_then(|end| check_range(target, end))) {
+                Ok(offset) => targets.push((topic, partition, offset)),
+                Err(e) => report.add_api_error(vec![json!(topic), json!(partition)], &e),
             }
         }
         if self.dry_run {
-            for (topic, partition, offset) in wanted {
-                report.row(vec![json!(topic), json!(partition), json!(offset), json!("would be trimmed")]);
+            for (topic, partition, offset) in targets {
+                report.add_row(vec![json!(topic), json!(partition), json!(offset), json!("would be trimmed")]);
             }
             return report.print(output);
         }
-        for (topic, partition, result) in client.delete_records(&wanted).await? {
+        for (topic, partition, result) in client.delete_records(&targets).await? {
             match result {
-                Ok(start) => report.row(vec![json!(topic), json!(partition), json!(start), json!("trimmed")]),
-                Err(e) => report.failed(vec![json!(topic), json!(partition)], &e),
+                Ok(start) => report.add_row(vec![json!(topic), json!(partition), json!(start), json!("trimmed")]),
+                Err(e) => report.add_api_error(vec![json!(topic), json!(partition)], &e),
             }
         }
         report.print(output)

@@ -1,28 +1,40 @@
-//! Keys of a subscription to clients' metrics (KIP-714).
+//! Settings of a client metrics subscription (KIP-714).
 
+use crate::key::ConfigType::{Int, List};
 use crate::key::Importance::Medium;
-use crate::key::Kind::{Int, List};
 use crate::key::Validator::Any;
-use crate::key::{Dynamic, Key, Kind, Scope, Status, Validator};
+use crate::key::{ConfigType, Key, Scope, SupportStatus, UpdateMode, Validator};
 
 const fn client_metrics(
     name: &'static str,
-    kind: Kind,
+    config_type: ConfigType,
     default: Option<&'static str>,
     validator: Validator,
     doc: &'static str,
 ) -> Key {
-    let (scope, dynamic, importance) = (Scope::ClientMetrics, Dynamic::ClusterWide, Medium);
-    Key { name, kind, default, validator, scope, dynamic, synonyms: &[], importance, status: Status::Ignored, doc }
+    let (scope, update_mode, importance) = (Scope::ClientMetrics, UpdateMode::ClusterWide, Medium);
+    Key {
+        name,
+        config_type,
+        default,
+        validator,
+        scope,
+        update_mode,
+        synonyms: &[],
+        importance,
+        status: SupportStatus::Ignored,
+        doc,
+    }
 }
 
-/// Sorted by name.
+/// The client metrics settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     client_metrics("interval.ms", Int, Some("300000"), Any,
-        "Pause between two pushes of a client, from 100 ms to an hour."),
+        "How often a subscribed client pushes its metrics, from 100 ms to one hour."),
     client_metrics("match", List, Some(""), Any,
-        "Which clients: a list of name=regular expression, each of which must match; empty for all."),
+        "Selects the subscribed clients with a list of `attribute=regex` pairs, all of which must match. An empty \
+         list selects all clients."),
     client_metrics("metrics", List, Some(""), Any,
-        "Which metrics, by the beginning of their names; * for all, empty for none."),
+        "Name prefixes of the metrics to collect. `*` collects all metrics, and an empty list collects none."),
 ];

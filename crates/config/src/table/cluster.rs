@@ -1,180 +1,196 @@
-//! Identity, replication, the controller quorum and the metadata log.
+//! Broker settings for node identity, replication, the controller quorum and the metadata log.
 
-use crate::key::Dynamic::{ClusterWide, PerBroker, ReadOnly};
+use crate::key::ConfigType::{Boolean, Int, List, Long, String};
 use crate::key::Importance::{High, Low, Medium};
 use crate::key::Key;
-use crate::key::Kind::{Boolean, Int, List, Long, String};
-use crate::key::Status::{Honoured, Internal, Own, Retired};
+use crate::key::SupportStatus::{Extension, Internal, Removed, Supported};
+use crate::key::UpdateMode::{ClusterWide, PerBroker, ReadOnly};
 use crate::key::Validator::{Any, AtLeast, Distinct, SomeOf};
 
 use super::broker;
 
-/// Sorted by name.
+/// The cluster and replication settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     broker("auto.leader.rebalance.enable", Boolean, Some("true"), Any, High, ReadOnly,
-        "Move partition leadership back to the preferred replicas in the background.").is(Honoured),
+        "Whether partition leadership is periodically moved back to the preferred replicas. See \
+         `leader.imbalance.check.interval.seconds`.").is(Supported),
     broker("broker.drain", Boolean, Some("false"), Any, Medium, PerBroker,
-        "Whether this broker gets no new partitions, and others lead and coordinate in its place where they can. Only set while it \
-         runs, as `chronik node drain` does.").is(Own),
+        "Whether this broker is drained. A drained broker receives no new partitions, and its partition leadership \
+         and group coordination move to other brokers if possible. This can only be set dynamically; use `chronik \
+         node drain`.").is(Extension),
     broker("broker.heartbeat.interval.ms", Int, Some("2000"), AtLeast(1), Medium, ReadOnly,
-        "Pause between a broker's heartbeats to the controller.").is(Honoured),
+        "How often a broker sends a heartbeat to the controller.").is(Supported),
     broker("broker.id", Int, Some("-1"), Any, High, ReadOnly,
-        "Older name of node.id; taken when node.id is not set. -1 means not set.").is(Honoured),
+        "Older name for `node.id`, used if `node.id` is not set. -1 means not set.").is(Supported),
     broker("broker.id.generation.enable", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("broker.rack", String, None, Any, Medium, ReadOnly,
-        "Rack or zone of this broker, for placing replicas and for clients that fetch from the \
-         nearest one.").is(Honoured),
+        "The rack or availability zone of this broker. Used to spread replicas across racks and to let consumers \
+         fetch from a replica in their own rack.").is(Supported),
     broker("broker.replacement.timeout.ms", Long, Some("900000"), AtLeast(-1), Medium, ClusterWide,
-        "A broker that is away for this long is replaced: others get its replicas, where there are enough, and it has none when it \
-         comes back. One that is drained is away on purpose, and keeps them. -1 means never.").is(Own),
+        "How long a broker can be offline before the controller reassigns its replicas, provided that enough other \
+         brokers are available. If the broker returns, unfinished reassignments are canceled, but finished ones are \
+         not reverted. Drained brokers are exempt, because their downtime is planned. -1 disables automatic \
+         reassignment.").is(Extension),
     broker("broker.session.timeout.ms", Int, Some("9000"), AtLeast(1), Medium, ReadOnly,
-        "A broker without heartbeat for this long is fenced.").is(Honoured),
+        "How long the controller waits for a heartbeat before it fences a broker.").is(Supported),
     broker("controlled.shutdown.enable", Boolean, Some("true"), Any, Medium, ReadOnly,
-        "Move leadership away before a broker stops."),
+        "Whether a broker hands over its partition leadership before it shuts down."),
     broker("controlled.shutdown.max.retries", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("controlled.shutdown.retry.backoff.ms", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("controller.listener.names", List, Some(""), Distinct, High, ReadOnly,
-        "Names of the listeners meant for the controller quorum. They are not told to clients. Kafka \
-         requires it; here it may be empty.").is(Honoured),
+        "Names of the listeners that carry controller quorum traffic. They are not advertised to clients. Unlike in \
+         Kafka, the list can be empty, in which case this traffic uses the inter-broker listener.").is(Supported),
     broker("controller.performance.always.log.threshold.ms", Long, Some("2000"), AtLeast(0), Medium, ReadOnly,
-        "Controller events slower than this are logged.").is(Internal),
+        "Processing time above which a controller event is logged.").is(Internal),
     broker("controller.performance.sample.period.ms", Long, Some("60000"), AtLeast(100), Medium, ReadOnly,
-        "Period over which the controller samples its own speed.").is(Internal),
+        "Length of the period over which the controller samples event processing times.").is(Internal),
     broker("controller.quorum.append.linger.ms", Int, Some("25"), AtLeast(0), Medium, ReadOnly,
-        "How long the quorum leader gathers appends before it writes them."),
+        "How long the quorum leader batches metadata records before writing them."),
     broker("controller.quorum.auto.join.enable", Boolean, Some("false"), Any, Low, ReadOnly,
-        "Whether a new controller adds itself to the voters."),
+        "Whether a new controller automatically adds itself to the set of voters."),
     broker("controller.quorum.bootstrap.servers", List, Some(""), Distinct, High, ReadOnly,
-        "Addresses of the nodes of the cluster, one of them or all: with them a new node joins, and several new nodes that are \
-         told the same form a cluster. Empty, or only this node's own: it is alone.").is(Honoured),
+        "Addresses (`host:port`) of one or more nodes of the cluster. A new node contacts them to join the cluster, \
+         and several new nodes with the same list form a new cluster. If the list is empty or contains only this \
+         node's address, a new node starts standalone.").is(Supported),
     broker("controller.quorum.election.backoff.max.ms", Int, Some("1000"), AtLeast(0), High, ReadOnly,
-        "Longest pause before a candidate tries another election."),
+        "Maximum backoff before a candidate starts another election."),
     broker("controller.quorum.election.timeout.ms", Int, Some("1000"), AtLeast(0), High, ReadOnly,
-        "A candidate that has not won by then starts another election."),
+        "How long a candidate waits to win an election before it starts a new one."),
     broker("controller.quorum.fetch.max.bytes", Int, Some("1048576"), AtLeast(1), Low, ReadOnly,
-        "Most bytes of the metadata log in one fetch by a quorum member."),
+        "Maximum amount of metadata log data in one fetch from the quorum leader."),
     broker("controller.quorum.fetch.snapshot.max.bytes", Int, Some("1048576"), AtLeast(1), Low, ReadOnly,
-        "Most bytes of a metadata snapshot in one fetch by a quorum member."),
+        "Maximum amount of snapshot data in one fetch from the quorum leader."),
     broker("controller.quorum.fetch.timeout.ms", Int, Some("2000"), AtLeast(0), High, ReadOnly,
-        "A quorum member that cannot fetch from the leader for this long calls an election."),
+        "How long a voter can go without a successful fetch from the quorum leader before it starts an election."),
     broker("controller.quorum.request.timeout.ms", Int, Some("2000"), AtLeast(0), Medium, ReadOnly,
-        "How long a quorum member waits for an answer."),
+        "How long a quorum member waits for the response to a request."),
     broker("controller.quorum.retry.backoff.ms", Int, Some("20"), AtLeast(0), Low, ReadOnly,
-        "Pause before a quorum member repeats a failed request."),
+        "Backoff before a quorum member retries a failed request."),
     broker("controller.quorum.voters", List, Some(""), Distinct, High, ReadOnly,
-        "The same as id@host:port, as Kafka has it for voters that do not change.").is(Honoured),
+        "The cluster's nodes in Kafka's static quorum format, as a list of `id@host:port`. Chronik uses the \
+         addresses in the same way as `controller.quorum.bootstrap.servers`.").is(Supported),
     broker("controller.quota.window.num", Int, Some("11"), AtLeast(1), Low, ReadOnly,
-        "Samples kept for the quota on changes to the metadata.").is(Honoured),
+        "Number of sample windows over which the controller mutation quota (KIP-599) is measured.").is(Supported),
     broker("controller.quota.window.size.seconds", Int, Some("1"), AtLeast(1), Low, ReadOnly,
-        "Length of one such sample.").is(Honoured),
+        "Length of each sample window for the controller mutation quota.").is(Supported),
     broker("controller.socket.timeout.ms", Int, Some("30000"), Any, Medium, ReadOnly,
-        "Time limit of a request from the controller to a broker."),
+        "Timeout for requests from the controller to a broker."),
     broker("early.start.listeners", List, None, Distinct, High, ReadOnly,
-        "Listeners that open before the broker is fully started."),
+        "Listeners that accept connections before the broker has finished starting."),
     broker("follower.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(0), Medium, ClusterWide,
-        "Bytes a second that this broker may replicate as a follower of throttled replicas.").is(Honoured),
+        "Maximum rate, in bytes per second, at which this broker fetches the replicas listed in the topic setting \
+         `follower.replication.throttled.replicas`.").is(Supported),
     broker("initial.broker.registration.timeout.ms", Int, Some("60000"), AtLeast(0), Medium, ReadOnly,
-        "A broker that could not register by then stops.").is(Honoured),
+        "How long a starting broker tries to register with the controller before it exits.").is(Supported),
     broker("inter.broker.protocol.version", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("internal.metadata.delete.delay.millis", Long, Some("60000"), Any, Low, ReadOnly,
-        "Delay before removed metadata segments are deleted, for Kafka's tests.").is(Internal),
+        "Delay before obsolete metadata log segments are deleted. Used by Kafka's tests.").is(Internal),
     broker("internal.metadata.log.segment.bytes", Int, None, Any, Low, ReadOnly,
-        "Size of a metadata segment, for Kafka's tests.").is(Internal),
+        "Segment size of the metadata log. Used by Kafka's tests.").is(Internal),
     broker("internal.metadata.max.batch.size.in.bytes", Int, Some("8388608"), Any, Low, ReadOnly,
-        "Largest batch of the metadata log, for Kafka's tests.").is(Internal),
+        "Maximum batch size in the metadata log. Used by Kafka's tests.").is(Internal),
     broker("leader.imbalance.check.interval.seconds", Long, Some("300"), AtLeast(1), High, ReadOnly,
-        "Pause between checks for leadership to move back.").is(Honoured),
+        "How often to check for partitions whose leadership should move back to the preferred replica. Applies only \
+         if `auto.leader.rebalance.enable` is true.").is(Supported),
     broker("leader.replication.throttled.rate", Long, Some("9223372036854775807"), AtLeast(0), Medium, ClusterWide,
-        "Bytes a second that this broker may send of partitions that it leads as a throttled replica, to followers that are not in sync.").is(Honoured),
+        "Maximum rate, in bytes per second, at which this broker sends data to out-of-sync followers from the \
+         replicas listed in the topic setting `leader.replication.throttled.replicas`.").is(Supported),
     broker("metadata.log.accept.end.offset", Long, Some("-1"), AtLeast(-1), Low, ReadOnly,
-        "Goes on with a metadata log that ends at this offset although more of it was on the disk. Topics that it does not \
-         know are set aside as stray. -1 refuses to start.").is(Own),
+        "Lets the broker start even though its metadata log has lost records that had been flushed. Set it to the \
+         offset at which the log now ends. The lost metadata changes are discarded, and partitions of topics that \
+         are missing from the remaining metadata are set aside as stray. With -1, the broker does not start from \
+         such a log.").is(Extension),
     broker("metadata.log.dir", String, None, Any, High, ReadOnly,
-        "Directory of the metadata log, where it is not the data directory."),
+        "Directory for the metadata log, if it should be separate from the data directory."),
     broker("metadata.log.max.record.bytes.between.snapshots", Long, Some("20971520"), AtLeast(1), High, ReadOnly,
-        "Bytes of metadata records after which a snapshot is written."),
+        "Amount of new metadata log data that triggers a snapshot."),
     broker("metadata.log.max.snapshot.interval.ms", Long, Some("3600000"), AtLeast(0), High, ReadOnly,
-        "Longest time between two snapshots of the metadata, if there is anything new."),
+        "Maximum time between metadata snapshots, if the metadata has changed."),
     broker("metadata.log.segment.bytes", Int, Some("1073741824"), AtLeast(8_388_608), High, ReadOnly,
-        "Size at which the metadata log starts a new segment."),
+        "Size at which the metadata log rolls a new segment."),
     broker("metadata.log.segment.ms", Long, Some("604800000"), Any, High, ReadOnly,
-        "Age at which the metadata log starts a new segment."),
+        "Age at which the metadata log rolls a new segment."),
     broker("metadata.max.idle.interval.ms", Int, Some("500"), AtLeast(0), Low, ReadOnly,
-        "Pause between empty records that the quorum leader writes when nothing happens; 0 means \
-         none."),
+        "How often an idle quorum leader appends a no-op record. 0 disables these records."),
     broker("metadata.max.retention.bytes", Long, Some("104857600"), Any, High, ReadOnly,
-        "Bytes of metadata log and snapshots that are kept."),
+        "Limit on the combined size of the retained metadata log segments and snapshots."),
     broker("metadata.max.retention.ms", Long, Some("604800000"), Any, High, ReadOnly,
-        "How long old metadata log and snapshots are kept."),
+        "How long old metadata log segments and snapshots are retained."),
     broker("metadata.read.quorum", Boolean, Some("false"), Any, Medium, ClusterWide,
-        "Whether what clients are told of topics, configs, groups and offsets holds all that was acknowledged anywhere \
-         before they asked (read index). Each such request then costs a round to most of the nodes that keep the \
-         metadata, and where those are not reached the connection is closed, so that the client asks another node. \
-         Otherwise a node answers at once, from what it knows.").is(Own),
+        "Whether reads of topic metadata, configurations, groups and committed offsets are linearizable. If true, a \
+         response reflects every change that any node acknowledged before the request was sent (Raft read index). \
+         Each such request then needs a round trip to a majority of voters. If no majority is reachable, the broker \
+         closes the connection so that the client tries another broker. If false, the broker responds immediately \
+         from its local metadata, which can be stale.").is(Extension),
     broker("min.insync.replicas", Int, Some("1"), AtLeast(1), High, ClusterWide,
-        "In-sync replicas without which a write with acks=all is refused. Default of topics. The first value \
-         above 1 that a node is started with becomes that of all brokers, and is changed as such from then on.").is(Honoured),
+        "Minimum number of in-sync replicas that a partition needs to accept writes with `acks=all`. Topics can \
+         override this. The value cannot differ between brokers: the first node that starts with a value above 1 \
+         stores it as the dynamic cluster-wide default. After that, change it with `chronik config set \
+         --all-brokers`.").is(Supported),
     broker("node.id", Int, Some("1"), AtLeast(0), High, ReadOnly,
-        "Number of this broker, unique within the cluster and never changed. Kafka has no default.").is(Honoured),
+        "The ID of this node. It must be unique within the cluster and cannot be changed later. If it is not set, a \
+         new standalone node uses 1, and a new node with configured peers gets an ID from the cluster. Kafka has no \
+         default.").is(Supported),
     broker("num.replica.alter.log.dirs.threads", Int, None, Any, High, ReadOnly,
-        "Threads that move replicas between log directories."),
+        "Number of threads that move replicas between log directories."),
     broker("num.replica.fetchers", Int, Some("1"), AtLeast(1), High, ClusterWide,
-        "Connections that fetch from each leader."),
+        "Number of fetcher threads that a follower uses for each leader broker."),
     broker("process.roles", List, Some("broker,controller"), SomeOf(&["broker", "controller"]), High, ReadOnly,
-        "Roles of this process. Every process here is broker and controller in one. Kafka has no \
+        "The KRaft roles of this node. A Chronik node always acts as both broker and controller. Kafka has no \
          default."),
     broker("replica.alter.log.dirs.io.max.bytes.per.second", Long, Some("9223372036854775807"),
         AtLeast(0), Medium, ClusterWide,
-        "Bytes a second for moves between log directories."),
+        "Maximum rate, in bytes per second, for moving replicas between log directories."),
     broker("replica.fetch.backoff.ms", Int, Some("1000"), AtLeast(0), Medium, ReadOnly,
-        "Pause of a follower after a failed fetch."),
+        "Backoff before a follower retries a failed fetch."),
     broker("replica.fetch.max.bytes", Int, Some("1048576"), AtLeast(0), Medium, ReadOnly,
-        "Bytes of one partition that a follower asks for at once.").is(Honoured),
+        "Maximum amount of data that a follower requests for one partition in a single fetch.").is(Supported),
     broker("replica.fetch.min.bytes", Int, Some("1"), Any, High, ReadOnly,
-        "A leader answers a follower once it has this many bytes."),
+        "Amount of data that a leader waits for before it responds to a follower's fetch."),
     broker("replica.fetch.response.max.bytes", Int, Some("10485760"), AtLeast(0), Medium, ReadOnly,
-        "Bytes of all partitions that a follower asks for at once.").is(Honoured),
+        "Maximum amount of data that a follower requests for all partitions in a single fetch.").is(Supported),
     broker("replica.fetch.wait.max.ms", Int, Some("500"), Any, High, ReadOnly,
-        "How long a leader may hold a follower's fetch.").is(Honoured),
+        "How long a leader can wait for new data before it responds to a follower's fetch.").is(Supported),
     broker("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000"), Any, High, ReadOnly,
-        "Pause between writes of the high watermarks."),
+        "How often high watermarks are checkpointed to disk."),
     broker("replica.lag.time.max.ms", Long, Some("30000"), Any, High, ReadOnly,
-        "A follower that has not caught up for this long leaves the in-sync replicas.").is(Honoured),
+        "How long a follower can go without catching up to the leader before it is removed from the ISR.").is(Supported),
     broker("replica.selector.class", String, None, Any, Medium, ReadOnly,
-        "Which replica a consumer reads from: by `org.apache.kafka.common.replica.RackAwareReplicaSelector` one in its rack \
-         (`client.rack`, `broker.rack`), by default the leader.").is(Honoured),
+        "Determines which replica a consumer fetches from (KIP-392). By default, consumers fetch from the leader. \
+         With `org.apache.kafka.common.replica.RackAwareReplicaSelector`, a consumer fetches from a replica whose \
+         `broker.rack` matches its `client.rack`. Custom classes are not supported.").is(Supported),
     broker("replica.socket.receive.buffer.bytes", Int, Some("65536"), Any, High, ReadOnly,
-        "Receive buffer of a follower's socket."),
+        "Size of the socket receive buffer for a follower's connection to a leader."),
     broker("replica.socket.timeout.ms", Int, Some("30000"), Any, High, ReadOnly,
-        "Time limit of a follower's request."),
+        "Timeout for a follower's requests to a leader."),
     broker("replication.quota.window.num", Int, Some("11"), AtLeast(1), Low, ReadOnly,
-        "Samples kept for replication quotas."),
+        "Number of sample windows over which replication quotas are measured."),
     broker("replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1), Low, ReadOnly,
-        "Length of one such sample."),
+        "Length of each sample window for replication quotas."),
     broker("reserved.broker.max.id", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("server.max.startup.time.ms", Long, Some("9223372036854775807"), AtLeast(0), Medium, ReadOnly,
-        "A broker that has not started by then stops.").is(Internal),
+        "How long a broker can take to start before it exits.").is(Internal),
     broker("unclean.leader.election.enable", Boolean, Some("false"), Any, High, ClusterWide,
-        "Whether a replica that is not in sync may become leader when no other is left, which loses \
-         records. Default of topics.").is(Honoured),
+        "Whether an out-of-sync replica can become leader if no in-sync replica is available. Such an election can \
+         lose acknowledged records. Topics can override this.").is(Supported),
     broker("unclean.leader.election.interval.ms", Long, Some("300000"), AtLeast(1), Medium, ReadOnly,
-        "Pause between looks for partitions that need such an election.").is(Internal),
+        "How often to check for partitions that need an unclean leader election.").is(Internal),
     broker("unstable.api.versions.enable", Boolean, Some("false"), Any, High, ReadOnly,
-        "Whether unfinished API versions are offered, for Kafka's tests.").is(Internal),
+        "Whether the broker advertises unstable API versions. Used by Kafka's tests.").is(Internal),
     broker("unstable.feature.versions.enable", Boolean, Some("false"), Any, High, ReadOnly,
-        "Whether unfinished feature versions are offered, for Kafka's tests.").is(Internal),
+        "Whether the broker advertises unstable feature versions. Used by Kafka's tests.").is(Internal),
     broker("zookeeper.connect", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("zookeeper.connection.timeout.ms", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("zookeeper.session.timeout.ms", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("zookeeper.set.acl", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
 ];

@@ -1,60 +1,73 @@
-//! Keys of a group (KIP-848, KIP-932, KIP-1071). Those of share and streams groups are kept and checked; there are no such groups yet.
+//! Per-group settings (KIP-848, KIP-932, KIP-1071). Chronik does not support share or streams groups, so their settings
+//! are validated and stored but have no effect.
 
+use crate::key::ConfigType::{Boolean, Int, String};
 use crate::key::Importance::Medium;
-use crate::key::Kind::{Boolean, Int, String};
-use crate::key::Status::Honoured;
+use crate::key::SupportStatus::Supported;
 use crate::key::Validator::{AtLeast, Between, OneOf};
-use crate::key::{Dynamic, Key, Kind, Scope, Status, Validator};
+use crate::key::{ConfigType, Key, Scope, SupportStatus, UpdateMode, Validator};
 
 const fn group(
     name: &'static str,
-    kind: Kind,
+    config_type: ConfigType,
     default: Option<&'static str>,
     validator: Validator,
     synonyms: &'static [&'static str],
     doc: &'static str,
 ) -> Key {
-    let (scope, dynamic, importance) = (Scope::Group, Dynamic::ClusterWide, Medium);
-    Key { name, kind, default, validator, scope, dynamic, synonyms, importance, status: Status::Ignored, doc }
+    let (scope, update_mode, importance) = (Scope::Group, UpdateMode::ClusterWide, Medium);
+    Key {
+        name,
+        config_type,
+        default,
+        validator,
+        scope,
+        update_mode,
+        synonyms,
+        importance,
+        status: SupportStatus::Ignored,
+        doc,
+    }
 }
 
-/// Sorted by name.
+/// The per-group settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     group("consumer.assignment.interval.ms", Int, Some("1000"), AtLeast(0), &["group.consumer.assignment.interval.ms"],
-        "Least pause between two assignments of a consumer group.").is(Honoured),
+        "Minimum time between two computations of this consumer group's partition assignment.").is(Supported),
     group("consumer.heartbeat.interval.ms", Int, Some("5000"), AtLeast(1), &["group.consumer.heartbeat.interval.ms"],
-        "Pause between heartbeats that members of a consumer group are told.").is(Honoured),
+        "How often the members of this consumer group send heartbeats. The coordinator passes this value to the \
+         members.").is(Supported),
     group("consumer.session.timeout.ms", Int, Some("45000"), AtLeast(1), &["group.consumer.session.timeout.ms"],
-        "Time without a heartbeat after which a member of a consumer group is gone.").is(Honoured),
+        "How long the coordinator waits for a heartbeat before it removes a member from this consumer group.").is(Supported),
     group("share.assignment.interval.ms", Int, Some("1000"), AtLeast(0), &["group.share.assignment.interval.ms"],
-        "Least pause between two assignments of a share group."),
+        "Minimum time between two computations of a share group's assignment."),
     group("share.auto.offset.reset", String, Some("latest"), OneOf(&["latest", "earliest"]), &[],
-        "Where a share group begins to read."),
+        "The position at which a share group starts to consume a partition."),
     group("share.delivery.count.limit", Int, Some("5"), Between(2, 25), &["group.share.delivery.count.limit"],
-        "Deliveries of a record to a share group before it is given up."),
+        "Maximum number of times that a record is delivered to a share group."),
     group("share.heartbeat.interval.ms", Int, Some("5000"), AtLeast(1), &["group.share.heartbeat.interval.ms"],
-        "Pause between heartbeats that members of a share group are told."),
+        "How often the members of a share group send heartbeats."),
     group("share.isolation.level", String, Some("read_uncommitted"), OneOf(&["read_committed", "read_uncommitted"]), &[],
-        "Whether a share group reads records of transactions that are not committed."),
+        "Whether a share group receives records from open and aborted transactions."),
     group("share.partition.max.record.locks", Int, Some("2000"), Between(100, 10_000),
         &["group.share.partition.max.record.locks"],
-        "Records of a partition that a share group may hold at once."),
+        "Maximum number of records per partition that a share group can have locked at the same time."),
     group("share.record.lock.duration.ms", Int, Some("30000"), AtLeast(1_000), &["group.share.record.lock.duration.ms"],
-        "How long a member of a share group holds a record."),
+        "How long a fetched record stays locked for a member of a share group."),
     group("share.renew.acknowledge.enable", Boolean, Some("true"), Validator::Any, &[],
-        "Whether a member of a share group may hold a record for longer."),
+        "Whether a member of a share group can renew its lock on a record."),
     group("share.session.timeout.ms", Int, Some("45000"), AtLeast(1), &["group.share.session.timeout.ms"],
-        "Time without a heartbeat after which a member of a share group is gone."),
+        "How long the coordinator waits for a heartbeat before it removes a member from a share group."),
     group("streams.assignment.interval.ms", Int, Some("1000"), AtLeast(0), &["group.streams.assignment.interval.ms"],
-        "Least pause between two assignments of a streams group."),
+        "Minimum time between two computations of a streams group's task assignment."),
     group("streams.heartbeat.interval.ms", Int, Some("5000"), AtLeast(1), &["group.streams.heartbeat.interval.ms"],
-        "Pause between heartbeats that members of a streams group are told."),
+        "How often the members of a streams group send heartbeats."),
     group("streams.initial.rebalance.delay.ms", Int, Some("3000"), AtLeast(0),
         &["group.streams.initial.rebalance.delay.ms"],
-        "How long a new streams group waits for more members."),
+        "How long a new streams group waits for more members before its first assignment."),
     group("streams.num.standby.replicas", Int, Some("0"), AtLeast(0), &["group.streams.num.standby.replicas"],
-        "Standby copies of each task of a streams group."),
+        "Number of standby replicas for each task of a streams group."),
     group("streams.session.timeout.ms", Int, Some("45000"), AtLeast(1), &["group.streams.session.timeout.ms"],
-        "Time without a heartbeat after which a member of a streams group is gone."),
+        "How long the coordinator waits for a heartbeat before it removes a member from a streams group."),
 ];

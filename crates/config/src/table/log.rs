@@ -1,159 +1,173 @@
-//! The partition log: segments, retention, compaction, timestamps, compression.
+//! Broker settings for partition logs: segments, retention, compaction, timestamps and compression.
 
-use crate::key::Dynamic::{ClusterWide, PerBroker, ReadOnly};
+use crate::key::ConfigType::{Boolean, Double, Int, List, Long, String};
 use crate::key::Importance::{High, Low, Medium};
 use crate::key::Key;
-use crate::key::Kind::{Boolean, Double, Int, List, Long, String};
-use crate::key::Status::{Honoured, Internal, Own, Retired};
+use crate::key::SupportStatus::{Extension, Internal, Removed, Supported};
+use crate::key::UpdateMode::{ClusterWide, PerBroker, ReadOnly};
 use crate::key::Validator::{Any, AtLeast, Between, BetweenOr, Distinct, Fraction, ListOf, OneOf};
 
 use super::broker;
 
-/// Sorted by name.
+/// The log settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     broker("auto.create.topics.enable", Boolean, Some("true"), Any, High, ReadOnly,
-        "Create an unknown topic when a client asks for its metadata and allows creation, within the \
-         same request.").is(Honoured),
+        "Whether the broker creates a missing topic when a Metadata request names it and allows automatic creation. \
+         The topic is created before the broker responds to that request.").is(Supported),
     broker("batch.max.decompressed.bytes", Long, Some("67108864"), AtLeast(1_048_576), Medium, ReadOnly,
-        "Most bytes that the records of one compressed batch may expand to. Where 32 times \
-         max.message.bytes is less, that is the most; where max.message.bytes itself is more, that. A larger \
-         batch is refused as too large before more memory is used.").is(Own),
+        "Maximum decompressed size of a record batch, which protects the broker's memory. The effective limit for a \
+         topic is this value or 32 times `max.message.bytes`, whichever is smaller, but never less than \
+         `max.message.bytes`. The broker stops decompressing a batch at the limit and rejects it as too large.").is(Extension),
     broker("compression.gzip.level", Int, Some("-1"), BetweenOr(1, 9, -1), Medium, ClusterWide,
-        "Level for batches that the broker compresses with gzip; -1 is the codec's default.").is(Honoured),
+        "The gzip level for batches that the broker compresses. -1 selects the codec's default level. Topics can \
+         override this.").is(Supported),
     broker("compression.lz4.level", Int, Some("9"), Between(1, 17), Medium, ClusterWide,
-        "Level for batches that the broker compresses with lz4, which has one level here."),
+        "The LZ4 level for batches that the broker compresses. Chronik has only one LZ4 level."),
     broker("compression.type", String, Some("producer"),
         OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), High, ClusterWide,
-        "Codec of stored batches: a codec's name, uncompressed, or producer to keep what the producer \
-         chose.").is(Honoured),
+        "The codec with which the broker stores record batches. `producer` keeps the codec that the producer used, \
+         and `uncompressed` stores batches without compression. Topics can override this.").is(Supported),
     broker("compression.zstd.level", Int, Some("3"), Between(-131_072, 22), Medium, ClusterWide,
-        "Level for batches that the broker compresses with zstd.").is(Honoured),
+        "The zstd level for batches that the broker compresses. Topics can override this.").is(Supported),
     broker("cordoned.log.dirs", List, Some(""), Distinct, Medium, PerBroker,
         "Log directories that receive no new partitions."),
     broker("default.replication.factor", Int, Some("3"), Between(1, 32767), Medium, ReadOnly,
-        "Replicas of a topic whose creator does not say how many. Where this is not set, a topic gets three, or as \
-         many as there are brokers to hold it while those are fewer; Kafka's default is 1.").is(Honoured),
+        "Replication factor of topics that are created without one. If this is not set, a topic gets 3 replicas, or \
+         one per available broker if there are fewer than 3. Kafka's default is 1.").is(Supported),
     broker("delete.topic.enable", Boolean, Some("true"), Any, High, ReadOnly,
-        "Whether topics can be deleted.").is(Honoured),
+        "Whether topics can be deleted.").is(Supported),
     broker("flush.mode", String, Some("sync"), OneOf(&["sync", "async"]), High, ClusterWide,
-        "When an acknowledged batch is durable: with sync it has been written and synced to disk, \
-         with async it is only in the operating system's cache, as with Kafka, and a crash of the \
-         machine can lose it. Default of topics.").is(Own),
+        "Whether the broker flushes records to disk before it acknowledges them. With `sync`, a batch is \
+         acknowledged after it has been fsynced. With `async`, a batch is acknowledged once it is in the page cache, \
+         as in Kafka, so a machine crash or power loss can lose it. Topics can override this.").is(Extension),
     broker("log.check.interval.ms", Long, Some("604800000"), AtLeast(0), Low, ReadOnly,
-        "Pause between two slow readings of all records that other brokers have copies of. What is found damaged is had again from \
-         them. The first one begins with the start.").is(Own),
+        "Time between the end of one background scrub and the start of the next. A scrub slowly reads all replicated \
+         partitions on this broker to detect corruption, and corrupt data is repaired from other replicas. The first \
+         scrub begins when the broker starts.").is(Extension),
     broker("log.cleaner.backoff.ms", Long, Some("15000"), AtLeast(0), Medium, ClusterWide,
-        "Pause between two looks for logs that are to be compacted.").is(Honoured),
+        "Time between checks for logs that need compaction.").is(Supported),
     broker("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), AtLeast(0), Medium, ClusterWide,
-        "Most memory for the keys of a compaction, taken as it is needed: 25 bytes a key, at most seven eighths full. Where \
-         they do not fit, a log is compacted in several turns.").is(Honoured),
+        "Maximum memory for the map of record keys that compaction builds. Memory is allocated on demand. Each key \
+         takes 25 bytes, and the map is filled to at most 87.5%. If a log has more keys than fit, it is compacted in \
+         several passes.").is(Supported),
     broker("log.cleaner.delete.retention.ms", Long, Some("86400000"), AtLeast(0), Medium, ClusterWide,
-        "How long a compacted topic keeps markers of deleted keys. Default of topics.").is(Honoured),
+        "How long compacted topics keep tombstones (records with a null value). Topics can override this with \
+         `delete.retention.ms`.").is(Supported),
     broker("log.cleaner.enable", Boolean, Some("true"), Any, Medium, ReadOnly,
-        "Whether logs are compacted at all.").is(Honoured),
+        "Whether log compaction runs on this broker.").is(Supported),
     broker("log.cleaner.io.buffer.load.factor", Double, Some("0.9"), Any, Medium, ClusterWide,
-        "How full the cleaner's key table may get."),
+        "The fraction of the log cleaner's key map that can be filled."),
     broker("log.cleaner.io.buffer.size", Int, Some("524288"), AtLeast(0), Medium, ClusterWide,
-        "Memory of all cleaner threads for reading and writing."),
+        "Combined size of the read and write buffers of all log cleaner threads."),
     broker("log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"), Any, Medium, ClusterWide,
-        "Bytes a second that all cleaner threads may read and write."),
+        "Maximum combined read and write rate of all log cleaner threads, in bytes per second."),
     broker("log.cleaner.max.compaction.lag.ms", Long, Some("9223372036854775807"), AtLeast(1), Medium, ClusterWide,
-        "A record of a compacted topic waits at most this long for compaction. Default of topics.").is(Honoured),
+        "Maximum time before a record in a compacted topic becomes eligible for compaction. Topics can override this \
+         with `max.compaction.lag.ms`.").is(Supported),
     broker("log.cleaner.min.cleanable.ratio", Double, Some("0.5"), Fraction(0.0, 1.0), Medium, ClusterWide,
-        "Share of a log that has to be uncompacted before it is worth compacting. Default of topics.").is(Honoured),
+        "The fraction of a log that must be uncompacted before the log is compacted. Topics can override this with \
+         `min.cleanable.dirty.ratio`.").is(Supported),
     broker("log.cleaner.min.compaction.lag.ms", Long, Some("0"), AtLeast(0), Medium, ClusterWide,
-        "A record of a compacted topic is left alone for at least this long. Default of topics.").is(Honoured),
+        "Minimum age of a record before compaction can remove it. Topics can override this with \
+         `min.compaction.lag.ms`.").is(Supported),
     broker("log.cleaner.threads", Int, Some("1"), AtLeast(0), Medium, ClusterWide,
-        "Threads that compact logs."),
+        "Number of threads that compact logs."),
     broker("log.cleanup.policy", List, Some("delete"), ListOf(&["compact", "delete"]), Medium, ClusterWide,
-        "What becomes of old segments: delete removes them by age and size, compact keeps the last \
-         record of each key, both may be given, empty keeps everything. Default of topics.").is(Honoured),
+        "The policy for removing old records. `delete` removes segments that exceed the retention time or size, and \
+         `compact` keeps the latest record for each key. You can list both. An empty list keeps all records. Topics \
+         can override this with `cleanup.policy`.").is(Supported),
     broker("log.dir", List, Some("./chronik-data"), Distinct, High, ReadOnly,
-        "Data directory, where log.dirs is not set. Kafka's default lies in the system's temporary \
-         directory.").is(Honoured),
+        "The data directory, used if `log.dirs` is not set. Kafka's default is `/tmp/kafka-logs`.").is(Supported),
     broker("log.dir.failure.timeout.ms", Long, Some("30000"), AtLeast(1), Low, ReadOnly,
-        "A broker that cannot tell the controller about a failed log directory by then stops."),
+        "How long a broker tries to report a failed log directory to the controller before it shuts down."),
     broker("log.dirs", List, None, Distinct, High, ReadOnly,
-        "The data directory. Kafka takes a list, this broker exactly one.").is(Honoured),
+        "The data directory. Overrides `log.dir`. Unlike Kafka, Chronik supports only one directory.").is(Supported),
     broker("log.dirs.min.free.bytes", Long, Some("268435456"), AtLeast(0), High, ClusterWide,
-        "While the file system of the data directory has less free space than this, produce requests \
-         are refused with a retriable error, and /readyz answers 503; fetching and deleting go on. 0 switches the mark off.").is(Own),
+        "Minimum free space on the file system of the data directory. Below this threshold, the broker rejects \
+         produce requests with a retriable error and `/readyz` returns HTTP 503. Fetches and deletions continue to \
+         work. 0 disables the check.").is(Extension),
     broker("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), High, ClusterWide,
-        "Records after which a log is synced. Default of topics. See flush.mode."),
+        "Number of appended records that triggers a flush of a log. In Chronik, use `flush.mode` instead."),
     broker("log.flush.interval.ms", Long, None, Any, High, ClusterWide,
-        "Time after which a log is synced. Default of topics. See flush.mode.").falls_back_to(&["log.flush.scheduler.interval.ms"]),
+        "Maximum time before appended records are flushed. In Chronik, use `flush.mode` instead.").falls_back_to(&["log.flush.scheduler.interval.ms"]),
     broker("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), AtLeast(0), High, ReadOnly,
-        "Pause between writes of the recovery points. A log that nobody used for as long is closed.").is(Honoured),
+        "How often the broker checkpoints the recovery points of its logs. The broker also closes logs that have \
+         been unused for this long, and reopens them on demand.").is(Supported),
     broker("log.flush.scheduler.interval.ms", Long, Some("9223372036854775807"), Any, High, ReadOnly,
-        "Pause between checks for logs to sync."),
+        "How often the broker checks for logs that need to be flushed."),
     broker("log.flush.start.offset.checkpoint.interval.ms", Int, Some("60000"), AtLeast(0), High, ReadOnly,
-        "Pause between writes of the log start offsets."),
+        "How often log start offsets are checkpointed to disk."),
     broker("log.index.interval.bytes", Int, Some("4096"), AtLeast(0), Medium, ClusterWide,
-        "Bytes of log between two entries of its indexes. Default of topics.").is(Honoured),
+        "Amount of log data between two entries in a segment's indexes. Topics can override this with \
+         `index.interval.bytes`.").is(Supported),
     broker("log.index.size.max.bytes", Int, Some("10485760"), AtLeast(4), Medium, ClusterWide,
-        "Largest index of a segment; a full one starts a new segment. Default of topics.").is(Honoured),
+        "Maximum size of a segment's index. The broker rolls a new segment when an index is full. Topics can \
+         override this with `segment.index.bytes`.").is(Supported),
     broker("log.initial.task.delay.ms", Long, Some("30000"), AtLeast(0), Low, ReadOnly,
-        "Delay of background work after the start, for Kafka's tests.").is(Internal),
+        "Delay between startup and the first run of background log tasks. Used by Kafka's tests.").is(Internal),
     broker("log.local.retention.bytes", Long, Some("-2"), AtLeast(-2), Medium, ClusterWide,
-        "Bytes that a tiered partition keeps on local disk; -2 follows the retention of the whole. \
-         Default of topics."),
+        "Amount of data that a tiered partition keeps on local disk. -2 uses `log.retention.bytes`."),
     broker("log.local.retention.ms", Long, Some("-2"), AtLeast(-2), Medium, ClusterWide,
-        "How long a tiered partition keeps segments on local disk; -2 follows the retention of the \
-         whole. Default of topics."),
+        "How long a tiered partition keeps segments on local disk. -2 uses `log.retention.ms`."),
     broker("log.max.open.files", Int, Some("4096"), AtLeast(16), Medium, ReadOnly,
-        "Segment files kept open at once. More partitions than this share them, opening files as they \
-         are needed.").is(Own),
+        "Maximum number of segment files that the broker keeps open. A broker can have more partitions than this, \
+         because it closes files and reopens them on demand.").is(Extension),
     broker("log.message.downconversion.enable", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("log.message.format.version", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("log.message.timestamp.after.max.ms", Long, Some("3600000"), AtLeast(0), Medium, ClusterWide,
-        "How far ahead of the broker's clock a record's CreateTime may be. Default of topics.").is(Honoured),
+        "Maximum time by which a record's `CreateTime` timestamp can be ahead of the broker's clock. Topics can \
+         override this with `message.timestamp.after.max.ms`.").is(Supported),
     broker("log.message.timestamp.before.max.ms", Long, Some("9223372036854775807"), AtLeast(0), Medium, ClusterWide,
-        "How far behind the broker's clock a record's CreateTime may be. Default of topics.").is(Honoured),
+        "Maximum time by which a record's `CreateTime` timestamp can be behind the broker's clock. Topics can \
+         override this with `message.timestamp.before.max.ms`.").is(Supported),
     broker("log.message.timestamp.difference.max.ms", String, None, Any, Low, ReadOnly,
-        "Removed from Kafka.").is(Retired),
+        "Removed from Kafka.").is(Removed),
     broker("log.message.timestamp.type", String, Some("CreateTime"),
         OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide,
-        "Whose time a record bears: CreateTime the producer's, LogAppendTime the broker's. Default of \
-         topics.").is(Honoured),
+        "The source of record timestamps. `CreateTime` keeps the producer's timestamp, and `LogAppendTime` uses the \
+         broker's time of the append. Topics can override this with `message.timestamp.type`.").is(Supported),
     broker("log.preallocate", Boolean, Some("false"), Any, Medium, ClusterWide,
-        "Reserve the space of a segment when it is created. Default of topics."),
+        "Whether disk space for a whole segment is allocated when the segment is created."),
     broker("log.retention.bytes", Long, Some("-1"), Any, High, ClusterWide,
-        "Most bytes of one partition; the oldest segments go first. -1 means no limit. Default of \
-         topics.").is(Honoured),
+        "Size limit of each partition. Above the limit, the oldest segments are deleted. -1 means no limit. Topics \
+         can override this with `retention.bytes`.").is(Supported),
     broker("log.retention.check.interval.ms", Long, Some("300000"), AtLeast(1), Medium, ReadOnly,
-        "Pause between looks for segments to remove.").is(Honoured),
+        "How often the broker checks for segments that exceed the retention limits.").is(Supported),
     broker("log.retention.hours", Int, Some("168"), Any, High, ReadOnly,
-        "How long records are kept, in hours, where neither log.retention.ms nor \
-         log.retention.minutes is set; negative means forever. Default of topics.").is(Honoured),
+        "How long records are retained, in hours. Used only if neither `log.retention.ms` nor \
+         `log.retention.minutes` is set. A negative value means no time limit. Topics can override this with \
+         `retention.ms`.").is(Supported),
     broker("log.retention.minutes", Int, None, Any, High, ReadOnly,
-        "How long records are kept, in minutes, where log.retention.ms is not set; negative means \
-         forever. Default of topics.").is(Honoured),
+        "How long records are retained, in minutes. Used only if `log.retention.ms` is not set. A negative value \
+         means no time limit. Topics can override this with `retention.ms`.").is(Supported),
     broker("log.retention.ms", Long, None, Any, High, ClusterWide,
-        "How long records are kept; negative means forever. Default of topics.").falls_back_to(&["log.retention.minutes", "log.retention.hours"]).is(Honoured),
+        "How long records are retained, in milliseconds. A negative value means no time limit. Topics can override \
+         this with `retention.ms`.").falls_back_to(&["log.retention.minutes", "log.retention.hours"]).is(Supported),
     broker("log.roll.hours", Int, Some("168"), AtLeast(1), High, ReadOnly,
-        "Age at which a new segment is started, in hours, where log.roll.ms is not set. Default of \
-         topics.").is(Honoured),
+        "Age, in hours, at which the broker rolls a new segment. Used only if `log.roll.ms` is not set. Topics can \
+         override this with `segment.ms`.").is(Supported),
     broker("log.roll.jitter.hours", Int, Some("0"), AtLeast(0), High, ReadOnly,
-        "Largest random part taken off log.roll.hours, where log.roll.jitter.ms is not set. Default \
-         of topics.").is(Honoured),
+        "Maximum random amount, in hours, by which a segment rolls earlier than its age limit. Used only if \
+         `log.roll.jitter.ms` is not set. Topics can override this with `segment.jitter.ms`.").is(Supported),
     broker("log.roll.jitter.ms", Long, None, Any, High, ClusterWide,
-        "Largest random part taken off a segment's age limit, so that segments do not all end \
-         together. Default of topics.").falls_back_to(&["log.roll.jitter.hours"]).is(Honoured),
+        "Maximum random amount by which a segment rolls earlier than its age limit, so that partitions do not all \
+         roll at the same time. Topics can override this with `segment.jitter.ms`.").falls_back_to(&["log.roll.jitter.hours"]).is(Supported),
     broker("log.roll.ms", Long, None, Any, High, ClusterWide,
-        "Age at which a new segment is started even if it is not full. Default of topics.").falls_back_to(&["log.roll.hours"]).is(Honoured),
+        "Age at which the broker rolls a new segment, even if the active segment is not full. Topics can override \
+         this with `segment.ms`.").falls_back_to(&["log.roll.hours"]).is(Supported),
     broker("log.segment.bytes", Int, Some("1073741824"), AtLeast(1_048_576), High, ClusterWide,
-        "Size at which a new segment is started. Default of topics.").is(Honoured),
+        "Size at which the broker rolls a new segment. Topics can override this with `segment.bytes`.").is(Supported),
     broker("log.segment.delete.delay.ms", Long, Some("60000"), AtLeast(0), High, ClusterWide,
-        "Delay between taking a file out of a log and deleting it. Here it is deleted at once; who reads it reads on. \
-         Default of topics."),
+        "Delay between removing a segment from a log and deleting its files. Chronik deletes the files immediately, \
+         which does not interrupt reads in progress."),
     broker("message.max.bytes", Int, Some("1048588"), AtLeast(0), High, ClusterWide,
-        "Largest record batch that a producer may send, header included and as it is compressed. \
-         Default of topics.").is(Honoured),
+        "Maximum size of a record batch that a producer can send, measured after compression and including the batch \
+         header. Topics can override this with `max.message.bytes`.").is(Supported),
     broker("num.partitions", Int, Some("1"), AtLeast(1), Medium, ReadOnly,
-        "Partitions of a topic whose creator does not say how many.").is(Honoured),
+        "Partition count of topics that are created without one.").is(Supported),
     broker("num.recovery.threads.per.data.dir", Int, Some("2"), AtLeast(1), High, ClusterWide,
-        "Threads that open logs at start and close them at the end."),
+        "Number of threads per data directory that load logs at startup and close them at shutdown."),
 ];

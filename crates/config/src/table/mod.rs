@@ -1,7 +1,8 @@
-//! The table of settings: one row per key, grouped by concern. Everything else in this crate reads it.
+//! The settings table: the definitions of all settings, grouped by subject. The rest of the crate is driven by this
+//! table.
 //!
-//! Names, types, ranges and levels are those of Apache Kafka 4.3.1; defaults too, except where a row's text names the
-//! difference.
+//! Names, types, valid ranges and update modes follow Apache Kafka 4.3.1. So do the defaults, unless a description says
+//! otherwise. The descriptions appear in DescribeConfigs responses and in the configuration reference.
 
 mod client_metrics;
 mod cluster;
@@ -18,45 +19,48 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use crate::key::{Dynamic, Importance, Key, Kind, Scope, Status, Validator};
+use crate::key::{ConfigType, Importance, Key, Scope, SupportStatus, UpdateMode, Validator};
 
-/// A group of broker keys, as the reference page shows them.
-pub struct Group {
+/// A section of related broker settings in the configuration reference.
+pub struct Section {
+    /// Heading of the section.
     pub title: &'static str,
+    /// The section's settings, sorted by name.
     pub keys: &'static [Key],
 }
 
-/// All broker keys, by concern.
-pub const BROKER_GROUPS: &[Group] = &[
-    Group { title: "Network", keys: network::KEYS },
-    Group { title: "Log", keys: log::KEYS },
-    Group { title: "Cluster and replication", keys: cluster::KEYS },
-    Group { title: "Groups", keys: groups::KEYS },
-    Group { title: "Transactions and producers", keys: transactions::KEYS },
-    Group { title: "Security", keys: security::KEYS },
-    Group { title: "Tiered storage", keys: remote::KEYS },
-    Group { title: "Metrics, quotas and the rest", keys: server::KEYS },
+/// All broker settings, grouped by subject.
+pub const BROKER_SECTIONS: &[Section] = &[
+    Section { title: "Network", keys: network::KEYS },
+    Section { title: "Log", keys: log::KEYS },
+    Section { title: "Cluster and replication", keys: cluster::KEYS },
+    Section { title: "Groups", keys: groups::KEYS },
+    Section { title: "Transactions and producers", keys: transactions::KEYS },
+    Section { title: "Security", keys: security::KEYS },
+    Section { title: "Tiered storage", keys: remote::KEYS },
+    Section { title: "Metrics, quotas and plugins", keys: server::KEYS },
 ];
 
-/// All topic keys, sorted by name.
+/// All topic settings, sorted by name.
 pub const TOPIC_KEYS: &[Key] = topic::KEYS;
 
-/// All keys of groups, sorted by name.
+/// All group settings, sorted by name.
 pub const GROUP_KEYS: &[Key] = group::KEYS;
 
-/// All keys of subscriptions to clients' metrics, sorted by name.
+/// All settings of client metrics subscriptions, sorted by name.
 pub const CLIENT_METRICS_KEYS: &[Key] = client_metrics::KEYS;
 
 static BROKER_BY_NAME: LazyLock<BTreeMap<&'static str, &'static Key>> =
-    LazyLock::new(|| BROKER_GROUPS.iter().flat_map(|group| group.keys).map(|key| (key.name, key)).collect());
+    LazyLock::new(|| BROKER_SECTIONS.iter().flat_map(|section| section.keys).map(|key| (key.name, key)).collect());
 
-/// All broker keys, sorted by name.
+/// Returns all broker settings, sorted by name.
 pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
     BROKER_BY_NAME.values().copied()
 }
 
-/// The row of a broker key. A key narrowed to one listener (`listener.name.<listener>.[<mechanism>.]<key>`) has the row
-/// of the key it narrows, as far as that key concerns a listener.
+/// Returns the definition of the broker setting `name`. A per-listener name
+/// (`listener.name.<listener>.[<mechanism>.]<key>`) returns the definition of `<key>`, if that setting can be set per
+/// listener.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
     BROKER_BY_NAME.get(name).copied().or_else(|| {
         let (_listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
@@ -66,7 +70,7 @@ pub fn broker_key(name: &str) -> Option<&'static Key> {
 }
 
 fn listener_key(name: &str) -> Option<&'static Key> {
-    const LIMITS: [&str; 6] = [
+    const OTHER_LISTENER_KEYS: [&str; 6] = [
         "connections.max.reauth.ms",
         "max.connection.creation.rate",
         "max.connections",
@@ -74,27 +78,27 @@ fn listener_key(name: &str) -> Option<&'static Key> {
         "principal.builder.class",
         "socket.listen.backlog.size",
     ];
-    let concerns_a_listener = name.starts_with("ssl.") || name.starts_with("sasl.") || LIMITS.contains(&name);
-    BROKER_BY_NAME.get(name).copied().filter(|_| concerns_a_listener)
+    let is_per_listener = name.starts_with("ssl.") || name.starts_with("sasl.") || OTHER_LISTENER_KEYS.contains(&name);
+    BROKER_BY_NAME.get(name).copied().filter(|_| is_per_listener)
 }
 
-/// The row of a topic key.
+/// Returns the definition of the topic setting `name`.
 pub fn topic_key(name: &str) -> Option<&'static Key> {
-    row(TOPIC_KEYS, name)
+    find_in_sorted(TOPIC_KEYS, name)
 }
 
-/// The row of a group's key.
+/// Returns the definition of the group setting `name`.
 pub fn group_key(name: &str) -> Option<&'static Key> {
-    row(GROUP_KEYS, name)
+    find_in_sorted(GROUP_KEYS, name)
 }
 
-/// The row of a key of a subscription to clients' metrics.
+/// Returns the definition of the client metrics setting `name`.
 pub fn client_metrics_key(name: &str) -> Option<&'static Key> {
-    row(CLIENT_METRICS_KEYS, name)
+    find_in_sorted(CLIENT_METRICS_KEYS, name)
 }
 
-/// The row of a key of any scope.
-pub fn key_of(scope: Scope, name: &str) -> Option<&'static Key> {
+/// Returns the definition of the setting `name` for the resource type `scope`.
+pub fn find_key(scope: Scope, name: &str) -> Option<&'static Key> {
     match scope {
         Scope::Broker => broker_key(name),
         Scope::Topic => topic_key(name),
@@ -103,31 +107,42 @@ pub fn key_of(scope: Scope, name: &str) -> Option<&'static Key> {
     }
 }
 
-fn row(keys: &'static [Key], name: &str) -> Option<&'static Key> {
+fn find_in_sorted(keys: &'static [Key], name: &str) -> Option<&'static Key> {
     keys.binary_search_by(|key| key.name.cmp(name)).ok().map(|at| &keys[at])
 }
 
 const fn broker(
     name: &'static str,
-    kind: Kind,
+    config_type: ConfigType,
     default: Option<&'static str>,
     validator: Validator,
     importance: Importance,
-    dynamic: Dynamic,
+    update_mode: UpdateMode,
     doc: &'static str,
 ) -> Key {
-    let (scope, synonyms, status) = (Scope::Broker, &[] as &[&str], Status::Ignored);
-    Key { name, kind, default, validator, scope, dynamic, synonyms, importance, status, doc }
+    let (scope, synonyms, status) = (Scope::Broker, &[] as &[&str], SupportStatus::Ignored);
+    Key { name, config_type, default, validator, scope, update_mode, synonyms, importance, status, doc }
 }
 
 const fn topic(
     name: &'static str,
-    kind: Kind,
+    config_type: ConfigType,
     default: Option<&'static str>,
     validator: Validator,
     synonyms: &'static [&'static str],
     doc: &'static str,
 ) -> Key {
-    let (scope, dynamic, importance) = (Scope::Topic, Dynamic::ClusterWide, Importance::Medium);
-    Key { name, kind, default, validator, scope, dynamic, synonyms, importance, status: Status::Ignored, doc }
+    let (scope, update_mode, importance) = (Scope::Topic, UpdateMode::ClusterWide, Importance::Medium);
+    Key {
+        name,
+        config_type,
+        default,
+        validator,
+        scope,
+        update_mode,
+        synonyms,
+        importance,
+        status: SupportStatus::Ignored,
+        doc,
+    }
 }

@@ -1,87 +1,99 @@
-//! Listeners, connections and requests.
+//! Broker settings for listeners, connections and requests.
 
-use crate::key::Dynamic::{ClusterWide, ReadOnly};
+use crate::key::ConfigType::{Boolean, Int, List, Long, String};
 use crate::key::Importance::{High, Low, Medium};
 use crate::key::Key;
-use crate::key::Kind::{Boolean, Int, List, Long, String};
-use crate::key::Status::{Honoured, Own};
+use crate::key::SupportStatus::{Extension, Supported};
+use crate::key::UpdateMode::{ClusterWide, ReadOnly};
 use crate::key::Validator::{Any, AtLeast, Distinct};
 
 use super::broker;
 
-/// Sorted by name.
+/// The network settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     broker("advertised.listeners", List, None, Distinct, High, ReadOnly,
-        "Addresses that clients are told to connect to, one per listener. No host means this machine's name. \
-         Without it a client is told the address that it dialed. Where only a variable sets it, the listeners \
-         follow from it, as in images of Kafka.").is(Honoured),
+        "The addresses that the broker advertises to clients, as one `NAME://host:port` per listener. An empty host \
+         means this machine's host name. For a listener without an entry, the broker advertises the address that the \
+         client connected to. If this is set by an environment variable and `listeners` is not set, the listeners \
+         are derived from it, as in Kafka container images.").is(Supported),
     broker("allow.insecure.listeners", Boolean, Some("false"), Any, High, ReadOnly,
-        "Serve clients and HTTP on addresses beyond loopback although nobody is authenticated. \
-         Without it such a listener is refused at start. The flag --insecure sets it.").is(Own),
+        "Allows listeners and the HTTP server to bind non-loopback addresses without authentication, and allows \
+         other insecure configurations, such as SASL/PLAIN without TLS. If false, the broker refuses to start with \
+         such a configuration. The `--insecure` flag sets this to true.").is(Extension),
     broker("connections.max.idle.ms", Long, Some("600000"), Any, Medium, ReadOnly,
-        "A connection without traffic for this long is closed; -1 never closes one.").is(Honoured),
+        "How long a connection can be idle before the broker closes it. -1 keeps idle connections open.").is(Supported),
     broker("fetch.max.bytes", Int, Some("57671680"), AtLeast(1_024), Medium, ReadOnly,
-        "Most bytes in one fetch answer, whatever the client asks for; above 16 MiB, or less while many \
-         clients do not read their answers, the rest comes with the next one. The first batch is sent whole \
-         even if it is larger.").is(Honoured),
+        "Maximum amount of record data in one Fetch response, regardless of how much the client requests. Chronik \
+         also limits each response to 16 MiB, or less while many clients are slow to read their responses. The \
+         client gets the remaining data with its next fetch. The first batch is always returned in full, even if it \
+         exceeds the limit.").is(Supported),
     broker("fetch.purgatory.purge.interval.requests", Int, Some("1000"), Any, Medium, ReadOnly,
-        "Finished fetch requests that may wait in memory before they are dropped."),
+        "Number of completed Fetch requests that can accumulate in the purgatory before they are purged."),
     broker("http.listener", String, Some("127.0.0.1:9644"), Any, High, ReadOnly,
-        "Address of the HTTP server for health, metrics and administration as host:port; empty \
-         switches it off.").is(Own),
+        "Address (`host:port`) of the HTTP server for health checks, metrics and administration. An empty value \
+         disables the server.").is(Extension),
     broker("http.security.listener.name", String, None, Any, Medium, ReadOnly,
-        "A listener whose TLS and whose users the HTTP server has too. Metrics are then for who may describe the cluster, known by \
-         a password (Basic), a token (Bearer) or a certificate.").is(Own),
+        "Name of a listener whose TLS settings and users also apply to the HTTP server. The listener must require \
+         authentication. Reading metrics then requires the Describe permission on the cluster. HTTP clients \
+         authenticate with a password (Basic), a token (Bearer) or a client certificate.").is(Extension),
     broker("inter.broker.listener.name", String, None, Any, Medium, ReadOnly,
-        "Listener by which nodes reach each other, where controller.listener.names names none.").is(Honoured),
+        "Name of the listener that brokers use to replicate partitions. It also carries controller quorum traffic if \
+         there is no controller listener. If this is not set, `security.inter.broker.protocol` selects the listener.").is(Supported),
     broker("listener.security.protocol.map", String, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
         Any, Low, ReadOnly,
-        "Protocol of each listener, as NAME:PROTOCOL pairs. A listener named after a protocol needs \
-         no entry, nor does a controller's where the map is not set.").is(Honoured),
+        "The security protocol of each listener, as `NAME:PROTOCOL` pairs. The default covers listeners that are \
+         named after their protocol, and controller listeners then use `PLAINTEXT`. If you set this, include every \
+         listener.").is(Supported),
     broker("listeners", List, Some("PLAINTEXT://127.0.0.1:9092"), Distinct, High, ReadOnly,
-        "Sockets to open, as NAME://host:port. No host means all interfaces. Kafka's default is \
-         PLAINTEXT://:9092, that is all interfaces; Kafka also opens and closes them while it runs.").is(Honoured),
+        "The addresses on which the broker accepts connections, as a list of `NAME://host:port`. An empty host binds \
+         all interfaces. Chronik's default binds only the loopback interface, whereas Kafka's (`PLAINTEXT://:9092`) \
+         binds all interfaces. Unlike in Kafka, listeners cannot be added or removed without a restart.").is(Supported),
     broker("max.connection.creation.rate", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
-        "New connections a second that the broker accepts. Others wait.").is(Honoured),
+        "Maximum number of new connections that the broker accepts per second. Additional connections are delayed.").is(Supported),
     broker("max.connections", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
-        "Connections open at once, over all listeners. Beyond it new ones are closed, but for those of nodes on a listener of their own.").is(Honoured),
+        "Maximum number of open connections across all listeners. At the limit, the broker closes new connections, \
+         except on listeners that are dedicated to traffic between nodes.").is(Supported),
     broker("max.connections.per.ip", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
-        "Connections open at once from one address. Unless it is set, another machine gets half of those that the process may have.").is(Honoured),
+        "Maximum number of open connections from one IP address. If this is not set, each non-loopback address can \
+         use half of the connections that the process's open file limit allows.").is(Supported),
     broker("max.connections.per.ip.overrides", String, Some(""), Any, Medium, ClusterWide,
-        "Other limits for single addresses, as address:number pairs. Whoever is named here, such as a proxy, is free of \
-         the limits on connections of one address that do not authenticate.").is(Honoured),
+        "Connection limits for specific IP addresses, as comma-separated `address:count` pairs that override \
+         `max.connections.per.ip`. The listed addresses are also exempt from the per-IP limits on unauthenticated \
+         connections, which is useful for proxies.").is(Supported),
     broker("max.in.flight.requests.per.connection", Int, Some("64"), AtLeast(1), Medium, ReadOnly,
-        "Requests of one connection that are handled at once. Beyond it the connection is not read \
-         from.").is(Own),
+        "Maximum number of requests from one connection that the broker processes concurrently. At the limit, the \
+         broker stops reading from that connection until a request completes.").is(Extension),
     broker("max.incremental.fetch.session.cache.slots", Int, Some("1000"), AtLeast(0), Medium, ReadOnly,
-        "Fetch sessions kept at once (KIP-227). Clients beyond it send full fetch requests.").is(Honoured),
+        "Maximum number of cached incremental fetch sessions (KIP-227). A client that does not get a session sends \
+         full fetch requests.").is(Supported),
     broker("max.request.partition.size.limit", Int, Some("2000"), AtLeast(1), Medium, ReadOnly,
-        "Most partitions in one answer to DescribeTopicPartitions.").is(Honoured),
+        "Maximum number of partitions in one DescribeTopicPartitions response.").is(Supported),
     broker("num.io.threads", Int, Some("8"), AtLeast(1), High, ClusterWide,
-        "Threads that handle requests."),
+        "Number of request handler threads."),
     broker("num.network.threads", Int, Some("3"), AtLeast(1), High, ClusterWide,
-        "Threads that read and write sockets, for each listener."),
+        "Number of network threads for each listener."),
     broker("queued.max.request.bytes", Long, Some("536870912"), AtLeast(-1), Medium, ReadOnly,
-        "Bytes of requests that are read or handled at once, over all connections. Beyond it \
-         connections wait. -1 means no limit, which is Kafka's default.").is(Honoured),
+        "Limit on the total size of the requests that the broker is reading or processing, across all connections. \
+         At the limit, connections wait until memory is released. -1 means no limit, which is Kafka's default.").is(Supported),
     broker("queued.max.requests", Int, Some("500"), AtLeast(1), High, ReadOnly,
-        "Requests that are handled at once, over all connections. Beyond it connections wait."),
+        "Maximum number of requests that can wait for a handler thread. At the limit, the broker stops reading \
+         requests."),
     broker("request.timeout.ms", Int, Some("30000"), Any, High, ReadOnly,
-        "Time limit of the broker's own requests to others."),
+        "Timeout for requests that the broker sends to other nodes."),
     broker("socket.connection.setup.timeout.max.ms", Long, Some("30000"), Any, Medium, ReadOnly,
-        "Longest time to wait for an outgoing connection."),
+        "Upper bound for the connect timeout of outgoing connections, which grows after each failure."),
     broker("socket.connection.setup.timeout.ms", Long, Some("10000"), Any, Medium, ReadOnly,
-        "First time to wait for an outgoing connection."),
+        "Initial connect timeout for outgoing connections."),
     broker("socket.listen.backlog.size", Int, Some("1024"), AtLeast(1), Medium, ReadOnly,
-        "Connections that the operating system holds until the broker accepts them. Kafka's default is 50, \
-         and a client beyond it waits for a second.").is(Honoured),
+        "Number of pending connections that the operating system queues until the broker accepts them. If the queue \
+         is full, a connecting client is delayed by about a second. Kafka's default is 50.").is(Supported),
     broker("socket.receive.buffer.bytes", Int, Some("-1"), Any, High, ReadOnly,
-        "Receive buffer of a client's socket. -1 leaves it to the operating system, which fits it to the \
-         connection; Kafka's default is 102400.").is(Honoured),
+        "Size of the socket receive buffer (`SO_RCVBUF`) for client connections. -1 lets the operating system tune \
+         the size for each connection. Kafka's default is 102400.").is(Supported),
     broker("socket.request.max.bytes", Int, Some("104857600"), AtLeast(1), High, ReadOnly,
-        "Largest request. A connection that announces a larger one is closed.").is(Honoured),
+        "Maximum size of a request. The broker closes a connection that sends a larger size prefix.").is(Supported),
     broker("socket.send.buffer.bytes", Int, Some("212992"), Any, High, ReadOnly,
-        "Send buffer of a client's socket. Over long distances a larger one is faster; -1 leaves it to the \
-         operating system. Kafka's default is 102400.").is(Honoured),
+        "Size of the socket send buffer (`SO_SNDBUF`) for client connections. A larger buffer improves throughput on \
+         high-latency links. -1 lets the operating system choose the size. Kafka's default is 102400.").is(Supported),
 ];

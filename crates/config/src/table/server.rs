@@ -1,56 +1,58 @@
-//! Metrics, quotas, plug-ins and the rest.
+//! Broker settings for metrics, quotas, plugins and miscellaneous features.
 
-use crate::key::Dynamic::{ClusterWide, ReadOnly};
+use crate::key::ConfigType::{Class, Int, List, Long, String};
 use crate::key::Importance::{High, Low, Medium};
 use crate::key::Key;
-use crate::key::Kind::{Class, Int, List, Long, String};
-use crate::key::Status::{Honoured, Own, Protecting};
+use crate::key::SupportStatus::{Extension, Supported, UnsupportedSecurity};
+use crate::key::UpdateMode::{ClusterWide, ReadOnly};
 use crate::key::Validator::{Any, AtLeast, Distinct};
 
 use super::broker;
 
-/// Sorted by name.
+/// The metrics, quota and plugin settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     broker("alter.config.policy.class.name", Class, None, Any, Low, ReadOnly,
-        "Java class that may veto changes of topic settings.").is(Protecting),
+        "Java class that can reject configuration changes.").is(UnsupportedSecurity),
     broker("alter.log.dirs.replication.quota.window.num", Int, Some("11"), AtLeast(1), Low, ReadOnly,
-        "Samples kept for the quota on moves between log directories."),
+        "Number of sample windows over which the quota for moves between log directories is measured."),
     broker("alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1"), AtLeast(1), Low, ReadOnly,
-        "Length of one such sample."),
+        "Length of each sample window for the quota for moves between log directories."),
     broker("background.threads", Int, Some("10"), AtLeast(1), High, ClusterWide,
-        "Threads for background work of the server."),
+        "Number of threads for the broker's background tasks."),
     broker("client.quota.callback.class", Class, None, Any, Low, ReadOnly,
-        "Java class that computes client quotas.").is(Protecting),
+        "Java class that computes client quotas.").is(UnsupportedSecurity),
     broker("config.providers", List, Some(""), Distinct, Low, ReadOnly,
-        "Names for where values are kept, as in `${name:path:key}`. `config.providers.NAME.class` is Kafka's \
-         provider for variables, files or directories. They are read at the start.").is(Honoured),
+        "Names of the config providers that resolve references such as `${name:path:key}` in other settings. For \
+         each name, set `config.providers.NAME.class` to the full class name of Kafka's `EnvVarConfigProvider`, \
+         `FileConfigProvider` or `DirectoryConfigProvider`. References are resolved once, at startup.").is(Supported),
     broker("create.topic.policy.class.name", Class, None, Any, Low, ReadOnly,
-        "Java class that may veto the creation of topics.").is(Protecting),
+        "Java class that can reject the creation of topics.").is(UnsupportedSecurity),
     broker("delete.records.purgatory.purge.interval.requests", Int, Some("1"), Any, Medium, ReadOnly,
-        "Finished DeleteRecords requests that may wait in memory before they are dropped."),
+        "Number of completed DeleteRecords requests that can accumulate in the purgatory before they are purged."),
     broker("kafka.metrics.polling.interval.secs", Int, Some("10"), AtLeast(1), Low, ReadOnly,
-        "Pause between polls of the older metrics reporters."),
+        "How often the reporters in `kafka.metrics.reporters` poll metrics."),
     broker("kafka.metrics.reporters", List, Some(""), Distinct, Low, ReadOnly,
-        "Java classes of the older metrics reporters."),
+        "Java classes that report Kafka's legacy (Yammer) metrics."),
     broker("metric.reporters", List, Some(""), Distinct, Low, ClusterWide,
-        "Java classes that report metrics. Kafka's default is its JMX reporter. Metrics are served \
-         over HTTP here."),
+        "Java classes that report metrics. Kafka's default is its JMX reporter. Chronik serves metrics over HTTP \
+         instead; see `http.listener`."),
     broker("metrics.max.partitions", Int, Some("10000"), AtLeast(0), Low, ReadOnly,
-        "Partitions with metrics of their own, and as many committed offsets of groups; the metric \
-         chronik_metrics_left_out says how many have none.").is(Own),
+        "Maximum number of partitions for which the broker exports per-partition metrics. The same limit applies \
+         separately to the committed offsets of groups. The metric `chronik_metrics_omitted` counts the partitions \
+         and offsets beyond the limit.").is(Extension),
     broker("metrics.num.samples", Int, Some("2"), AtLeast(1), Low, ReadOnly,
-        "Samples kept for each metric."),
+        "Number of sample windows kept for each metric."),
     broker("metrics.recording.level", String, Some("INFO"), Any, Low, ReadOnly,
-        "How detailed the recorded metrics are."),
+        "Level of detail of the recorded metrics."),
     broker("metrics.sample.window.ms", Long, Some("30000"), AtLeast(1), Low, ReadOnly,
-        "Length of one sample of a metric."),
+        "Length of each sample window for metrics."),
     broker("producer.purgatory.purge.interval.requests", Int, Some("1000"), Any, Medium, ReadOnly,
-        "Finished produce requests that may wait in memory before they are dropped."),
+        "Number of completed Produce requests that can accumulate in the purgatory before they are purged."),
     broker("quota.window.num", Int, Some("11"), AtLeast(1), Low, ReadOnly,
-        "Samples kept for client quotas.").is(Honoured),
+        "Number of sample windows over which client quotas are measured.").is(Supported),
     broker("quota.window.size.seconds", Int, Some("1"), AtLeast(1), Low, ReadOnly,
-        "Length of one such sample.").is(Honoured),
+        "Length of each sample window for client quotas.").is(Supported),
     broker("telemetry.max.bytes", Int, Some("1048576"), AtLeast(1), Low, ReadOnly,
-        "Most bytes of metrics that a client may push at once."),
+        "Maximum size of the metrics in one telemetry push from a client (KIP-714)."),
 ];

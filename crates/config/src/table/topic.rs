@@ -1,102 +1,108 @@
-//! Keys of a topic.
+//! Per-topic settings.
 
+use crate::key::ConfigType::{Boolean, Double, Int, List, Long, String};
 use crate::key::Importance::{High, Low};
 use crate::key::Key;
-use crate::key::Kind::{Boolean, Double, Int, List, Long, String};
-use crate::key::Status::{Honoured, Internal, Own, Retired};
+use crate::key::SupportStatus::{Extension, Internal, Removed, Supported};
 use crate::key::Validator::{Any, AtLeast, Between, BetweenOr, Fraction, ListOf, OneOf, ThrottledReplicas};
 
 use super::topic;
 
-/// Sorted by name.
+/// The topic settings, sorted by name.
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     topic("cleanup.policy", List, Some("delete"), ListOf(&["compact", "delete"]), &["log.cleanup.policy"],
-        "What becomes of old segments: delete removes them by age and size, compact keeps the last \
-         record of each key, both may be given, empty keeps everything.").is(Honoured),
+        "The policy for removing old records. `delete` removes segments that exceed the retention time or size, and \
+         `compact` keeps the latest record for each key. You can list both. An empty list keeps all records.").is(Supported),
     topic("compression.gzip.level", Int, Some("-1"), BetweenOr(1, 9, -1), &["compression.gzip.level"],
-        "Level for batches that the broker compresses with gzip; -1 is the codec's default.").is(Honoured),
+        "The gzip level for batches that the broker compresses. -1 selects the codec's default level.").is(Supported),
     topic("compression.lz4.level", Int, Some("9"), Between(1, 17), &["compression.lz4.level"],
-        "Level for batches that the broker compresses with lz4, which has one level here."),
+        "The LZ4 level for batches that the broker compresses. Chronik has only one LZ4 level."),
     topic("compression.type", String, Some("producer"),
         OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), &["compression.type"],
-        "Codec of stored batches: a codec's name, uncompressed, or producer to keep what the producer \
-         chose.").is(Honoured),
+        "The codec with which the broker stores record batches. `producer` keeps the codec that the producer used, \
+         and `uncompressed` stores batches without compression.").is(Supported),
     topic("compression.zstd.level", Int, Some("3"), Between(-131_072, 22), &["compression.zstd.level"],
-        "Level for batches that the broker compresses with zstd.").is(Honoured),
+        "The zstd level for batches that the broker compresses.").is(Supported),
     topic("delete.retention.ms", Long, Some("86400000"), AtLeast(0), &["log.cleaner.delete.retention.ms"],
-        "How long a compacted topic keeps markers of deleted keys.").is(Honoured),
+        "How long a compacted topic keeps tombstones (records with a null value).").is(Supported),
     topic("file.delete.delay.ms", Long, Some("60000"), AtLeast(0), &["log.segment.delete.delay.ms"],
-        "Delay between taking a file out of the log and deleting it. Here it is deleted at once; who reads it reads on."),
+        "Delay between removing a segment from a log and deleting its files. Chronik deletes the files immediately, \
+         which does not interrupt reads in progress."),
     topic("flush.messages", Long, Some("9223372036854775807"), AtLeast(1), &["log.flush.interval.messages"],
-        "Records after which the log is synced. See flush.mode."),
+        "Number of appended records that triggers a flush of the log. In Chronik, use `flush.mode` instead."),
     topic("flush.mode", String, Some("sync"), OneOf(&["sync", "async"]), &["flush.mode"],
-        "When an acknowledged batch is durable: with sync it has been written and synced to disk, \
-         with async it is only in the operating system's cache, as with Kafka, and a crash of the \
-         machine can lose it.").ranked(High).is(Own),
+        "Whether the broker flushes records to disk before it acknowledges them. With `sync`, a batch is \
+         acknowledged after it has been fsynced. With `async`, a batch is acknowledged once it is in the page cache, \
+         as in Kafka, so a machine crash or power loss can lose it.").with_importance(High).is(Extension),
     topic("flush.ms", Long, Some("9223372036854775807"),
         AtLeast(0), &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
-        "Time after which the log is synced. See flush.mode."),
+        "Maximum time before appended records are flushed. In Chronik, use `flush.mode` instead."),
     topic("follower.replication.throttled.replicas", List, Some(""), ThrottledReplicas, &[],
-        "Replicas, as partition:broker pairs or *, whose fetching is throttled.").is(Honoured),
+        "The replicas to which `follower.replication.throttled.rate` applies when they fetch from the leader, as a \
+         list of `partition:broker` pairs. `*` selects all replicas of the topic.").is(Supported),
     topic("index.interval.bytes", Int, Some("4096"), AtLeast(0), &["log.index.interval.bytes"],
-        "Bytes of log between two entries of its indexes.").is(Honoured),
+        "Amount of log data between two entries in a segment's indexes.").is(Supported),
     topic("internal.segment.bytes", Int, None, AtLeast(1), &[],
-        "Size of a segment below the public limit, for tests.").is(Internal),
+        "Segment size that can be below the minimum of `segment.bytes`. Intended for tests.").is(Internal),
     topic("leader.replication.throttled.replicas", List, Some(""), ThrottledReplicas, &[],
-        "Replicas, as partition:broker pairs or *, that send throttled while they lead.").is(Honoured),
+        "The replicas to which `leader.replication.throttled.rate` applies when they serve followers, as a list of \
+         `partition:broker` pairs. `*` selects all replicas of the topic.").is(Supported),
     topic("local.retention.bytes", Long, Some("-2"), AtLeast(-2), &["log.local.retention.bytes"],
-        "Bytes that a tiered partition keeps on local disk; -2 follows retention.bytes."),
+        "Amount of data that a tiered partition keeps on local disk. -2 uses `retention.bytes`."),
     topic("local.retention.ms", Long, Some("-2"), AtLeast(-2), &["log.local.retention.ms"],
-        "How long a tiered partition keeps segments on local disk; -2 follows retention.ms."),
+        "How long a tiered partition keeps segments on local disk. -2 uses `retention.ms`."),
     topic("max.compaction.lag.ms", Long, Some("9223372036854775807"),
         AtLeast(1), &["log.cleaner.max.compaction.lag.ms"],
-        "A record waits at most this long for compaction.").is(Honoured),
+        "Maximum time before a record becomes eligible for compaction. Applies only to compacted topics.").is(Supported),
     topic("max.message.bytes", Int, Some("1048588"), AtLeast(0), &["message.max.bytes"],
-        "Largest record batch that a producer may send, header included and as it is compressed.").is(Honoured),
+        "Maximum size of a record batch that a producer can send, measured after compression and including the batch \
+         header.").is(Supported),
     topic("message.downconversion.enable", String, None, Any, &[],
-        "Removed from Kafka.").ranked(Low).is(Retired),
+        "Removed from Kafka.").with_importance(Low).is(Removed),
     topic("message.format.version", String, None, Any, &[],
-        "Removed from Kafka.").ranked(Low).is(Retired),
+        "Removed from Kafka.").with_importance(Low).is(Removed),
     topic("message.timestamp.after.max.ms", Long, Some("3600000"),
         AtLeast(0), &["log.message.timestamp.after.max.ms"],
-        "How far ahead of the broker's clock a record's CreateTime may be.").is(Honoured),
+        "Maximum time by which a record's `CreateTime` timestamp can be ahead of the broker's clock.").is(Supported),
     topic("message.timestamp.before.max.ms", Long, Some("9223372036854775807"),
         AtLeast(0), &["log.message.timestamp.before.max.ms"],
-        "How far behind the broker's clock a record's CreateTime may be.").is(Honoured),
+        "Maximum time by which a record's `CreateTime` timestamp can be behind the broker's clock.").is(Supported),
     topic("message.timestamp.difference.max.ms", String, None, Any, &[],
-        "Removed from Kafka.").ranked(Low).is(Retired),
+        "Removed from Kafka.").with_importance(Low).is(Removed),
     topic("message.timestamp.type", String, Some("CreateTime"),
         OneOf(&["CreateTime", "LogAppendTime"]), &["log.message.timestamp.type"],
-        "Whose time a record bears: CreateTime the producer's, LogAppendTime the broker's.").is(Honoured),
+        "The source of record timestamps. `CreateTime` keeps the producer's timestamp, and `LogAppendTime` uses the \
+         broker's time of the append.").is(Supported),
     topic("min.cleanable.dirty.ratio", Double, Some("0.5"), Fraction(0.0, 1.0), &["log.cleaner.min.cleanable.ratio"],
-        "Share of the log that has to be uncompacted before it is worth compacting.").is(Honoured),
+        "The fraction of a log that must be uncompacted before the log is compacted.").is(Supported),
     topic("min.compaction.lag.ms", Long, Some("0"), AtLeast(0), &["log.cleaner.min.compaction.lag.ms"],
-        "A record is left alone by compaction for at least this long.").is(Honoured),
+        "Minimum age of a record before compaction can remove it.").is(Supported),
     topic("min.insync.replicas", Int, Some("1"), AtLeast(1), &["min.insync.replicas"],
-        "In-sync replicas without which a write with acks=all is refused.").is(Honoured),
+        "Minimum number of in-sync replicas that a partition needs to accept writes with `acks=all`.").is(Supported),
     topic("preallocate", Boolean, Some("false"), Any, &["log.preallocate"],
-        "Reserve the space of a segment when it is created."),
+        "Whether disk space for a whole segment is allocated when the segment is created."),
     topic("remote.log.copy.disable", Boolean, Some("false"), Any, &[],
-        "Whether a tiered topic stops copying segments."),
+        "Whether a tiered topic stops uploading segments to tiered storage."),
     topic("remote.log.delete.on.disable", Boolean, Some("false"), Any, &[],
-        "Whether a topic's tiered segments are removed when tiering ends."),
+        "Whether a topic's segments are deleted from tiered storage when tiering is disabled."),
     topic("remote.storage.enable", Boolean, Some("false"), Any, &[],
-        "Whether the topic is tiered. Refused with true, since there is no tiered storage."),
+        "Whether the topic uses tiered storage. Chronik does not support tiered storage and rejects `true`."),
     topic("retention.bytes", Long, Some("-1"), Any, &["log.retention.bytes"],
-        "Most bytes of one partition; the oldest segments go first. -1 means no limit.").is(Honoured),
+        "Size limit of each partition. Above the limit, the oldest segments are deleted. -1 means no limit.").is(Supported),
     topic("retention.ms", Long, Some("604800000"),
         AtLeast(-1), &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
-        "How long records are kept; -1 means forever.").is(Honoured),
+        "How long records are retained. -1 means no time limit.").is(Supported),
     topic("segment.bytes", Int, Some("1073741824"), AtLeast(1_048_576), &["log.segment.bytes"],
-        "Size at which a new segment is started.").is(Honoured),
+        "Size at which the broker rolls a new segment.").is(Supported),
     topic("segment.index.bytes", Int, Some("10485760"), AtLeast(4), &["log.index.size.max.bytes"],
-        "Largest index of a segment; a full one starts a new segment.").is(Honoured),
+        "Maximum size of a segment's index. The broker rolls a new segment when an index is full.").is(Supported),
     topic("segment.jitter.ms", Long, Some("0"), AtLeast(0), &["log.roll.jitter.ms", "log.roll.jitter.hours"],
-        "Largest random part taken off segment.ms, so that segments do not all end together.").is(Honoured),
+        "Maximum random amount by which a segment rolls earlier than `segment.ms`, so that partitions do not all \
+         roll at the same time.").is(Supported),
     topic("segment.ms", Long, Some("604800000"), AtLeast(1), &["log.roll.ms", "log.roll.hours"],
-        "Age at which a new segment is started even if it is not full.").is(Honoured),
+        "Age at which the broker rolls a new segment, even if the active segment is not full.").is(Supported),
     topic("unclean.leader.election.enable", Boolean, Some("false"), Any, &["unclean.leader.election.enable"],
-        "Whether a replica that is not in sync may become leader when no other is left, which loses \
-         records.").is(Honoured),
+        "Whether an out-of-sync replica can become leader if no in-sync replica is available. Such an election can \
+         lose acknowledged records.").is(Supported),
 ];

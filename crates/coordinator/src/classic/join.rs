@@ -1,61 +1,75 @@
-//! JoinGroup.
+//! JoinGroup handling for classic groups.
 
 use bytes::Bytes;
 use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Protocol};
-use super::{Answer, ClassicGroup, Effects, State, Waiter};
+use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, Waiter};
 
-/// Member ids that may be given out and not come back; one more, and the one that would expire first is forgotten.
+/// Maximum number of pending member IDs per group. At the limit, the ID that expires first is dropped.
 const MAX_PENDING: usize = 1000;
 
-/// A member wants to be in the next generation.
+/// A JoinGroup request.
 #[derive(Clone, Debug)]
-pub struct Join {
-    /// Empty for a member that has none yet.
+pub struct JoinRequest {
+    /// The member ID, or empty if the client does not have one yet.
     pub member_id: String,
-    /// `group.instance.id` of a static member (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345), or `None` for a dynamic member.
     pub instance_id: Option<String>,
+    /// The client ID from the request header.
     pub client_id: String,
+    /// The client's address, as reported by DescribeGroups.
     pub client_host: String,
+    /// How long the member may go without a heartbeat before it is removed.
     pub session_timeout_ms: i32,
+    /// How long the member may take to rejoin after a rebalance starts.
     pub rebalance_timeout_ms: i32,
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// In order of preference.
+    /// The protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// Whether a member without an id gets one first and has to come back with it (KIP-394, from version 4).
+    /// Whether a new dynamic member must first obtain a member ID and then rejoin with it (KIP-394, v4+).
     pub requires_member_id: bool,
-    /// Whether the member knows what it means that it need not assign (KIP-814, from version 9).
+    /// Whether the client supports `skip_assignment` in the response (KIP-814, v9+).
     pub can_skip_assignment: bool,
 }
 
-/// The answer to a JoinGroup.
+/// A JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResponse {
+    /// The error code, which is `ErrorCode::None` on success.
     pub error: ErrorCode,
-    /// -1 with an error.
+    /// The generation ID, or -1 on error.
     pub generation: i32,
+    /// The group's protocol type, or `None` on error.
     pub protocol_type: Option<String>,
+    /// The selected protocol, or `None` on error.
     pub protocol: Option<String>,
-    /// Empty with an error.
+    /// The member ID of the group leader, or empty on error.
     pub leader: String,
+    /// Whether the leader must not compute a new assignment (KIP-814).
     pub skip_assignment: bool,
+    /// The member ID that the client must use in later requests.
     pub member_id: String,
-    /// For the leader alone.
+    /// All members of the group. Empty unless the response is for the leader.
     pub members: Vec<JoinedMember>,
 }
 
-/// What the leader is told of a member.
+/// A member as listed in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
+    /// The member ID.
     pub member_id: String,
+    /// The `group.instance.id`, if the member is static.
     pub instance_id: Option<String>,
+    /// The member's metadata for the selected protocol, such as its subscription.
     pub metadata: Bytes,
 }
 
-impl Joined {
-    pub fn refused(member_id: String, error: ErrorCode) -> Self {
-        Joined {
+impl JoinResponse {
+    /// Creates an error response.
+    pub fn rejected(member_id: String, error: ErrorCode) -> Self {
+        JoinResponse {
             error,
             generation: -1,
             protocol_type: None,
@@ -69,45 +83,45 @@ impl Joined {
 }
 
 impl ClassicGroup {
-    /// A member joins. It is answered at once, or when the generation begins. `new_member_id` is used where the member
-    /// has none.
-    pub fn join(&mut self, now_ms: i64, join: Join, new_member_id: String, waiter: Waiter, out: &mut Effects) {
+    /// Handles a JoinGroup request. The response for `waiter` is produced either immediately or by a later operation,
+    /// usually when the join phase completes. `new_member_id` is used if the request has no member ID.
+    pub fn join(&mut self, now_ms: i64, join: JoinRequest, new_member_id: String, waiter: Waiter, out: &mut Effects) {
         let member_id = join.member_id.clone();
-        let outcome = self.check_join(&join).and_then(|()| match join.member_id.is_empty() {
-            true => self.join_unknown(now_ms, join, new_member_id, waiter, out),
-            false => self.join_known(now_ms, join, waiter, out),
+        let result = self.check_join(&join).and_then(|()| match join.member_id.is_empty() {
+            true => self.join_new_member(now_ms, join, new_member_id, waiter, out),
+            false => self.join_existing_member(now_ms, join, waiter, out),
         });
-        if let Err(error) = outcome {
+        if let Err(error) = result {
             if error == ErrorCode::GroupMaxSizeReached && self.members.contains_key(&member_id) {
                 let members = self.members.len();
                 self.remove_member(&member_id, out);
                 self.after_removal(now_ms, members, out);
             }
-            out.answer(Some(waiter), Answer::Join(Joined::refused(member_id, error)));
+            out.respond(Some(waiter), ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
         }
     }
 
-    fn check_join(&self, join: &Join) -> Result<(), ErrorCode> {
-        let (least, most) = (self.settings.min_session_timeout_ms, self.settings.max_session_timeout_ms);
-        if join.session_timeout_ms < least || join.session_timeout_ms > most {
+    fn check_join(&self, join: &JoinRequest) -> Result<(), ErrorCode> {
+        let (min_ms, max_ms) = (self.settings.min_session_timeout_ms, self.settings.max_session_timeout_ms);
+        if join.session_timeout_ms < min_ms || join.session_timeout_ms > max_ms {
             return Err(ErrorCode::InvalidSessionTimeout);
         }
-        if self.state == State::Dead {
+        if self.state == ClassicState::Dead {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        // A static member that comes back takes its own place.
+        // A rejoining static member replaces its old entry, so it does not increase the group's size.
         let former_id = join.instance_id.as_ref().and_then(|instance_id| self.static_members.get(instance_id));
-        if !self.has_room_for(former_id.unwrap_or(&join.member_id)) {
+        if !self.has_capacity_for(former_id.unwrap_or(&join.member_id)) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        if !self.takes_protocols(join) {
+        if !self.supports_protocols(join) {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         Ok(())
     }
 
-    /// Whether the group would still have a protocol that all its members support.
-    fn takes_protocols(&self, join: &Join) -> bool {
+    /// Returns whether the group would still have a protocol that all members support if this member joined.
+    fn supports_protocols(&self, join: &JoinRequest) -> bool {
         if join.protocol_type.is_empty() || join.protocols.is_empty() {
             return false;
         }
@@ -116,27 +130,30 @@ impl ClassicGroup {
         }
         let common = self.common_protocols();
         self.protocol_type.as_deref() == Some(&join.protocol_type)
-            && join.protocols.iter().any(|own| common.contains(own.name.as_str()))
+            && join.protocols.iter().any(|protocol| common.contains(protocol.name.as_str()))
     }
 
-    /// `group.max.size` holds for new members, and for all of them while they join again.
-    fn has_room_for(&self, member_id: &str) -> bool {
-        let known = self.members.get(member_id);
+    /// Returns whether `group.max.size` allows the member to join. The limit applies to new members and, during a
+    /// rebalance, also to rejoining members.
+    fn has_capacity_for(&self, member_id: &str) -> bool {
+        let existing = self.members.get(member_id);
         let max_size = self.settings.max_size;
         match self.state {
-            State::Empty | State::Dead => true,
-            State::PreparingRebalance => {
+            ClassicState::Empty | ClassicState::Dead => true,
+            ClassicState::PreparingRebalance => {
                 let awaiting = self.members.values().filter(|member| member.awaiting_join.is_some()).count();
-                known.is_some_and(|member| member.awaiting_join.is_some()) || awaiting < max_size
+                existing.is_some_and(|member| member.awaiting_join.is_some()) || awaiting < max_size
             }
-            State::CompletingRebalance | State::Stable => known.is_some() || self.members.len() < max_size,
+            ClassicState::CompletingRebalance | ClassicState::Stable => {
+                existing.is_some() || self.members.len() < max_size
+            }
         }
     }
 
-    fn join_unknown(
+    fn join_new_member(
         &mut self,
         now_ms: i64,
-        join: Join,
+        join: JoinRequest,
         member_id: String,
         waiter: Waiter,
         out: &mut Effects,
@@ -147,16 +164,19 @@ impl ClassicGroup {
             return Ok(());
         }
         if join.requires_member_id && join.instance_id.is_none() {
-            self.expect(member_id.clone(), now_ms + i64::from(join.session_timeout_ms));
-            out.answer(Some(waiter), Answer::Join(Joined::refused(member_id, ErrorCode::MemberIdRequired)));
+            self.add_pending_member(member_id.clone(), now_ms + i64::from(join.session_timeout_ms));
+            out.respond(
+                Some(waiter),
+                ClassicResponse::Join(JoinResponse::rejected(member_id, ErrorCode::MemberIdRequired)),
+            );
             return Ok(());
         }
         self.add_member(now_ms, join, member_id, waiter, out);
         Ok(())
     }
 
-    /// Expects a member id that was given out to come back.
-    fn expect(&mut self, member_id: String, deadline_ms: i64) {
+    /// Records a member ID that was issued and may be used to join until `deadline_ms`.
+    fn add_pending_member(&mut self, member_id: String, deadline_ms: i64) {
         if self.pending.len() >= MAX_PENDING
             && let Some(first) =
                 self.pending.iter().min_by_key(|(_, deadline_ms)| **deadline_ms).map(|(id, _)| id.clone())
@@ -166,7 +186,13 @@ impl ClassicGroup {
         self.pending.insert(member_id, deadline_ms);
     }
 
-    fn join_known(&mut self, now_ms: i64, join: Join, waiter: Waiter, out: &mut Effects) -> Result<(), ErrorCode> {
+    fn join_existing_member(
+        &mut self,
+        now_ms: i64,
+        join: JoinRequest,
+        waiter: Waiter,
+        out: &mut Effects,
+    ) -> Result<(), ErrorCode> {
         let member_id = join.member_id.clone();
         if join.instance_id.is_none() && self.pending.remove(&member_id).is_some() {
             self.add_member(now_ms, join, member_id, waiter, out);
@@ -177,33 +203,33 @@ impl ClassicGroup {
         let unchanged = member.protocols == join.protocols;
         let is_leader = self.leader.as_deref() == Some(&member_id);
         match self.state {
-            State::CompletingRebalance if unchanged => {
-                // It did not hear the answer to its last try.
-                let joined = self.joined(&member_id, is_leader);
-                self.heard_of(now_ms, &member_id);
-                out.answer(Some(waiter), Answer::Join(joined));
+            ClassicState::CompletingRebalance if unchanged => {
+                // The member is probably retrying after a lost response, so the same response is sent again.
+                let joined = self.join_response(&member_id, is_leader);
+                self.renew_session(now_ms, &member_id);
+                out.respond(Some(waiter), ClassicResponse::Join(joined));
             }
-            State::Stable if unchanged && !is_leader => {
-                let joined = self.joined(&member_id, false);
-                self.heard_of(now_ms, &member_id);
-                out.answer(Some(waiter), Answer::Join(joined));
+            ClassicState::Stable if unchanged && !is_leader => {
+                let joined = self.join_response(&member_id, false);
+                self.renew_session(now_ms, &member_id);
+                out.respond(Some(waiter), ClassicResponse::Join(joined));
             }
             _ => {
                 self.update_member(now_ms, join, waiter, out);
-                self.rebalance_or_go_on(now_ms, out);
+                self.start_or_advance_rebalance(now_ms, out);
             }
         }
         Ok(())
     }
 
-    fn add_member(&mut self, now_ms: i64, join: Join, member_id: String, waiter: Waiter, out: &mut Effects) {
+    fn add_member(&mut self, now_ms: i64, join: JoinRequest, member_id: String, waiter: Waiter, out: &mut Effects) {
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type);
         }
         if let Some(instance_id) = &join.instance_id {
             self.static_members.insert(instance_id.clone(), member_id.clone());
         }
-        self.joined += 1;
+        self.join_count += 1;
         let mut member = Member {
             instance_id: join.instance_id,
             client_id: join.client_id,
@@ -212,36 +238,39 @@ impl ClassicGroup {
             rebalance_timeout_ms: join.rebalance_timeout_ms,
             protocols: join.protocols,
             assignment: Bytes::new(),
-            number: self.joined,
+            join_order: self.join_count,
             is_new: true,
             awaiting_join: None,
             awaiting_sync: None,
             must_sync: false,
             session_deadline_ms: 0,
         };
-        member.joins(now_ms, waiter);
+        member.await_join(now_ms, waiter);
         self.leader.get_or_insert_with(|| member_id.clone());
         self.members.insert(member_id, member);
         self.note_new_member();
-        self.rebalance_or_go_on(now_ms, out);
+        self.start_or_advance_rebalance(now_ms, out);
     }
 
-    fn update_member(&mut self, now_ms: i64, join: Join, waiter: Waiter, out: &mut Effects) {
+    fn update_member(&mut self, now_ms: i64, join: JoinRequest, waiter: Waiter, out: &mut Effects) {
         let Some(member) = self.members.get_mut(&join.member_id) else { return };
         member.protocols = join.protocols;
         member.session_timeout_ms = join.session_timeout_ms;
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.client_id = join.client_id;
         member.client_host = join.client_host;
-        // A client that gave up on its last try waits for this one.
+        // The client has abandoned its previous JoinGroup request, so that request is completed with an error.
         let former = member.awaiting_join.take();
-        out.answer(former, Answer::Join(Joined::refused(join.member_id, ErrorCode::RebalanceInProgress)));
-        member.joins(now_ms, waiter);
+        out.respond(
+            former,
+            ClassicResponse::Join(JoinResponse::rejected(join.member_id, ErrorCode::RebalanceInProgress)),
+        );
+        member.await_join(now_ms, waiter);
     }
 
-    /// What a member is told of the generation it is in.
-    pub(super) fn joined(&self, member_id: &str, with_members: bool) -> Joined {
-        Joined {
+    /// Builds a successful JoinGroup response for the current generation.
+    pub(super) fn join_response(&self, member_id: &str, with_members: bool) -> JoinResponse {
+        JoinResponse {
             error: ErrorCode::None,
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -255,11 +284,11 @@ impl ClassicGroup {
 
     pub(super) fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let of = |(id, member): (&String, &Member)| JoinedMember {
+        let to_entry = |(id, member): (&String, &Member)| JoinedMember {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol),
         };
-        self.in_order().map(of).collect()
+        self.members_in_join_order().map(to_entry).collect()
     }
 }

@@ -1,78 +1,87 @@
-//! LeaveGroup, and every other way out.
+//! LeaveGroup handling and member removal for classic groups.
 
 use chronik_protocol::error::ErrorCode;
 
-use super::{Answer, ClassicGroup, Effects, Joined, State};
+use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, JoinResponse};
 
-/// Who leaves: a member by its id, or a static one by its instance id alone.
+/// A member listed in a LeaveGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leaver {
+pub struct LeavingMember {
+    /// The member ID. May be empty if `instance_id` is set.
     pub member_id: String,
+    /// The `group.instance.id`, if the member is static.
     pub instance_id: Option<String>,
 }
 
 impl ClassicGroup {
-    /// Members leave, each with an outcome of its own, and the others rebalance once.
-    pub fn leave(&mut self, now_ms: i64, leavers: &[Leaver], out: &mut Effects) -> Vec<Result<(), ErrorCode>> {
-        if self.state == State::Dead {
-            return vec![Err(ErrorCode::CoordinatorNotAvailable); leavers.len()];
+    /// Handles a LeaveGroup request and returns one result per member. All removals together trigger a single
+    /// rebalance.
+    pub fn leave(&mut self, now_ms: i64, leaving: &[LeavingMember], out: &mut Effects) -> Vec<Result<(), ErrorCode>> {
+        if self.state == ClassicState::Dead {
+            return vec![Err(ErrorCode::CoordinatorNotAvailable); leaving.len()];
         }
         let members = self.members.len();
-        let outcomes = leavers
+        let results = leaving
             .iter()
-            .map(|leaver| {
-                if leaver.instance_id.is_none() && self.pending.remove(&leaver.member_id).is_some() {
+            .map(|member| {
+                if member.instance_id.is_none() && self.pending.remove(&member.member_id).is_some() {
                     return Ok(());
                 }
-                let member_id = self.leaving(leaver)?;
+                let member_id = self.resolve_member_id(member)?;
                 self.remove_member(&member_id, out);
                 Ok(())
             })
             .collect();
         self.after_removal(now_ms, members, out);
-        outcomes
+        results
     }
 
-    fn leaving(&self, leaver: &Leaver) -> Result<String, ErrorCode> {
-        match &leaver.instance_id {
-            Some(instance_id) if leaver.member_id.is_empty() => {
+    fn resolve_member_id(&self, member: &LeavingMember) -> Result<String, ErrorCode> {
+        match &member.instance_id {
+            Some(instance_id) if member.member_id.is_empty() => {
                 self.static_members.get(instance_id).cloned().ok_or(ErrorCode::UnknownMemberId)
             }
             instance_id => {
-                self.check_identity(&leaver.member_id, instance_id.as_deref())?;
-                Ok(leaver.member_id.clone())
+                self.check_identity(&member.member_id, instance_id.as_deref())?;
+                Ok(member.member_id.clone())
             }
         }
     }
 
-    /// Takes a member out; whoever waits in its name is told that it is unknown.
+    /// Removes a member and fails its waiting requests with `UNKNOWN_MEMBER_ID`.
     pub(super) fn remove_member(&mut self, member_id: &str, out: &mut Effects) {
         let Some(mut member) = self.members.remove(member_id) else { return };
         let unknown = ErrorCode::UnknownMemberId;
-        out.answer(member.awaiting_join.take(), Answer::Join(Joined::refused(member_id.to_owned(), unknown)));
-        out.answer(member.awaiting_sync.take(), Answer::Sync(Err(unknown)));
+        out.respond(
+            member.awaiting_join.take(),
+            ClassicResponse::Join(JoinResponse::rejected(member_id.to_owned(), unknown)),
+        );
+        out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(unknown)));
         if let Some(instance_id) = &member.instance_id
-            && self.static_members.get(instance_id).is_some_and(|known| known == member_id)
+            && self.static_members.get(instance_id).is_some_and(|current_id| current_id == member_id)
         {
             self.static_members.remove(instance_id);
         }
         if let Some(replacement) = self.take_replacement(member_id) {
-            out.answer(Some(replacement.waiter), Answer::Join(Joined::refused(member_id.to_owned(), unknown)));
+            out.respond(
+                Some(replacement.waiter),
+                ClassicResponse::Join(JoinResponse::rejected(member_id.to_owned(), unknown)),
+            );
         }
         if self.leader.as_deref() == Some(member_id) {
-            let first = self.in_order().next().map(|(id, _)| id.clone());
+            let first = self.members_in_join_order().next().map(|(id, _)| id.clone());
             self.leader = first;
         }
     }
 
-    /// Where there were more members before, the others rebalance. One that was only expected may have been the last that
-    /// a rebalance waited for.
+    /// Starts a rebalance if members were removed. If a rebalance is already in progress, completes its join phase if
+    /// it was only waiting for the removed members or pending IDs.
     pub(super) fn after_removal(&mut self, now_ms: i64, members_before: usize, out: &mut Effects) {
         match self.state {
-            State::CompletingRebalance | State::Stable if self.members.len() < members_before => {
-                self.rebalance_or_go_on(now_ms, out);
+            ClassicState::CompletingRebalance | ClassicState::Stable if self.members.len() < members_before => {
+                self.start_or_advance_rebalance(now_ms, out);
             }
-            _ => self.complete_join_if_all_are_there(now_ms, out),
+            _ => self.complete_join_if_all_joined(now_ms, out),
         }
     }
 }

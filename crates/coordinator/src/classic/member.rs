@@ -1,12 +1,12 @@
-//! One member of a group.
+//! The state of one member of a classic group.
 
 use bytes::Bytes;
-/// A way of assigning that a member supports, with what it tells the leader, e.g. its subscription.
+/// A protocol (assignor) that a member supports, with its metadata for the leader, such as its subscription.
 pub use chronik_metadata::record::ClassicProtocol as Protocol;
 
 use super::Waiter;
 
-/// How long a member that has never been in a generation may wait for one; Kafka's.
+/// How long a new member may wait for its first join to complete. The value is the same as in Kafka.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 5 * 60 * 1000;
 
 #[derive(Clone, Debug)]
@@ -16,33 +16,35 @@ pub(super) struct Member {
     pub client_host: String,
     pub session_timeout_ms: i32,
     pub rebalance_timeout_ms: i32,
-    /// In order of preference.
+    /// The supported protocols, in order of preference.
     pub protocols: Vec<Protocol>,
     pub assignment: Bytes,
-    /// Members are numbered as they come.
-    pub number: u64,
-    /// It has never been in a generation.
+    /// The member's position in the join order.
+    pub join_order: u64,
+    /// Whether the member has yet to complete its first join.
     pub is_new: bool,
     pub awaiting_join: Option<Waiter>,
     pub awaiting_sync: Option<Waiter>,
-    /// It has joined this generation and not synced yet.
+    /// Whether the member is in the current generation but has not sent SyncGroup yet.
     pub must_sync: bool,
-    /// When it is given up unless heard of.
+    /// When the member's session expires unless it is renewed.
     pub session_deadline_ms: i64,
 }
 
 impl Member {
-    pub fn heard_of(&mut self, now_ms: i64) {
+    pub fn renew_session(&mut self, now_ms: i64) {
         self.session_deadline_ms = now_ms + i64::from(self.session_timeout_ms);
     }
 
-    /// A member that waits for others cannot be heard of; one that has yet to get into a generation waits only so long.
-    pub fn joins(&mut self, now_ms: i64, waiter: Waiter) {
+    /// Marks the member as waiting for a JoinGroup response. A waiting member cannot send heartbeats, so its session
+    /// does not expire, but a new member is removed after [`NEW_MEMBER_JOIN_TIMEOUT_MS`].
+    pub fn await_join(&mut self, now_ms: i64, waiter: Waiter) {
         self.awaiting_join = Some(waiter);
         self.session_deadline_ms = now_ms + NEW_MEMBER_JOIN_TIMEOUT_MS;
     }
 
-    /// When the member is to be removed, unless it is heard of; `None` while it waits for others.
+    /// Returns when the member expires, or `None` while an existing member is waiting for a JoinGroup or SyncGroup
+    /// response.
     pub fn deadline_ms(&self) -> Option<i64> {
         let waits = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         (!waits || (self.is_new && self.awaiting_join.is_some())).then_some(self.session_deadline_ms)
@@ -51,8 +53,8 @@ impl Member {
     pub fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
-            .find(|known| known.name == protocol)
-            .map(|known| known.metadata.clone())
+            .find(|supported| supported.name == protocol)
+            .map(|supported| supported.metadata.clone())
             .unwrap_or_default()
     }
 
@@ -68,15 +70,19 @@ impl Member {
     }
 }
 
-/// A member as others may see it.
+/// A member of a classic group as reported by DescribeGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberSummary {
+    /// The member ID.
     pub member_id: String,
+    /// The `group.instance.id`, if the member is static.
     pub instance_id: Option<String>,
+    /// The client ID from the member's JoinGroup request.
     pub client_id: String,
+    /// The client's address.
     pub client_host: String,
-    /// What it told the leader under the protocol in force; empty unless the group is stable.
+    /// The member's metadata for the selected protocol. Empty unless the group is `Stable`.
     pub metadata: Bytes,
-    /// While the group rebalances, the last one.
+    /// The member's assignment. During a rebalance, this is the previous assignment.
     pub assignment: Bytes,
 }

@@ -1,12 +1,14 @@
-//! The classic group protocol: members join, a leader among them assigns, all sync, and heartbeats keep them in
-//! (KIP-62, KIP-345 static members, KIP-394 member-id handshake, KIP-429 cooperative rebalancing, KIP-814).
+//! The classic group protocol: members join, one of them (the leader) computes the assignment, all members sync, and
+//! heartbeats keep their sessions alive.
 //!
-//! What the broker carries is opaque: subscriptions and assignments are bytes to it, the protocol type is a word.
+//! Implements the rebalance timeout (KIP-62), static membership (KIP-345 and KIP-814) and the member ID handshake
+//! (KIP-394), and supports cooperative rebalancing (KIP-429). Subscriptions and assignments are opaque bytes that the
+//! coordinator passes between members.
 
 mod join;
 mod leave;
 mod member;
-mod moving;
+mod migration;
 mod rebalance;
 mod replacement;
 mod stored;
@@ -20,119 +22,121 @@ use bytes::Bytes;
 use chronik_metadata::record::GroupRecord;
 use chronik_protocol::error::ErrorCode;
 
-pub use join::{Join, Joined, JoinedMember};
-pub use leave::Leaver;
+pub use join::{JoinRequest, JoinResponse, JoinedMember};
+pub use leave::LeavingMember;
 pub use member::{MemberSummary, Protocol};
-pub use moving::MovingMember;
-pub use sync::{Sync, Synced};
+pub use migration::MigratingMember;
+pub use sync::{SyncRequest, SyncResponse};
 
 use member::Member;
 
-/// The protocol type of consumers; only its subscriptions are ever looked into.
+/// The protocol type of Kafka consumers. It is the only type whose subscriptions the coordinator parses.
 pub const CONSUMER: &str = "consumer";
 
-/// Who waits for an answer: chosen by the caller, never used twice.
+/// The ID of a request that is waiting for a response. The caller chooses it and must not reuse it.
 pub type Waiter = u64;
 
-/// What the operator allows. Times in milliseconds.
+/// The broker settings that apply to classic groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// `group.min.session.timeout.ms`
+pub struct ClassicSettings {
+    /// Minimum session timeout that a member may request (`group.min.session.timeout.ms`).
     pub min_session_timeout_ms: i32,
-    /// `group.max.session.timeout.ms`
+    /// Maximum session timeout that a member may request (`group.max.session.timeout.ms`).
     pub max_session_timeout_ms: i32,
-    /// `group.max.size`
+    /// Maximum number of members (`group.max.size`).
     pub max_size: usize,
-    /// `group.initial.rebalance.delay.ms`
+    /// How long the first rebalance of an empty group waits for more members (`group.initial.rebalance.delay.ms`).
     pub initial_rebalance_delay_ms: i64,
 }
 
-/// Kafka's group states.
+/// The state of a classic group, as defined by Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// No members; there may be offsets.
+pub enum ClassicState {
+    /// The group has no members, but may have committed offsets.
     Empty,
-    /// Members are asked to join again; those that do wait.
+    /// A rebalance has started, and the group is waiting for its members to rejoin.
     PreparingRebalance,
-    /// All joined; they wait for the leader's assignment.
+    /// The join phase is complete, and the members are waiting for the leader's assignment.
     CompletingRebalance,
-    /// All have their assignments.
+    /// The assignment of the current generation is durable and available to the members.
     Stable,
-    /// Deleted; a request that still finds it must look for the coordinator again.
+    /// The group was deleted or unloaded. Clients must rediscover the coordinator.
     Dead,
 }
 
-impl State {
-    /// As Kafka spells it.
+impl ClassicState {
+    /// Returns the state name that Kafka uses in DescribeGroups and ListGroups.
     pub fn name(self) -> &'static str {
         match self {
-            State::Empty => "Empty",
-            State::PreparingRebalance => "PreparingRebalance",
-            State::CompletingRebalance => "CompletingRebalance",
-            State::Stable => "Stable",
-            State::Dead => "Dead",
+            ClassicState::Empty => "Empty",
+            ClassicState::PreparingRebalance => "PreparingRebalance",
+            ClassicState::CompletingRebalance => "CompletingRebalance",
+            ClassicState::Stable => "Stable",
+            ClassicState::Dead => "Dead",
         }
     }
 }
 
-/// An answer to a request that had to wait, or not.
+/// The response to a JoinGroup or SyncGroup request, which may be immediate or delayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    Join(Joined),
-    Sync(Result<Synced, ErrorCode>),
+pub enum ClassicResponse {
+    /// A JoinGroup response.
+    Join(JoinResponse),
+    /// A SyncGroup response or error.
+    Sync(Result<SyncResponse, ErrorCode>),
 }
 
-/// What follows from one step.
+/// The actions that the caller must perform after an operation on a group.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// To be given now.
-    pub answers: Vec<(Waiter, Answer)>,
-    /// To be made durable; the outcome goes to [`ClassicGroup::stored`]. A later one replaces an earlier one that is
-    /// not yet on its way.
+    /// Responses to send immediately, each with the ID of its request.
+    pub responses: Vec<(Waiter, ClassicResponse)>,
+    /// A group record to persist. The caller must report the result to [`ClassicGroup::on_stored`]. A newer record
+    /// supersedes an older one whose write has not started.
     pub store: Option<GroupRecord>,
 }
 
 impl Effects {
-    fn answer(&mut self, waiter: Option<Waiter>, answer: Answer) {
-        self.answers.extend(waiter.map(|waiter| (waiter, answer)));
+    fn respond(&mut self, waiter: Option<Waiter>, response: ClassicResponse) {
+        self.responses.extend(waiter.map(|waiter| (waiter, response)));
     }
 }
 
-/// One group. Times are milliseconds of the caller's monotonic clock.
+/// The state machine of one classic group. All times are in milliseconds of the caller's monotonic clock.
 #[derive(Debug)]
 pub struct ClassicGroup {
-    settings: Settings,
-    state: State,
+    settings: ClassicSettings,
+    state: ClassicState,
     protocol_type: Option<String>,
-    /// Raised at each rebalance.
+    /// The generation ID, incremented by each rebalance.
     generation: i32,
-    /// Chosen at each rebalance among what all members support.
+    /// The protocol (assignor) selected in the last rebalance from those that all members support.
     protocol: Option<String>,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// Member ids by `group.instance.id`.
+    /// Member IDs by `group.instance.id`.
     static_members: BTreeMap<String, String>,
-    /// Member ids that were given out and have not come back with, and until when they may.
+    /// Member IDs that were issued but not yet used to join (KIP-394), each with its expiry time.
     pending: BTreeMap<String, i64>,
-    /// When a rebalance ends without those that have not joined again.
+    /// When the join phase ends even if some members have not rejoined.
     join_deadline: Option<JoinDeadline>,
-    /// When members that have not synced are removed.
+    /// When members that have not sent SyncGroup are removed.
     sync_deadline: Option<i64>,
-    /// The leader's assignment, while it is on its way to the disk.
+    /// The leader's assignment by member ID, while it is being written to the metadata log.
     storing: Option<BTreeMap<String, Bytes>>,
-    /// Static members that took the place of their former selves without a rebalance, until that is durable.
+    /// Static members that rejoined without a rebalance and are waiting for their new member IDs to become durable.
     replacements: Vec<Replacement>,
-    /// Members are numbered as they come.
-    joined: u64,
+    /// The number of members added so far, used to record their join order.
+    join_count: u64,
 }
 
-/// When a rebalance ends.
+/// When the join phase of a rebalance ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinDeadline {
-    /// At this time, or when all members have joined.
+    /// At this time, or earlier if all members have rejoined.
     Rebalance(i64),
-    /// At this time and not before, to gather the first members of a group; put off while more come, for
-    /// `remaining_ms` in all.
+    /// Not before `at_ms`, so that the first members of an empty group can join together. The deadline is extended
+    /// while new members keep arriving, by at most `remaining_ms` in total.
     Initial { at_ms: i64, remaining_ms: i64, new_members: bool },
 }
 
@@ -144,29 +148,29 @@ impl JoinDeadline {
     }
 }
 
-/// A static member that came back, and waits until its new id is durable.
+/// A static member that rejoined and is waiting for its new member ID to become durable.
 #[derive(Debug)]
 struct Replacement {
     member_id: String,
     waiter: Waiter,
-    /// As [`Join::can_skip_assignment`].
+    /// See [`JoinRequest::can_skip_assignment`].
     can_skip_assignment: bool,
-    before: Box<Replaced>,
+    before: Box<ReplacedMember>,
 }
 
-/// A static member as it was before it came back.
+/// The previous ID and state of a static member, kept so that the replacement can be rolled back.
 #[derive(Debug)]
-struct Replaced {
+struct ReplacedMember {
     member_id: String,
     member: Member,
 }
 
 impl ClassicGroup {
-    /// A group that nobody has joined.
-    pub fn new(settings: Settings) -> Self {
+    /// Creates an empty group at generation 0.
+    pub fn new(settings: ClassicSettings) -> Self {
         ClassicGroup {
             settings,
-            state: State::Empty,
+            state: ClassicState::Empty,
             protocol_type: None,
             generation: 0,
             protocol: None,
@@ -178,77 +182,81 @@ impl ClassicGroup {
             sync_deadline: None,
             storing: None,
             replacements: Vec::new(),
-            joined: 0,
+            join_count: 0,
         }
     }
 
-    pub fn settings(&self) -> Settings {
+    /// Returns the settings that the group was created with.
+    pub fn settings(&self) -> ClassicSettings {
         self.settings
     }
 
-    pub fn state(&self) -> State {
+    /// Returns the group's current state.
+    pub fn state(&self) -> ClassicState {
         self.state
     }
 
-    /// `None` before the first member, and for a group that only has offsets.
+    /// Returns the protocol type, such as `consumer`, or `None` if no member has ever joined.
     pub fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
+    /// Returns the current generation ID, which is 0 before the first rebalance.
     pub fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// The protocol in force, e.g. `range`; `None` while there is none.
+    /// Returns the selected protocol, such as `range`, or `None` if none is selected.
     pub fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()
     }
 
-    /// The member id of the leader.
+    /// Returns the member ID of the group leader, if there is one.
     pub fn leader(&self) -> Option<&str> {
         self.leader.as_deref()
     }
 
-    /// Whether it has no members, and nothing is on its way to the disk; members may be expected.
+    /// Returns whether the group has no members and no assignment that is being written. Pending member IDs do not
+    /// prevent deletion.
     pub fn may_be_deleted(&self) -> bool {
         self.members.is_empty() && self.storing.is_none()
     }
 
-    /// Whether nothing would be lost with it but its offsets: no members, none expected, and nothing on its way to the
-    /// disk.
+    /// Returns whether the group can be unloaded from memory: it has no members, no pending member IDs and no
+    /// assignment that is being written.
     pub fn is_idle(&self) -> bool {
         self.may_be_deleted() && self.pending.is_empty()
     }
 
-    /// All members, in the order in which they came.
+    /// Returns all members in join order.
     pub fn members(&self) -> Vec<MemberSummary> {
-        let stable = self.state == State::Stable;
+        let stable = self.state == ClassicState::Stable;
         let protocol = self.protocol.as_deref();
         let summary = |(id, member): (&String, &Member)| member.summary(id, protocol, stable);
-        self.in_order().map(summary).collect()
+        self.members_in_join_order().map(summary).collect()
     }
 
-    fn in_order(&self) -> impl Iterator<Item = (&String, &Member)> {
+    fn members_in_join_order(&self) -> impl Iterator<Item = (&String, &Member)> {
         let mut all: Vec<_> = self.members.iter().collect();
-        all.sort_unstable_by_key(|(_, member)| member.number);
+        all.sort_unstable_by_key(|(_, member)| member.join_order);
         all.into_iter()
     }
 
-    /// The group ends here, since it is deleted or its coordinator stops. Whoever waits is told `error`.
-    pub fn end(&mut self, error: ErrorCode, out: &mut Effects) {
-        self.state = State::Dead;
+    /// Marks the group as `Dead`, because it is being deleted or unloaded, and fails all waiting requests with `error`.
+    pub fn shut_down(&mut self, error: ErrorCode, out: &mut Effects) {
+        self.state = ClassicState::Dead;
         self.pending.clear();
         for (id, member) in &mut self.members {
-            out.answer(member.awaiting_join.take(), Answer::Join(Joined::refused(id.clone(), error)));
-            out.answer(member.awaiting_sync.take(), Answer::Sync(Err(error)));
+            out.respond(member.awaiting_join.take(), ClassicResponse::Join(JoinResponse::rejected(id.clone(), error)));
+            out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(error)));
         }
         self.storing = None;
         for Replacement { waiter, member_id, .. } in self.replacements.drain(..) {
-            out.answer(Some(waiter), Answer::Join(Joined::refused(member_id, error)));
+            out.respond(Some(waiter), ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
         }
     }
 
-    /// Whether the member may act for this generation, as a heartbeat or a commit does.
+    /// Checks that the member belongs to the group and that `generation` is the current generation.
     fn check_member(&self, member_id: &str, instance_id: Option<&str>, generation: i32) -> Result<(), ErrorCode> {
         self.check_identity(member_id, instance_id)?;
         if generation != self.generation {
@@ -257,19 +265,25 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether there is such a member, and its static id is still its own.
+    /// Checks that the member exists and, if it is static, that another member has not taken over its instance ID.
     fn check_identity(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
-                Some(known) if known != member_id => return Err(ErrorCode::FencedInstanceId),
+                Some(current_id) if current_id != member_id => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Keeps a member in. What it is told: whether it has to join again.
+    /// Handles a Heartbeat request, which renews the member's session.
+    ///
+    /// # Errors
+    ///
+    /// Returns `REBALANCE_IN_PROGRESS` if the member must rejoin; its session is still renewed. Returns
+    /// `UNKNOWN_MEMBER_ID`, `FENCED_INSTANCE_ID` or `ILLEGAL_GENERATION` if it is not a member of the current
+    /// generation, and `COORDINATOR_NOT_AVAILABLE` if the group is dead.
     pub fn heartbeat(
         &mut self,
         now_ms: i64,
@@ -278,17 +292,23 @@ impl ClassicGroup {
         generation: i32,
     ) -> Result<(), ErrorCode> {
         match self.state {
-            State::Dead => return Err(ErrorCode::CoordinatorNotAvailable),
-            State::Empty => return Err(ErrorCode::UnknownMemberId),
-            State::PreparingRebalance | State::CompletingRebalance | State::Stable => {}
+            ClassicState::Dead => return Err(ErrorCode::CoordinatorNotAvailable),
+            ClassicState::Empty => return Err(ErrorCode::UnknownMemberId),
+            ClassicState::PreparingRebalance | ClassicState::CompletingRebalance | ClassicState::Stable => {}
         }
         self.check_member(member_id, instance_id, generation)?;
-        self.heard_of(now_ms, member_id);
-        if self.state == State::PreparingRebalance { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
+        self.renew_session(now_ms, member_id);
+        if self.state == ClassicState::PreparingRebalance { Err(ErrorCode::RebalanceInProgress) } else { Ok(()) }
     }
 
-    /// Whether offsets may be committed. A consumer outside any generation (-1, no member id) may while the group has no
-    /// members; a member may in its generation, and is kept in by it.
+    /// Validates an offset commit. A consumer that is not a member (generation -1) may commit only while the group is
+    /// empty. A member may commit in the current generation, which also renews its session.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNKNOWN_MEMBER_ID`, `FENCED_INSTANCE_ID` or `ILLEGAL_GENERATION` if the client is not a member of the
+    /// current generation, `REBALANCE_IN_PROGRESS` while the group is waiting for the leader's assignment, and
+    /// `COORDINATOR_NOT_AVAILABLE` if the group is dead.
     pub fn check_commit(
         &mut self,
         now_ms: i64,
@@ -297,8 +317,8 @@ impl ClassicGroup {
         generation: i32,
     ) -> Result<(), ErrorCode> {
         match self.state {
-            State::Dead => return Err(ErrorCode::CoordinatorNotAvailable),
-            State::Empty if generation < 0 => return Ok(()),
+            ClassicState::Dead => return Err(ErrorCode::CoordinatorNotAvailable),
+            ClassicState::Empty if generation < 0 => return Ok(()),
             _ => {}
         }
         if generation < 0 && member_id.is_empty() && instance_id.is_none() {
@@ -306,17 +326,17 @@ impl ClassicGroup {
         }
         self.check_member(member_id, instance_id, generation)?;
         match self.state {
-            State::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
+            ClassicState::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             _ => {
-                self.heard_of(now_ms, member_id);
+                self.renew_session(now_ms, member_id);
                 Ok(())
             }
         }
     }
 
-    fn heard_of(&mut self, now_ms: i64, member_id: &str) {
+    fn renew_session(&mut self, now_ms: i64, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
-            member.heard_of(now_ms);
+            member.renew_session(now_ms);
         }
     }
 }

@@ -1,34 +1,37 @@
-//! From one generation to the next.
+//! Rebalancing of classic groups: the join phase, leader election and protocol selection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::error::ErrorCode;
 
 use super::member::Member;
-use super::{Answer, ClassicGroup, Effects, JoinDeadline, State};
+use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, JoinDeadline};
 
-/// How long a group waits at least for static members, none of which has joined again.
-const LEAST_PAUSE_MS: i64 = 1000;
+/// Minimum extension of the join phase if the group has only static members and none of them has rejoined.
+const MIN_JOIN_EXTENSION_MS: i64 = 1000;
 
 impl ClassicGroup {
-    /// Something changed: begins a rebalance, or ends the one that goes on if this was the last it waited for.
-    pub(crate) fn rebalance_or_go_on(&mut self, now_ms: i64, out: &mut Effects) {
+    /// Starts a rebalance unless one is in its join phase, and completes the join phase if all members have joined or
+    /// its deadline has passed.
+    pub(crate) fn start_or_advance_rebalance(&mut self, now_ms: i64, out: &mut Effects) {
         match self.state {
-            State::Empty | State::CompletingRebalance | State::Stable => self.begin_rebalance(now_ms, out),
-            State::PreparingRebalance => {}
-            State::Dead => return,
+            ClassicState::Empty | ClassicState::CompletingRebalance | ClassicState::Stable => {
+                self.begin_rebalance(now_ms, out)
+            }
+            ClassicState::PreparingRebalance => {}
+            ClassicState::Dead => return,
         }
-        self.complete_join_if_all_are_there(now_ms, out);
+        self.complete_join_if_all_joined(now_ms, out);
         self.end_join_if_due(now_ms, out);
     }
 
     fn begin_rebalance(&mut self, now_ms: i64, out: &mut Effects) {
-        if self.state == State::CompletingRebalance {
+        if self.state == ClassicState::CompletingRebalance {
             self.drop_assignment(now_ms, ErrorCode::RebalanceInProgress, out);
         }
         for replacement in std::mem::take(&mut self.replacements) {
             if let Some(member) = self.members.get_mut(&replacement.member_id) {
-                member.joins(now_ms, replacement.waiter);
+                member.await_join(now_ms, replacement.waiter);
             }
         }
         self.sync_deadline = None;
@@ -37,28 +40,29 @@ impl ClassicGroup {
         }
         let timeout_ms = self.rebalance_timeout_ms();
         let delay_ms = self.settings.initial_rebalance_delay_ms;
-        self.join_deadline = Some(if self.state == State::Empty {
+        self.join_deadline = Some(if self.state == ClassicState::Empty {
             let remaining_ms = (timeout_ms - delay_ms).max(0);
             JoinDeadline::Initial { at_ms: now_ms + delay_ms, remaining_ms, new_members: false }
         } else {
             JoinDeadline::Rebalance(now_ms + timeout_ms)
         });
-        self.state = State::PreparingRebalance;
+        self.state = ClassicState::PreparingRebalance;
     }
 
-    /// Nobody gets the assignment that was on its way. Who waited for it has its whole session timeout to join again. A
-    /// cooperative member goes on with what it had, which is what [`Member::assignment`] says until the next one.
+    /// Discards the assignment that is being written, if any, and fails waiting SyncGroup requests with `error`. Those
+    /// members get a full session timeout to rejoin. [`Member::assignment`] keeps its previous value, because a
+    /// cooperative member continues to consume those partitions.
     pub(super) fn drop_assignment(&mut self, now_ms: i64, error: ErrorCode, out: &mut Effects) {
         self.storing = None;
         for member in self.members.values_mut() {
             if let Some(waiter) = member.awaiting_sync.take() {
-                out.answer(Some(waiter), Answer::Sync(Err(error)));
-                member.heard_of(now_ms);
+                out.respond(Some(waiter), ClassicResponse::Sync(Err(error)));
+                member.renew_session(now_ms);
             }
         }
     }
 
-    /// The longest that any member asks for.
+    /// Returns the largest rebalance timeout of any member.
     fn rebalance_timeout_ms(&self) -> i64 {
         self.members.values().map(|member| i64::from(member.rebalance_timeout_ms)).max().unwrap_or(0)
     }
@@ -69,8 +73,10 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn complete_join_if_all_are_there(&mut self, now_ms: i64, out: &mut Effects) {
-        if self.state != State::PreparingRebalance || !matches!(self.join_deadline, Some(JoinDeadline::Rebalance(_))) {
+    pub(super) fn complete_join_if_all_joined(&mut self, now_ms: i64, out: &mut Effects) {
+        if self.state != ClassicState::PreparingRebalance
+            || !matches!(self.join_deadline, Some(JoinDeadline::Rebalance(_)))
+        {
             return;
         }
         let all_joined = self.members.values().all(|member| member.awaiting_join.is_some());
@@ -79,13 +85,13 @@ impl ClassicGroup {
         }
     }
 
-    /// The time for joining is over, or all are there: the next generation begins.
+    /// Ends the join phase and starts the next generation.
     pub(super) fn complete_join(&mut self, now_ms: i64, out: &mut Effects) {
         self.join_deadline = None;
         self.remove_absent();
         if !self.members.is_empty() && !self.elect_leader() {
-            // Static members, none of which came back yet.
-            let timeout_ms = self.rebalance_timeout_ms().max(LEAST_PAUSE_MS);
+            // Only static members remain and none has rejoined, so there is no leader yet.
+            let timeout_ms = self.rebalance_timeout_ms().max(MIN_JOIN_EXTENSION_MS);
             self.join_deadline = Some(JoinDeadline::Rebalance(now_ms + timeout_ms));
             return;
         }
@@ -94,28 +100,28 @@ impl ClassicGroup {
             self.become_empty(out);
             return;
         }
-        self.protocol = self.chosen_protocol();
-        self.state = State::CompletingRebalance;
+        self.protocol = self.select_protocol();
+        self.state = ClassicState::CompletingRebalance;
         let leader = self.leader.clone();
-        let answers: Vec<_> = self
+        let responses: Vec<_> = self
             .members
             .iter()
             .filter(|(_, member)| member.awaiting_join.is_some())
-            .map(|(id, member)| (member.awaiting_join, self.joined(id, Some(id) == leader.as_ref())))
+            .map(|(id, member)| (member.awaiting_join, self.join_response(id, Some(id) == leader.as_ref())))
             .collect();
-        for (waiter, joined) in answers {
-            out.answer(waiter, Answer::Join(joined));
+        for (waiter, joined) in responses {
+            out.respond(waiter, ClassicResponse::Join(joined));
         }
         for member in self.members.values_mut() {
             member.awaiting_join = None;
-            member.heard_of(now_ms);
+            member.renew_session(now_ms);
             member.is_new = false;
             member.must_sync = true;
         }
         self.sync_deadline = Some(now_ms + self.rebalance_timeout_ms());
     }
 
-    /// Dynamic members that did not join again are out; static ones keep their place until their session ends.
+    /// Removes the dynamic members that did not rejoin. Static members stay until their sessions expire.
     fn remove_absent(&mut self) {
         let absent = |member: &Member| member.awaiting_join.is_none() && member.instance_id.is_none();
         let leader_absent = self.leader.as_ref().and_then(|id| self.members.get(id)).is_none_or(absent);
@@ -125,13 +131,14 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader stays if it joined again; else the first that did. Whether there is one.
+    /// Keeps the current leader if it has rejoined, and otherwise elects the oldest member that has. Returns false if
+    /// no member has rejoined.
     fn elect_leader(&mut self) -> bool {
         let joined = |member: &Member| member.awaiting_join.is_some();
         if self.leader.as_ref().and_then(|id| self.members.get(id)).is_some_and(joined) {
             return true;
         }
-        let first = self.in_order().find(|(_, member)| joined(member)).map(|(id, _)| id.clone());
+        let first = self.members_in_join_order().find(|(_, member)| joined(member)).map(|(id, _)| id.clone());
         match first {
             Some(id) => {
                 self.leader = Some(id);
@@ -142,16 +149,17 @@ impl ClassicGroup {
     }
 
     pub(super) fn become_empty(&mut self, out: &mut Effects) {
-        self.state = State::Empty;
+        self.state = ClassicState::Empty;
         self.protocol = None;
         self.leader = None;
         self.sync_deadline = None;
         self.join_deadline = None;
-        out.store = Some(self.to_store());
+        out.store = Some(self.to_record());
     }
 
-    /// Each member votes for the first of its protocols that all support; most votes win, by name where they are equal.
-    pub(super) fn chosen_protocol(&self) -> Option<String> {
+    /// Selects the group's protocol. Each member votes for its most preferred protocol that all members support, and
+    /// ties are broken by name.
+    pub(super) fn select_protocol(&self) -> Option<String> {
         let common = self.common_protocols();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -159,17 +167,18 @@ impl ClassicGroup {
                 *votes.entry(&protocol.name).or_default() += 1;
             }
         }
-        let most = votes.iter().max_by_key(|(name, count)| (**count, std::cmp::Reverse(**name)));
-        most.map(|(name, _)| (*name).to_owned())
+        let winner = votes.iter().max_by_key(|(name, count)| (**count, std::cmp::Reverse(**name)));
+        winner.map(|(name, _)| (*name).to_owned())
     }
 
-    /// The names of the protocols that all members support.
+    /// Returns the names of the protocols that all members support.
     pub(super) fn common_protocols(&self) -> BTreeSet<&str> {
         let mut supporters: BTreeMap<&str, usize> = BTreeMap::new();
         for (members_before, member) in self.members.values().enumerate() {
             for protocol in &member.protocols {
                 let count = supporters.entry(&protocol.name).or_default();
-                // Only what all before support can be common; a member may name a protocol twice.
+                // This counts a protocol only if all earlier members support it, and only once if a member lists it
+                // twice.
                 if *count == members_before {
                     *count += 1;
                 }

@@ -1,18 +1,22 @@
-//! Static members that come back under a new id.
+//! Replacement of static members that restart and rejoin with a new member ID (KIP-345).
 
 use std::collections::BTreeSet;
 
 use chronik_metadata::record::GroupRecord;
 use chronik_protocol::error::ErrorCode;
 
-use super::{Answer, ClassicGroup, Effects, Join, Joined, Replaced, Replacement, State, Waiter};
+use super::{
+    ClassicGroup, ClassicResponse, ClassicState, Effects, JoinRequest, JoinResponse, ReplacedMember, Replacement,
+    Waiter,
+};
 
 impl ClassicGroup {
-    /// A static member comes back under a new id. Its former self is fenced.
+    /// Replaces a static member's ID with `member_id` and fences the old ID. A `Stable` group does not rebalance unless
+    /// the selected protocol would change.
     pub(super) fn replace_static(
         &mut self,
         now_ms: i64,
-        join: Join,
+        join: JoinRequest,
         former_id: String,
         member_id: String,
         waiter: Waiter,
@@ -20,37 +24,44 @@ impl ClassicGroup {
     ) {
         let Some(mut member) = self.members.remove(&former_id) else { return };
         let fenced = ErrorCode::FencedInstanceId;
-        out.answer(member.awaiting_join.take(), Answer::Join(Joined::refused(former_id.clone(), fenced)));
-        out.answer(member.awaiting_sync.take(), Answer::Sync(Err(fenced)));
+        out.respond(
+            member.awaiting_join.take(),
+            ClassicResponse::Join(JoinResponse::rejected(former_id.clone(), fenced)),
+        );
+        out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(fenced)));
         let before = match self.take_replacement(&former_id) {
-            // A client that gave up on its last try waits for this one.
-            Some(last_try) => {
-                out.answer(Some(last_try.waiter), Answer::Join(Joined::refused(former_id.clone(), fenced)));
-                last_try.before
+            // An earlier replacement is still pending. Its request is fenced, and the state to roll back to is carried
+            // over.
+            Some(previous) => {
+                out.respond(
+                    Some(previous.waiter),
+                    ClassicResponse::Join(JoinResponse::rejected(former_id.clone(), fenced)),
+                );
+                previous.before
             }
-            None => Box::new(Replaced { member_id: former_id.clone(), member: member.clone() }),
+            None => Box::new(ReplacedMember { member_id: former_id.clone(), member: member.clone() }),
         };
         member.client_id = join.client_id;
         member.client_host = join.client_host;
         member.session_timeout_ms = join.session_timeout_ms;
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.protocols = join.protocols;
-        member.heard_of(now_ms);
+        member.renew_session(now_ms);
         self.members.insert(member_id.clone(), member);
         self.rename(&former_id, &member_id);
-        if self.state == State::Stable && self.chosen_protocol() == self.protocol {
+        if self.state == ClassicState::Stable && self.select_protocol() == self.protocol {
             let can_skip_assignment = join.can_skip_assignment;
             self.replacements.push(Replacement { member_id, waiter, can_skip_assignment, before });
-            out.store = Some(self.to_store());
+            out.store = Some(self.to_record());
             return;
         }
         if let Some(member) = self.members.get_mut(&member_id) {
-            member.joins(now_ms, waiter);
+            member.await_join(now_ms, waiter);
         }
-        self.rebalance_or_go_on(now_ms, out);
+        self.start_or_advance_rebalance(now_ms, out);
     }
 
-    /// What pointed to a member by its former id points to it by its new one.
+    /// Updates the instance ID mapping and the leader to a member's new ID.
     fn rename(&mut self, former_id: &str, member_id: &str) {
         if let Some(instance_id) = self.members.get(member_id).and_then(|member| member.instance_id.clone()) {
             self.static_members.insert(instance_id, member_id.to_owned());
@@ -61,55 +72,57 @@ impl ClassicGroup {
     }
 
     pub(super) fn take_replacement(&mut self, member_id: &str) -> Option<Replacement> {
-        let at = self.replacements.iter().position(|replacement| replacement.member_id == member_id)?;
-        Some(self.replacements.remove(at))
+        let index = self.replacements.iter().position(|replacement| replacement.member_id == member_id)?;
+        Some(self.replacements.remove(index))
     }
 
-    /// Lets the members go on whose new ids are among what was stored; or they are their former selves again.
-    pub(super) fn settle_replacements(
+    /// Completes the pending replacements whose new member IDs are in `stored`. If the write failed, restores the old
+    /// member IDs.
+    pub(super) fn complete_replacements(
         &mut self,
         stored: &GroupRecord,
-        outcome: Result<(), ErrorCode>,
+        result: Result<(), ErrorCode>,
         out: &mut Effects,
     ) {
         if self.replacements.is_empty() {
             return;
         }
         let ids: BTreeSet<&str> = stored.members.iter().map(|member| member.member_id.as_str()).collect();
-        let settled = self.replacements.extract_if(.., |one| ids.contains(one.member_id.as_str()));
-        let settled: Vec<_> = settled.collect();
-        let has_failed = outcome.is_err() && !settled.is_empty();
-        for replacement in settled {
-            let answer = match outcome {
-                Ok(()) => self.back(&replacement),
+        let completed = self.replacements.extract_if(.., |entry| ids.contains(entry.member_id.as_str()));
+        let completed: Vec<_> = completed.collect();
+        let has_failed = result.is_err() && !completed.is_empty();
+        for replacement in completed {
+            let response = match result {
+                Ok(()) => self.replacement_response(&replacement),
                 Err(error) => {
                     self.undo(replacement.member_id, *replacement.before);
-                    Joined::refused(String::new(), error)
+                    JoinResponse::rejected(String::new(), error)
                 }
             };
-            out.answer(Some(replacement.waiter), Answer::Join(answer));
+            out.respond(Some(replacement.waiter), ClassicResponse::Join(response));
         }
         if has_failed && !self.replacements.is_empty() {
-            // What waits to be stored for the others has the new ids of these.
-            out.store = Some(self.to_store());
+            // The record queued for the remaining replacements contains the rolled-back IDs, so it must be rebuilt.
+            out.store = Some(self.to_record());
         }
     }
 
-    fn back(&self, replacement: &Replacement) -> Joined {
-        let mut joined = self.joined(&replacement.member_id, false);
+    fn replacement_response(&self, replacement: &Replacement) -> JoinResponse {
+        let mut joined = self.join_response(&replacement.member_id, false);
         if joined.leader == replacement.member_id {
             if replacement.can_skip_assignment {
                 joined.members = self.joined_members();
                 joined.skip_assignment = true;
             } else {
-                // A client that does not know how to skip the assignment must not take itself for the leader.
+                // A client that cannot skip the assignment gets the old leader ID, so that it does not act as the
+                // leader.
                 joined.leader.clone_from(&replacement.before.member_id);
             }
         }
         joined
     }
 
-    fn undo(&mut self, member_id: String, before: Replaced) {
+    fn undo(&mut self, member_id: String, before: ReplacedMember) {
         self.members.remove(&member_id);
         self.members.insert(before.member_id.clone(), before.member);
         self.rename(&member_id, &before.member_id);

@@ -1,11 +1,13 @@
-//! What consumers tell each other of themselves: the one part of it that a coordinator looks into, their topics.
+//! Extracts the subscribed topics from the metadata of classic consumers (`ConsumerProtocolSubscription`).
 
 use std::collections::BTreeSet;
 
 use super::{CONSUMER, ClassicGroup};
 
-/// The topics of a consumer's subscription: its version (2 bytes), then a count (4 bytes) of names, each with its length
-/// (2 bytes); all big-endian. More follows, which depends on the version. `None` where it makes no sense.
+/// Parses the topic names of a subscription, or returns `None` if it is malformed.
+///
+/// The format is a 2-byte version, a 4-byte count, and each name with a 2-byte length, all big-endian. The
+/// version-dependent fields that follow are ignored.
 pub fn topics(subscription: &[u8]) -> Option<Vec<&str>> {
     let (version, rest) = subscription.split_first_chunk()?;
     if i16::from_be_bytes(*version) < 0 {
@@ -24,8 +26,8 @@ pub fn topics(subscription: &[u8]) -> Option<Vec<&str>> {
 }
 
 impl ClassicGroup {
-    /// All topics that members subscribe to; none where there are no members. `None` where the members are no consumers,
-    /// or do not say.
+    /// Returns the topics that the members subscribe to, which is an empty set if there are no members. Returns `None`
+    /// if the members are not consumers or a subscription is malformed.
     pub fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if self.members.is_empty() {
             return Some(BTreeSet::new());
@@ -46,16 +48,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_of_a_subscription() {
+    fn parses_topics_and_rejects_malformed_subscriptions() {
         let two = b"\0\x03\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff";
         assert_eq!(topics(two), Some(vec!["a", "bc"]));
         assert_eq!(topics(b"\0\0\0\0\0\0"), Some(vec![]));
         for len in 0..13 {
-            assert_eq!(topics(&two[..len]), None, "cut at {len}");
+            assert_eq!(topics(&two[..len]), None, "a subscription truncated to {len} bytes should be rejected");
         }
-        assert_eq!(topics(b"\xff\xff\0\0\0\0"), None, "a negative version");
-        assert_eq!(topics(b"\0\0\xff\xff\xff\xff"), None, "a negative count");
-        assert_eq!(topics(b"\0\0\x7f\xff\xff\xff\0\0"), None, "a count beyond the bytes");
-        assert_eq!(topics(b"\0\0\0\0\0\x01\0\x01\xff"), None, "not UTF-8");
+        assert_eq!(topics(b"\xff\xff\0\0\0\0"), None, "a negative version should be rejected");
+        assert_eq!(topics(b"\0\0\xff\xff\xff\xff"), None, "a negative count should be rejected");
+        assert_eq!(topics(b"\0\0\x7f\xff\xff\xff\0\0"), None, "a count larger than the input should be rejected");
+        assert_eq!(topics(b"\0\0\0\0\0\x01\0\x01\xff"), None, "a name that is not UTF-8 should be rejected");
     }
 }

@@ -1,4 +1,4 @@
-//! SyncGroup.
+//! SyncGroup handling for classic groups.
 
 use std::collections::BTreeMap;
 
@@ -6,62 +6,71 @@ use bytes::Bytes;
 use chronik_metadata::record::GroupRecord;
 use chronik_protocol::error::ErrorCode;
 
-use super::{Answer, ClassicGroup, Effects, State, Waiter};
+use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, Waiter};
 
-/// A member asks for its assignment; the leader brings those of all.
+/// A SyncGroup request. The leader's request contains the assignments of all members.
 #[derive(Clone, Debug)]
-pub struct Sync {
+pub struct SyncRequest {
+    /// The member ID.
     pub member_id: String,
+    /// The `group.instance.id`, if the member is static.
     pub instance_id: Option<String>,
+    /// The generation ID from the member's JoinGroup response.
     pub generation: i32,
-    /// Compared where given (KIP-559, from version 5).
+    /// The protocol type. If present, it must match the group's (KIP-559, v5+).
     pub protocol_type: Option<String>,
+    /// The protocol name. If present, it must match the group's (KIP-559, v5+).
     pub protocol: Option<String>,
-    /// By member id; looked at if it comes from the leader.
+    /// The assignments by member ID. Ignored unless the request is from the leader.
     pub assignments: BTreeMap<String, Bytes>,
 }
 
-/// The answer to a SyncGroup.
+/// A successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResponse {
+    /// The group's protocol type.
     pub protocol_type: Option<String>,
+    /// The selected protocol.
     pub protocol: Option<String>,
+    /// The member's assignment, which is empty if the leader assigned it nothing.
     pub assignment: Bytes,
 }
 
 impl ClassicGroup {
-    /// A member syncs. It is answered at once, or once the leader's assignment is durable.
-    pub fn sync(&mut self, now_ms: i64, sync: Sync, waiter: Waiter, out: &mut Effects) {
+    /// Handles a SyncGroup request. The response for `waiter` is produced either immediately or after the leader's
+    /// assignment is durable.
+    pub fn sync(&mut self, now_ms: i64, sync: SyncRequest, waiter: Waiter, out: &mut Effects) {
         if let Err(error) = self.try_sync(now_ms, sync, waiter, out) {
-            out.answer(Some(waiter), Answer::Sync(Err(error)));
+            out.respond(Some(waiter), ClassicResponse::Sync(Err(error)));
         }
     }
 
-    fn try_sync(&mut self, now_ms: i64, sync: Sync, waiter: Waiter, out: &mut Effects) -> Result<(), ErrorCode> {
-        if self.state == State::Dead {
+    fn try_sync(&mut self, now_ms: i64, sync: SyncRequest, waiter: Waiter, out: &mut Effects) -> Result<(), ErrorCode> {
+        if self.state == ClassicState::Dead {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         self.check_member(&sync.member_id, sync.instance_id.as_deref(), sync.generation)?;
-        let differs = |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
+        let differs =
+            |requested: &Option<String>, current: &Option<String>| requested.is_some() && requested != current;
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &self.protocol) {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         match self.state {
-            State::Empty | State::Dead => Err(ErrorCode::UnknownMemberId),
-            State::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
-            State::CompletingRebalance => {
+            ClassicState::Empty | ClassicState::Dead => Err(ErrorCode::UnknownMemberId),
+            ClassicState::PreparingRebalance => Err(ErrorCode::RebalanceInProgress),
+            ClassicState::CompletingRebalance => {
                 self.await_assignment(&sync.member_id, waiter, out);
                 if self.leader.as_ref() == Some(&sync.member_id) && self.storing.is_none() {
                     self.store_assignment(sync.assignments, out);
                 }
                 Ok(())
             }
-            State::Stable => {
+            ClassicState::Stable => {
                 let member = self.members.get_mut(&sync.member_id).ok_or(ErrorCode::UnknownMemberId)?;
                 member.must_sync = false;
-                member.heard_of(now_ms);
+                member.renew_session(now_ms);
                 let assignment = member.assignment.clone();
-                out.answer(Some(waiter), Answer::Sync(Ok(self.synced(assignment))));
+                out.respond(Some(waiter), ClassicResponse::Sync(Ok(self.sync_response(assignment))));
                 Ok(())
             }
         }
@@ -70,19 +79,19 @@ impl ClassicGroup {
     fn await_assignment(&mut self, member_id: &str, waiter: Waiter, out: &mut Effects) {
         let Some(member) = self.members.get_mut(member_id) else { return };
         member.must_sync = false;
-        // A client that gave up on its last try waits for this one.
-        out.answer(member.awaiting_sync.replace(waiter), Answer::Sync(Err(ErrorCode::RebalanceInProgress)));
+        // The client has abandoned its previous SyncGroup request, so that request is completed with an error.
+        out.respond(member.awaiting_sync.replace(waiter), ClassicResponse::Sync(Err(ErrorCode::RebalanceInProgress)));
     }
 
-    fn synced(&self, assignment: Bytes) -> Synced {
-        Synced { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
+    fn sync_response(&self, assignment: Bytes) -> SyncResponse {
+        SyncResponse { protocol_type: self.protocol_type.clone(), protocol: self.protocol.clone(), assignment }
     }
 
-    /// Members that the leader leaves out are assigned nothing.
-    fn store_assignment(&mut self, mut given: BTreeMap<String, Bytes>, out: &mut Effects) {
+    /// Requests that the leader's assignment be stored. Members that the leader omitted get an empty assignment.
+    fn store_assignment(&mut self, mut from_leader: BTreeMap<String, Bytes>, out: &mut Effects) {
         let assignments: BTreeMap<_, _> =
-            self.members.keys().map(|id| (id.clone(), given.remove(id).unwrap_or_default())).collect();
-        let mut store = self.to_store();
+            self.members.keys().map(|id| (id.clone(), from_leader.remove(id).unwrap_or_default())).collect();
+        let mut store = self.to_record();
         for member in &mut store.members {
             member.assignment = assignments.get(&member.member_id).cloned().unwrap_or_default();
         }
@@ -90,39 +99,40 @@ impl ClassicGroup {
         out.store = Some(store);
     }
 
-    /// What [`Effects::store`] asked for is durable, or could not be made so. Changes nothing where the group has gone
-    /// on to a rebalance meanwhile.
-    pub fn stored(&mut self, now_ms: i64, stored: &GroupRecord, outcome: Result<(), ErrorCode>, out: &mut Effects) {
+    /// Reports the result of writing a record from [`Effects::store`]. On success, completes the waiting requests. If
+    /// an assignment could not be written, starts a new rebalance. Does nothing if a new rebalance has made the record
+    /// obsolete.
+    pub fn on_stored(&mut self, now_ms: i64, stored: &GroupRecord, result: Result<(), ErrorCode>, out: &mut Effects) {
         if stored.generation != self.generation {
             return;
         }
-        self.settle_replacements(stored, outcome, out);
-        match (self.storing.take(), outcome) {
+        self.complete_replacements(stored, result, out);
+        match (self.storing.take(), result) {
             (Some(assignments), Ok(())) => self.assign(now_ms, assignments, out),
             (Some(_), Err(error)) => {
                 self.drop_assignment(now_ms, error, out);
-                self.rebalance_or_go_on(now_ms, out);
+                self.start_or_advance_rebalance(now_ms, out);
             }
             (None, _) => {}
         }
     }
 
     fn assign(&mut self, now_ms: i64, mut assignments: BTreeMap<String, Bytes>, out: &mut Effects) {
-        self.state = State::Stable;
+        self.state = ClassicState::Stable;
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
         }
-        let answers: Vec<_> = self
+        let responses: Vec<_> = self
             .members
             .values_mut()
             .filter_map(|member| {
                 let waiter = member.awaiting_sync.take()?;
-                member.heard_of(now_ms);
+                member.renew_session(now_ms);
                 Some((waiter, member.assignment.clone()))
             })
             .collect();
-        for (waiter, assignment) in answers {
-            out.answer(Some(waiter), Answer::Sync(Ok(self.synced(assignment))));
+        for (waiter, assignment) in responses {
+            out.respond(Some(waiter), ClassicResponse::Sync(Ok(self.sync_response(assignment))));
         }
     }
 }

@@ -1,11 +1,12 @@
-//! What the passing of time does.
+//! Timeouts of classic groups: sessions, pending member IDs, and the join and sync phases.
 
-use super::{ClassicGroup, Effects, JoinDeadline, State};
+use super::{ClassicGroup, ClassicState, Effects, JoinDeadline};
 
 impl ClassicGroup {
-    /// When [`ClassicGroup::tick`] next has something to do, unless something else happens before.
+    /// Returns when [`ClassicGroup::tick`] must be called next, or `None` if no timeout is running. Any other operation
+    /// may change the result.
     pub fn next_deadline_ms(&self) -> Option<i64> {
-        if self.state == State::Dead {
+        if self.state == ClassicState::Dead {
             return None;
         }
         let sessions = self.members.values().filter_map(|member| member.deadline_ms());
@@ -14,21 +15,22 @@ impl ClassicGroup {
         sessions.chain(pending).chain(join).chain(self.sync_deadline).min()
     }
 
-    /// Does what is due.
+    /// Processes the timeouts that have expired by `now_ms`: removes expired members and pending IDs, and ends the join
+    /// phase if its deadline has passed.
     pub fn tick(&mut self, now_ms: i64, out: &mut Effects) {
-        if self.state == State::Dead {
+        if self.state == ClassicState::Dead {
             return;
         }
         let members = self.members.len();
         self.pending.retain(|_, deadline_ms| *deadline_ms > now_ms);
-        let silent = |deadline_ms: Option<i64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
-        let gone = self.members.iter().filter(|(_, member)| silent(member.deadline_ms()));
-        let mut gone: Vec<_> = gone.map(|(id, _)| id.clone()).collect();
+        let has_expired = |deadline_ms: Option<i64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
+        let expired = self.members.iter().filter(|(_, member)| has_expired(member.deadline_ms()));
+        let mut expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
         if self.sync_deadline.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
             self.sync_deadline = None;
-            gone.extend(self.members.iter().filter(|(_, member)| member.must_sync).map(|(id, _)| id.clone()));
+            expired.extend(self.members.iter().filter(|(_, member)| member.must_sync).map(|(id, _)| id.clone()));
         }
-        for member_id in gone {
+        for member_id in expired {
             self.remove_member(&member_id, out);
         }
         self.after_removal(now_ms, members, out);

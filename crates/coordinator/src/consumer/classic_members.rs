@@ -1,17 +1,30 @@
-//! Members of the classic protocol in a consumer group: they join, sync and heartbeat, and do not notice that the
-//! coordinator assigns. A generation is their member epoch.
+//! Support for classic protocol members inside a consumer group (KIP-848). They keep using JoinGroup, SyncGroup and
+//! Heartbeat while the coordinator computes their assignment. Their generation ID is their member epoch.
 
 use chronik_metadata::record::ClassicMembership;
 use chronik_protocol::error::ErrorCode;
 
-use super::embedded::{self, EmbeddedSubscription, Named};
+use super::embedded::{self, EmbeddedSubscription, PartitionsByName};
 use super::member::{Member, MemberState, Subscription};
-use super::{Assignment, ConsumerGroup, Migration, Owned, View};
-use crate::classic::{CONSUMER, Join, Joined, Leaver, Sync, Synced};
+use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, Migration};
+use crate::classic::{CONSUMER, JoinRequest, JoinResponse, LeavingMember, SyncRequest, SyncResponse};
 
 impl ConsumerGroup {
-    /// A JoinGroup. Its answer may be given once what has changed is durable.
-    pub fn join_classic(&mut self, view: &View, join: Join, new_member_id: String) -> Result<Joined, ErrorCode> {
+    /// Handles JoinGroup from a classic member. The caller must persist the group's changes before it sends the
+    /// response.
+    ///
+    /// # Errors
+    ///
+    /// Returns `INCONSISTENT_GROUP_PROTOCOL` if migration is disabled or the member's protocols are incompatible,
+    /// `INVALID_SESSION_TIMEOUT` or `GROUP_MAX_SIZE_REACHED` if a limit is violated, `UNKNOWN_MEMBER_ID` or
+    /// `FENCED_INSTANCE_ID` if a static member's IDs do not match, and `COORDINATOR_NOT_AVAILABLE` if the group is
+    /// dead.
+    pub fn join_classic(
+        &mut self,
+        view: &BrokerView,
+        join: JoinRequest,
+        new_member_id: String,
+    ) -> Result<JoinResponse, ErrorCode> {
         if self.dead {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
@@ -27,151 +40,173 @@ impl ConsumerGroup {
         if before.is_none() && self.members.len() >= view.settings.max_size {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        let said = self.understood(&join).ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let parsed = self.parse_compatible_subscription(&join).ok_or(ErrorCode::InconsistentGroupProtocol)?;
         if join.requires_member_id && join.member_id.is_empty() && join.instance_id.is_none() {
-            return Ok(Joined::refused(member_id, ErrorCode::MemberIdRequired));
+            return Ok(JoinResponse::rejected(member_id, ErrorCode::MemberIdRequired));
         }
         let former = before.map(|member| member.subscription.clone()).unwrap_or_default();
         if let Some(former_id) = former_id {
             self.replace_static(&former_id, &member_id);
         }
-        let changed = former.subscribed_names != said.topics || former.pattern().is_some();
+        let changed = former.subscribed_names != parsed.topics || former.pattern().is_some();
         let protocol = join.protocols.first().map(|protocol| protocol.name.clone());
         let subscription = Subscription {
             instance_id: join.instance_id.or(former.instance_id),
-            rack_id: said.rack_id.or(former.rack_id),
+            rack_id: parsed.rack_id.or(former.rack_id),
             client_id: join.client_id,
             client_host: join.client_host,
             rebalance_timeout_ms: join.rebalance_timeout_ms,
-            subscribed_names: said.topics,
+            subscribed_names: parsed.topics,
             subscribed_regex: None,
             server_assignor: None,
             classic: Some(ClassicMembership { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols }),
         };
-        let other_assignor = self.subscribe(view, &member_id, subscription);
+        let assignor_changed = self.subscribe(view, &member_id, subscription);
         self.forget_unused_patterns();
-        self.raise_epoch_if_due(view, changed || other_assignor);
-        self.assign_if_due(view);
-        let owned = ids(view, &said.owned);
+        self.maybe_bump_epoch(view, changed || assignor_changed);
+        self.maybe_compute_target(view);
+        let owned = to_topic_ids(view, &parsed.owned);
         self.reconcile(view, &member_id, changed, Some(&owned));
 
         let member = self.members.get_mut(&member_id).ok_or(ErrorCode::UnknownMemberId)?;
         member.session_deadline_ms = view.now_ms + i64::from(join.session_timeout_ms);
-        // Until it has synced.
+        // The member must send SyncGroup before this deadline.
         member.rebalance_deadline_ms = Some(view.now_ms + i64::from(join.rebalance_timeout_ms));
-        Ok(Joined {
+        Ok(JoinResponse {
             generation: member.epoch,
             protocol_type: Some(CONSUMER.to_owned()),
             protocol,
-            ..Joined::refused(member_id, ErrorCode::None)
+            ..JoinResponse::rejected(member_id, ErrorCode::None)
         })
     }
 
-    /// What a consumer says with the first of its protocols; `None` if it is no consumer, or shares no protocol with all
-    /// the other classic members.
-    fn understood(&self, join: &Join) -> Option<EmbeddedSubscription> {
-        let others =
-            || self.members.iter().filter(|(id, _)| **id != join.member_id).filter_map(|(_, one)| one.classic.as_ref());
-        let shared = |name: &str| others().all(|one| one.protocols.iter().any(|protocol| protocol.name == name));
+    /// Parses the subscription in the request's first protocol. Returns `None` if it is malformed, the client is not a
+    /// consumer, or it has no protocol in common with the other classic members.
+    fn parse_compatible_subscription(&self, join: &JoinRequest) -> Option<EmbeddedSubscription> {
+        let other_members = || {
+            self.members
+                .iter()
+                .filter(|(id, _)| **id != join.member_id)
+                .filter_map(|(_, member)| member.classic.as_ref())
+        };
+        let shared =
+            |name: &str| other_members().all(|member| member.protocols.iter().any(|protocol| protocol.name == name));
         if join.protocol_type != CONSUMER || !join.protocols.iter().any(|protocol| shared(&protocol.name)) {
             return None;
         }
-        embedded::subscription(&join.protocols.first()?.metadata)
+        embedded::parse_subscription(&join.protocols.first()?.metadata)
     }
 
-    /// Whether the member may join. Where a static member comes back: the id of its former self.
-    fn admit_classic(&self, join: &Join) -> Result<Option<String>, ErrorCode> {
+    /// Validates a static member's instance ID. Returns the member ID to replace if the member is rejoining after a
+    /// restart.
+    fn admit_classic(&self, join: &JoinRequest) -> Result<Option<String>, ErrorCode> {
         let Some(instance_id) = &join.instance_id else { return Ok(None) };
         match self.static_members.get(instance_id) {
             None if join.member_id.is_empty() => Ok(None),
             None => Err(ErrorCode::UnknownMemberId),
-            Some(known) if join.member_id.is_empty() => Ok(Some(known.clone())),
-            Some(known) if *known != join.member_id => Err(ErrorCode::FencedInstanceId),
+            Some(current_id) if join.member_id.is_empty() => Ok(Some(current_id.clone())),
+            Some(current_id) if *current_id != join.member_id => Err(ErrorCode::FencedInstanceId),
             Some(_) => Ok(None),
         }
     }
 
-    /// A SyncGroup: what the member is to have now.
-    pub fn sync_classic(&mut self, view: &View, sync: &Sync) -> Result<Synced, ErrorCode> {
+    /// Handles SyncGroup from a classic member and returns its current assignment.
+    ///
+    /// # Errors
+    ///
+    /// Returns `REBALANCE_IN_PROGRESS` if the member must rejoin for a newer target assignment,
+    /// `INCONSISTENT_GROUP_PROTOCOL` if the protocol does not match, `UNKNOWN_MEMBER_ID`, `FENCED_INSTANCE_ID` or
+    /// `ILLEGAL_GENERATION` if the member's identity or generation is wrong, and `COORDINATOR_NOT_AVAILABLE` if the
+    /// group is dead.
+    pub fn sync_classic(&mut self, view: &BrokerView, sync: &SyncRequest) -> Result<SyncResponse, ErrorCode> {
         let member_id = self.classic_member(&sync.member_id, sync.instance_id.as_deref(), sync.generation)?;
         let target_epoch = self.target_epoch;
         let Some((member, classic)) = self.with_membership(&member_id) else { return Err(ErrorCode::UnknownMemberId) };
         let protocol = classic.protocols.first().cloned();
         let protocol = protocol.ok_or(ErrorCode::InconsistentGroupProtocol)?;
-        let differs = |said: &Option<String>, known: &str| said.as_ref().is_some_and(|said| said != known);
+        let differs = |requested: &Option<String>, expected: &str| {
+            requested.as_ref().is_some_and(|requested| requested != expected)
+        };
         if differs(&sync.protocol_type, CONSUMER) || differs(&sync.protocol, &protocol.name) {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         if target_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
-            member.must_join_by(view);
+            member.start_rejoin_timeout(view);
             return Err(ErrorCode::RebalanceInProgress);
         }
         member.rebalance_deadline_ms = None;
         member.session_deadline_ms = view.now_ms + i64::from(classic.session_timeout_ms);
         let assigned = member.assigned.clone();
-        Ok(Synced {
+        Ok(SyncResponse {
             protocol_type: Some(CONSUMER.to_owned()),
             protocol: Some(protocol.name),
             assignment: self.embedded_assignment(view, &protocol.metadata, &super::member::partitions(&assigned)),
         })
     }
 
-    /// A Heartbeat: whether the member has to join again.
+    /// Handles Heartbeat from a classic member, which renews its session.
+    ///
+    /// # Errors
+    ///
+    /// Returns `REBALANCE_IN_PROGRESS` if the member must rejoin to revoke or receive partitions, `UNKNOWN_MEMBER_ID`,
+    /// `FENCED_INSTANCE_ID` or `ILLEGAL_GENERATION` if its identity or generation is wrong, and
+    /// `COORDINATOR_NOT_AVAILABLE` if the group is dead.
     pub fn heartbeat_classic(
         &mut self,
-        view: &View,
+        view: &BrokerView,
         member_id: &str,
         instance_id: Option<&str>,
         generation: i32,
     ) -> Result<(), ErrorCode> {
         let member_id = self.classic_member(member_id, instance_id, generation)?;
-        self.raise_epoch_if_due(view, false);
-        self.assign_if_due(view);
-        let waits = self.members.get(&member_id).is_some_and(|member| self.waits_for_others(&member_id, member));
+        self.maybe_bump_epoch(view, false);
+        self.maybe_compute_target(view);
+        let waits =
+            self.members.get(&member_id).is_some_and(|member| self.has_unreleased_partitions(&member_id, member));
         let target_epoch = self.target_epoch;
         let Some((member, classic)) = self.with_membership(&member_id) else { return Err(ErrorCode::UnknownMemberId) };
         member.session_deadline_ms = view.now_ms + i64::from(classic.session_timeout_ms);
-        let joins_again = member.epoch < target_epoch
+        let must_rejoin = member.epoch < target_epoch
             || match member.state {
                 MemberState::Stable => false,
                 MemberState::UnrevokedPartitions => true,
                 MemberState::UnreleasedPartitions => !waits,
             };
-        if !joins_again {
+        if !must_rejoin {
             return Ok(());
         }
-        member.must_join_by(view);
+        member.start_rejoin_timeout(view);
         Err(ErrorCode::RebalanceInProgress)
     }
 
-    /// A LeaveGroup: members leave, each with an outcome of its own.
-    pub fn leave_classic(&mut self, view: &View, leavers: &[Leaver]) -> Vec<Result<(), ErrorCode>> {
-        let mut gone = Vec::new();
-        let leave = |leaver: &Leaver| {
-            let member_id = match &leaver.instance_id {
-                None => leaver.member_id.clone(),
+    /// Handles LeaveGroup and returns one result per member.
+    pub fn leave_classic(&mut self, view: &BrokerView, leaving: &[LeavingMember]) -> Vec<Result<(), ErrorCode>> {
+        let mut removed = Vec::new();
+        let leave = |member: &LeavingMember| {
+            let member_id = match &member.instance_id {
+                None => member.member_id.clone(),
                 Some(instance_id) => {
-                    let known = self.static_members.get(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
-                    if !leaver.member_id.is_empty() && *known != leaver.member_id {
+                    let current_id = self.static_members.get(instance_id).ok_or(ErrorCode::UnknownMemberId)?;
+                    if !member.member_id.is_empty() && *current_id != member.member_id {
                         return Err(ErrorCode::FencedInstanceId);
                     }
-                    known.clone()
+                    current_id.clone()
                 }
             };
             if !self.members.contains_key(&member_id) {
                 return Err(ErrorCode::UnknownMemberId);
             }
-            gone.push(member_id);
+            removed.push(member_id);
             Ok(())
         };
-        let outcomes = leavers.iter().map(leave).collect();
-        if !gone.is_empty() {
-            self.remove(view, &gone);
+        let results = leaving.iter().map(leave).collect();
+        if !removed.is_empty() {
+            self.remove(view, &removed);
         }
-        outcomes
+        results
     }
 
-    /// The id of a classic member, if it is one in this generation.
+    /// Checks that the member is a classic member whose epoch is `generation`, and returns its ID.
     fn classic_member(&self, member_id: &str, instance_id: Option<&str>, generation: i32) -> Result<String, ErrorCode> {
         if self.dead {
             return Err(ErrorCode::CoordinatorNotAvailable);
@@ -179,7 +214,7 @@ impl ConsumerGroup {
         if let Some(instance_id) = instance_id {
             match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UnknownMemberId),
-                Some(known) if known != member_id => return Err(ErrorCode::FencedInstanceId),
+                Some(current_id) if current_id != member_id => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
@@ -194,54 +229,55 @@ impl ConsumerGroup {
         Some((member, classic))
     }
 
-    /// Whether others have yet to let go of something that the member is to have.
-    fn waits_for_others(&self, member_id: &str, member: &Member) -> bool {
+    /// Returns whether a partition in the member's target assignment is still owned by another member.
+    fn has_unreleased_partitions(&self, member_id: &str, member: &Member) -> bool {
         let target = self.targets.get(member_id).into_iter().flatten();
         target.into_iter().any(|(topic_id, partitions)| {
-            let has = member.assigned.get(topic_id);
+            let assigned = member.assigned.get(topic_id);
             partitions.iter().any(|partition| {
-                has.is_none_or(|has| !has.contains_key(partition)) && self.owners.contains_key(&(*topic_id, *partition))
+                assigned.is_none_or(|assigned| !assigned.contains_key(partition))
+                    && self.owners.contains_key(&(*topic_id, *partition))
             })
         })
     }
 
-    /// An assignment in the version of a subscription.
+    /// Encodes an assignment for a classic member, using the same version as its `subscription`.
     pub(super) fn embedded_assignment(
         &self,
-        view: &View,
+        view: &BrokerView,
         subscription: &[u8],
         assignment: &Assignment,
     ) -> bytes::Bytes {
-        let version = embedded::subscription(subscription).map_or(0, |subscription| subscription.version);
-        let mut named = Named::new();
+        let version = embedded::parse_subscription(subscription).map_or(0, |subscription| subscription.version);
+        let mut named = PartitionsByName::new();
         for (topic_id, partitions) in assignment {
             if let Some(name) = view.topics.name(*topic_id) {
                 named.insert(name.to_owned(), partitions.clone());
             }
         }
-        embedded::to_assignment(version, &named)
+        embedded::encode_assignment(version, &named)
     }
 }
 
 impl Member {
-    /// It has to join again; it has the time that it asks for, from when it is first told.
-    fn must_join_by(&mut self, view: &View) {
-        let by_ms = view.now_ms + i64::from(self.subscription.rebalance_timeout_ms);
-        self.rebalance_deadline_ms.get_or_insert(by_ms);
+    /// Starts the member's rebalance timeout, unless it is already running.
+    fn start_rejoin_timeout(&mut self, view: &BrokerView) {
+        let deadline_ms = view.now_ms + i64::from(self.subscription.rebalance_timeout_ms);
+        self.rebalance_deadline_ms.get_or_insert(deadline_ms);
     }
 }
 
-/// Topics that are gone are left out.
-pub(super) fn ids(view: &View, named: &Named) -> Assignment {
-    let of = |(name, partitions): (&String, &_)| {
+/// Converts an assignment from topic names to topic IDs, omitting topics that no longer exist.
+pub(super) fn to_topic_ids(view: &BrokerView, named: &PartitionsByName) -> Assignment {
+    let resolve = |(name, partitions): (&String, &_)| {
         let partitions: &std::collections::BTreeSet<i32> = partitions;
         Some((view.topics.topic(name)?.id, partitions.clone()))
     };
-    named.iter().filter_map(of).collect()
+    named.iter().filter_map(resolve).collect()
 }
 
-/// As given in one epoch.
-pub(super) fn given_in(epoch: i32, assignment: &Assignment) -> Owned {
+/// Tags every partition of an assignment with `epoch`.
+pub(super) fn with_assignment_epoch(epoch: i32, assignment: &Assignment) -> AssignmentWithEpochs {
     let with_epoch =
         |partitions: &std::collections::BTreeSet<i32>| partitions.iter().map(|partition| (*partition, epoch)).collect();
     assignment.iter().map(|(topic_id, partitions)| (*topic_id, with_epoch(partitions))).collect()

@@ -1,4 +1,4 @@
-//! Who may commit and read offsets.
+//! Validation of OffsetCommit and OffsetFetch requests for consumer groups.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{PartitionId, TopicId};
@@ -6,54 +6,67 @@ use chronik_protocol::types::{PartitionId, TopicId};
 use super::ConsumerGroup;
 use super::member::Member;
 
-/// What a member may commit.
+/// The partitions for which a client may commit offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Commits {
-    /// Any partition.
+pub enum CommitScope {
+    /// All partitions.
     All,
-    /// Only what it was given in its epoch or before, as [`ConsumerGroup::gave`] says; the rest is refused with this.
-    Given(ErrorCode),
+    /// Only the partitions for which [`ConsumerGroup::is_assigned_since`] is true, because the request has an old
+    /// member epoch. The rest are rejected with this error code.
+    AssignedOnly(ErrorCode),
 }
 
 impl ConsumerGroup {
-    /// Whether offsets may be committed. A consumer outside the group (epoch -1) may while it has no members.
-    /// `knows_epochs`: the request is of a version that has member epochs (9).
-    pub fn check_commit(&self, member_id: &str, epoch: i32, knows_epochs: bool) -> Result<Commits, ErrorCode> {
+    /// Validates an offset commit and returns the partitions that it may include. A consumer that is not a member
+    /// (epoch -1) may commit only while the group is empty. `supports_epochs` is true for OffsetCommit v9+.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNKNOWN_MEMBER_ID` if the member does not exist, `UNSUPPORTED_VERSION` if a consumer protocol member
+    /// uses an older request version, `STALE_MEMBER_EPOCH` (`ILLEGAL_GENERATION` for a classic member) if `epoch` is
+    /// ahead of the member's, and `COORDINATOR_NOT_AVAILABLE` if the group is dead.
+    pub fn check_commit(&self, member_id: &str, epoch: i32, supports_epochs: bool) -> Result<CommitScope, ErrorCode> {
         if self.dead {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         if epoch < 0 && self.members.is_empty() {
-            return Ok(Commits::All);
+            return Ok(CommitScope::All);
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if !knows_epochs && member.classic.is_none() {
+        if !supports_epochs && member.classic.is_none() {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        let stale = stale(member);
+        let stale = epoch_mismatch_error(member);
         match epoch.cmp(&member.epoch) {
-            std::cmp::Ordering::Equal => Ok(Commits::All),
+            std::cmp::Ordering::Equal => Ok(CommitScope::All),
             std::cmp::Ordering::Greater => Err(stale),
-            std::cmp::Ordering::Less => Ok(Commits::Given(stale)),
+            std::cmp::Ordering::Less => Ok(CommitScope::AssignedOnly(stale)),
         }
     }
 
-    /// Whether the member was given a partition in this epoch or before, and has it still.
-    pub fn gave(&self, member_id: &str, epoch: i32, topic_id: TopicId, partition: PartitionId) -> bool {
-        let given_in = self.members.get(member_id).and_then(|member| member.given_in(topic_id, partition));
-        given_in.is_some_and(|given_in| given_in <= epoch)
+    /// Returns whether the member still owns a partition that was assigned to it in `epoch` or earlier.
+    pub fn is_assigned_since(&self, member_id: &str, epoch: i32, topic_id: TopicId, partition: PartitionId) -> bool {
+        let assignment_epoch =
+            self.members.get(member_id).and_then(|member| member.assignment_epoch(topic_id, partition));
+        assignment_epoch.is_some_and(|assignment_epoch| assignment_epoch <= epoch)
     }
 
-    /// Whether offsets may be read; anybody may who names no member.
+    /// Validates an OffsetFetch request. A request without a member ID and epoch is always allowed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNKNOWN_MEMBER_ID` if the member does not exist, and `STALE_MEMBER_EPOCH` (`ILLEGAL_GENERATION` for a
+    /// classic member) if `epoch` is not the member's epoch.
     pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());
         }
         let member = self.members.get(member_id.unwrap_or_default()).ok_or(ErrorCode::UnknownMemberId)?;
-        if epoch == member.epoch { Ok(()) } else { Err(stale(member)) }
+        if epoch == member.epoch { Ok(()) } else { Err(epoch_mismatch_error(member)) }
     }
 }
 
-/// What a member is told whose epoch, or generation, is not the one it says.
-fn stale(member: &Member) -> ErrorCode {
+/// Returns the error code for an epoch mismatch, which depends on the member's protocol.
+fn epoch_mismatch_error(member: &Member) -> ErrorCode {
     if member.classic.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
 }

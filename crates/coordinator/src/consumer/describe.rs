@@ -1,39 +1,53 @@
-//! A group as others may see it.
+//! Read-only descriptions of a consumer group and its members, for ConsumerGroupDescribe.
 
 use super::member::{Member, partitions};
-use super::{Assignment, ConsumerGroup, ConsumerState, Owned, View};
+use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, ConsumerState};
 
-/// A group.
+/// The description of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerSummary {
+    /// The group's state.
     pub state: ConsumerState,
+    /// The group epoch.
     pub epoch: i32,
+    /// The group epoch for which the target assignment was computed.
     pub target_epoch: i32,
-    /// The name of the assignor.
+    /// The name of the group's server-side assignor.
     pub assignor: &'static str,
+    /// The members, ordered by member ID.
     pub members: Vec<ConsumerMemberSummary>,
 }
 
-/// A member.
+/// The description of a consumer group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerMemberSummary {
+    /// The member ID.
     pub member_id: String,
-    /// A member of the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
+    /// The `group.instance.id`, if the member is static.
     pub instance_id: Option<String>,
+    /// The member's rack, if it reported one.
     pub rack_id: Option<String>,
+    /// The member epoch, or -2 for a static member that has left temporarily.
     pub epoch: i32,
+    /// The client ID.
     pub client_id: String,
+    /// The client's address.
     pub client_host: String,
+    /// The topics that the member subscribes to by name.
     pub subscribed_names: Vec<String>,
+    /// The member's subscription regex, if any.
     pub subscribed_regex: Option<String>,
-    /// What it has, or has yet to let go of.
+    /// The partitions that the member owns, including those pending revocation.
     pub assignment: Assignment,
+    /// The member's target assignment.
     pub target: Assignment,
 }
 
 impl ConsumerGroup {
-    pub fn summary(&self, view: &View) -> ConsumerSummary {
+    /// Describes the group and its members.
+    pub fn summary(&self, view: &BrokerView) -> ConsumerSummary {
         ConsumerSummary {
             state: self.state(),
             epoch: self.epoch,
@@ -43,8 +57,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The id and epoch of each member, by id, with what it has and what it has yet to let go of.
-    pub fn holdings(&self) -> impl Iterator<Item = (&str, i32, [&Owned; 2])> {
+    /// Returns each member's ID, epoch and `[assigned, pending revocation]` partitions, ordered by member ID.
+    pub fn member_partitions(&self) -> impl Iterator<Item = (&str, i32, [&AssignmentWithEpochs; 2])> {
         self.members.iter().map(|(id, member)| (id.as_str(), member.epoch, [&member.assigned, &member.revoking]))
     }
 

@@ -1,40 +1,41 @@
-//! What consumers of the classic protocol carry within it: their subscriptions and assignments, which the coordinator has
-//! to read and write once it assigns for them.
+//! Codec for the subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup (Kafka's
+//! `ConsumerProtocol`). The coordinator needs it to assign partitions to classic members of a consumer group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// The last version of a subscription; a later one is read as this.
+/// The latest known subscription version. Newer versions are parsed as this one.
 const LAST_VERSION: i16 = 3;
-/// The first version in which a consumer says what it owns.
+/// The first subscription version with the owned partitions.
 const FIRST_WITH_OWNED: i16 = 1;
-/// The first version in which it says in which generation that was.
+/// The first subscription version with the generation ID.
 const FIRST_WITH_GENERATION: i16 = 2;
-/// The first version with a rack.
+/// The first subscription version with the rack ID.
 const FIRST_WITH_RACK: i16 = 3;
 
-/// Partitions by topic name.
-pub(super) type Named = BTreeMap<String, BTreeSet<i32>>;
+/// Partition numbers by topic name.
+pub(super) type PartitionsByName = BTreeMap<String, BTreeSet<i32>>;
 
-/// What a consumer says of itself. All numbers are big-endian; lists have counts of four bytes, names lengths of two.
+/// A classic consumer's subscription. On the wire, integers are big-endian, arrays have a 4-byte count and strings have
+/// a 2-byte length.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EmbeddedSubscription {
     pub version: i16,
     pub topics: BTreeSet<String>,
-    /// Empty also where the version is too low to say.
-    pub owned: Named,
+    /// The partitions that the consumer owns. Always empty in version 0.
+    pub owned: PartitionsByName,
     pub rack_id: Option<String>,
 }
 
-/// Reads a subscription; `None` where it makes no sense.
-pub(super) fn subscription(bytes: &[u8]) -> Option<EmbeddedSubscription> {
+/// Parses a subscription, or returns `None` if it is malformed.
+pub(super) fn parse_subscription(bytes: &[u8]) -> Option<EmbeddedSubscription> {
     let mut reader = Reader(bytes);
     let version = reader.i16().filter(|version| *version >= 0)?.min(LAST_VERSION);
     let count = reader.count()?;
     let topics = (0..count).map(|_| reader.text()).collect::<Option<_>>()?;
     reader.user_data()?;
-    let owned = if version >= FIRST_WITH_OWNED { reader.named()? } else { Named::new() };
+    let owned = if version >= FIRST_WITH_OWNED { reader.topic_partitions()? } else { PartitionsByName::new() };
     if version >= FIRST_WITH_GENERATION {
         reader.i32()?;
     }
@@ -42,20 +43,21 @@ pub(super) fn subscription(bytes: &[u8]) -> Option<EmbeddedSubscription> {
     Some(EmbeddedSubscription { version, topics, owned, rack_id })
 }
 
-/// Reads an assignment; `None` where it makes no sense, or says more than partitions, as assignors of the clients' own do.
-pub(super) fn assignment(bytes: &[u8]) -> Option<Named> {
+/// Parses an assignment. Returns `None` if it is malformed or has user data from a custom assignor, which could not be
+/// preserved.
+pub(super) fn parse_assignment(bytes: &[u8]) -> Option<PartitionsByName> {
     if bytes.is_empty() {
-        return Some(Named::new());
+        return Some(PartitionsByName::new());
     }
     let mut reader = Reader(bytes);
     reader.i16().filter(|version| *version >= 0)?;
-    let named = reader.named()?;
+    let named = reader.topic_partitions()?;
     let user_data = if reader.0.is_empty() { &[][..] } else { reader.user_data()? };
     user_data.is_empty().then_some(named)
 }
 
-/// Writes an assignment.
-pub(super) fn to_assignment(version: i16, named: &Named) -> Bytes {
+/// Encodes an assignment.
+pub(super) fn encode_assignment(version: i16, named: &PartitionsByName) -> Bytes {
     let mut out = BytesMut::new();
     out.put_i16(version);
     out.put_i32(named.len() as i32);
@@ -65,7 +67,7 @@ pub(super) fn to_assignment(version: i16, named: &Named) -> Bytes {
         out.put_i32(partitions.len() as i32);
         partitions.iter().for_each(|partition| out.put_i32(*partition));
     }
-    // No user data.
+    // A length of -1 encodes null user data.
     out.put_i32(-1);
     out.freeze()
 }
@@ -91,7 +93,8 @@ impl<'a> Reader<'a> {
         Some(i32::from_be_bytes(*taken))
     }
 
-    /// A count of things that take at least two bytes each: no more than there is room for.
+    /// Reads an array length. Rejects a length that cannot fit in the remaining input, given that each element takes at
+    /// least 2 bytes.
     fn count(&mut self) -> Option<usize> {
         usize::try_from(self.i32()?).ok().filter(|count| *count <= self.0.len() / 2)
     }
@@ -119,8 +122,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn named(&mut self) -> Option<Named> {
-        let mut named = Named::new();
+    fn topic_partitions(&mut self) -> Option<PartitionsByName> {
+        let mut named = PartitionsByName::new();
         for _ in 0..self.count()? {
             let name = self.text()?;
             let partitions = (0..self.count()?).map(|_| self.i32()).collect::<Option<BTreeSet<i32>>>()?;
@@ -135,27 +138,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subscriptions_of_all_versions() {
+    fn parses_v0_and_v3_subscriptions() {
         let v0 = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
-        let read = subscription(v0).expect("a subscription");
+        let read = parse_subscription(v0).expect("v0 subscription should parse");
         assert_eq!((read.version, read.topics.len(), read.owned.len()), (0, 1, 0));
         let v3 = b"\0\x03\0\0\0\x01\0\x01t\0\0\0\x01x\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\0\0\0\0\x04\0\0\0\x07\0\x01r";
-        let read = subscription(v3).expect("a subscription");
-        assert_eq!(read.owned, Named::from([("t".to_owned(), BTreeSet::from([0, 4]))]));
+        let read = parse_subscription(v3).expect("v3 subscription should parse");
+        assert_eq!(read.owned, PartitionsByName::from([("t".to_owned(), BTreeSet::from([0, 4]))]));
         assert_eq!(read.rack_id.as_deref(), Some("r"));
         for len in 0..v3.len() {
-            assert_eq!(subscription(&v3[..len]), None, "cut at {len}");
+            assert_eq!(
+                parse_subscription(&v3[..len]),
+                None,
+                "a subscription truncated to {len} bytes should be rejected"
+            );
         }
     }
 
     #[test]
-    fn assignments_are_read_as_they_are_written() {
-        let named = Named::from([("t".to_owned(), BTreeSet::from([0, 4])), ("u".to_owned(), BTreeSet::new())]);
-        let bytes = to_assignment(1, &named);
+    fn assignment_round_trips() {
+        let named =
+            PartitionsByName::from([("t".to_owned(), BTreeSet::from([0, 4])), ("u".to_owned(), BTreeSet::new())]);
+        let bytes = encode_assignment(1, &named);
         assert_eq!(&bytes[..9], b"\0\x01\0\0\0\x02\0\x01t");
-        assert_eq!(assignment(&bytes), Some(named));
-        assert_eq!(assignment(b""), Some(Named::new()));
-        assert_eq!(assignment(b"\0\0\0\0\0\0\0\0\0\x01x"), None, "what another assignor says would be lost");
-        assert_eq!(assignment(b"\0\0\x7f\xff\xff\xff"), None, "a count beyond the bytes");
+        assert_eq!(parse_assignment(&bytes), Some(named));
+        assert_eq!(parse_assignment(b""), Some(PartitionsByName::new()));
+        assert_eq!(
+            parse_assignment(b"\0\0\0\0\0\0\0\0\0\x01x"),
+            None,
+            "an assignment with user data should be rejected"
+        );
+        assert_eq!(parse_assignment(b"\0\0\x7f\xff\xff\xff"), None, "a count larger than the input should be rejected");
     }
 }

@@ -1,100 +1,119 @@
-//! ConsumerGroupHeartbeat: a member joins, stays or leaves by it.
+//! ConsumerGroupHeartbeat handling: joining a consumer group, renewing the session, receiving assignments and leaving.
 
 use std::collections::BTreeSet;
 
 use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Subscription, partitions};
-use super::{Assignment, ConsumerGroup, Owned, Refusal, View};
+use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, ConsumerGroupError};
 
-/// The epoch of a member that joins.
+/// The member epoch in a request to join the group.
 pub const JOIN_EPOCH: i32 = 0;
-/// The epoch of a member that leaves.
+/// The member epoch in a request to leave the group.
 pub const LEAVE_EPOCH: i32 = -1;
-/// The epoch of a static member that leaves for a while: its part stays its own.
+/// The member epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// What a member says; what is `None` has not changed since it last said it.
+/// A ConsumerGroupHeartbeat request. A field that is `None` is unchanged since the member's last heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeat {
-    /// Empty for a member that is to be given one.
+    /// The member ID, or empty if the coordinator should generate one.
     pub member_id: String,
+    /// The member's current epoch, or [`JOIN_EPOCH`], [`LEAVE_EPOCH`] or [`STATIC_LEAVE_EPOCH`].
     pub member_epoch: i32,
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
+    /// The member's rack.
     pub rack_id: Option<String>,
+    /// The client ID from the request header.
     pub client_id: String,
+    /// The client's address, as reported by ConsumerGroupDescribe.
     pub client_host: String,
+    /// How long the member may take to revoke partitions before it is removed. Required when joining.
     pub rebalance_timeout_ms: Option<i32>,
+    /// The topics that the member subscribes to by name.
     pub subscribed_names: Option<BTreeSet<String>>,
-    /// Empty: no pattern any more.
+    /// The subscription regex. An empty string removes it.
     pub subscribed_regex: Option<String>,
+    /// The name of the member's preferred server-side assignor.
     pub server_assignor: Option<String>,
-    /// What it has.
+    /// The partitions that the member currently owns.
     pub owned: Option<Assignment>,
 }
 
-/// The answer to a heartbeat.
+/// A successful ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heartbeaten {
+pub struct HeartbeatResult {
+    /// The member ID.
     pub member_id: String,
+    /// The member epoch to send in the next request. For a leave request, the epoch from that request.
     pub member_epoch: i32,
+    /// How long the member should wait before its next heartbeat.
     pub heartbeat_interval_ms: i32,
-    /// What the member is to have now; `None`: as before.
+    /// The member's current assignment, or `None` if it is unchanged.
     pub assignment: Option<Assignment>,
 }
 
 impl Heartbeat {
-    pub fn joins(&self) -> bool {
+    /// Returns whether this is a request to join the group.
+    pub fn is_join(&self) -> bool {
         self.member_epoch == JOIN_EPOCH
     }
 
-    /// Whether it says everything, and is therefore told everything.
+    /// Returns whether this is a full request, with the timeout, subscription and owned partitions all set. Its
+    /// response always includes the assignment.
     fn is_full(&self) -> bool {
         let subscribes = self.subscribed_names.is_some() || self.subscribed_regex.is_some();
         self.rebalance_timeout_ms.is_some() && subscribes && self.owned.is_some()
     }
 
-    /// What cannot be right whatever the group is like. `needs_member_id`: members bring their ids (from version 1).
+    /// Validates the request independently of the group's state. `needs_member_id` is true for v1+, in which the client
+    /// generates its member ID (KIP-1082).
     ///
     /// # Errors
-    /// INVALID_REQUEST, or UNSUPPORTED_ASSIGNOR.
-    pub fn check(&self, group_id: &str, needs_member_id: bool, view: &View) -> Result<(), Refusal> {
-        let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    ///
+    /// Returns `INVALID_REQUEST` if a field is missing or invalid, and `UNSUPPORTED_ASSIGNOR` if the requested assignor
+    /// is not enabled.
+    pub fn check(&self, group_id: &str, needs_member_id: bool, view: &BrokerView) -> Result<(), ConsumerGroupError> {
+        let invalid = |message: &str| Err(ConsumerGroupError::new(ErrorCode::InvalidRequest, message));
         let blank = |text: &Option<String>| text.as_ref().is_some_and(|text| text.trim().is_empty());
         let needs_member_id = needs_member_id || self.member_epoch > 0 || self.member_epoch == LEAVE_EPOCH;
         if needs_member_id && self.member_id.trim().is_empty() {
-            return invalid("a member id is needed");
+            return invalid("the member ID must not be empty");
         }
         if group_id.trim().is_empty() {
-            return invalid("a group id is needed");
+            return invalid("the group ID must not be empty");
         }
         if blank(&self.instance_id) {
-            return invalid("the instance id is empty");
+            return invalid("the instance ID must not be empty");
         }
         if blank(&self.rack_id) {
-            return invalid("the rack id is empty");
+            return invalid("the rack ID must not be empty");
         }
         match self.member_epoch {
             JOIN_EPOCH => {
                 if self.rebalance_timeout_ms.is_none() {
-                    return invalid("a member that joins has to give a rebalance timeout");
+                    return invalid("the rebalance timeout must be set when joining a group");
                 }
                 if self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
-                    return invalid("a member that joins cannot own partitions, and has to say so");
+                    return invalid("the list of owned partitions must be present and empty when joining a group");
                 }
                 if self.subscribed_names.is_none() && self.subscribed_regex.is_none() {
-                    return invalid("a member that joins has to subscribe, by names or by a pattern");
+                    return invalid("subscribed topic names or a subscription regex must be set when joining a group");
                 }
             }
-            STATIC_LEAVE_EPOCH if self.instance_id.is_none() => return invalid("only a static member can stay away"),
-            ..STATIC_LEAVE_EPOCH => return invalid("there is no such member epoch"),
+            STATIC_LEAVE_EPOCH if self.instance_id.is_none() => {
+                return invalid("member epoch -2 (temporary leave) requires an instance ID");
+            }
+            ..STATIC_LEAVE_EPOCH => return invalid("invalid member epoch: it must be -2 or greater"),
             _ => {}
         }
         match &self.server_assignor {
             Some(name) if !view.settings.assignors.iter().any(|assignor| assignor.name() == name) => {
                 let names: Vec<_> = view.settings.assignors.iter().map(|assignor| assignor.name()).collect();
-                let message = format!("the assignor {name} is not one of {}", names.join(", "));
-                Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
+                let message =
+                    format!("server-side assignor {name} is not supported; supported assignors: {}", names.join(", "));
+                Err(ConsumerGroupError::new(ErrorCode::UnsupportedAssignor, message))
             }
             _ => Ok(()),
         }
@@ -102,116 +121,139 @@ impl Heartbeat {
 }
 
 impl ConsumerGroup {
-    /// Takes a heartbeat that [`Heartbeat::check`] lets through. `new_member_id` is used where the member has none.
+    /// Handles a heartbeat that has passed [`Heartbeat::check`]. `new_member_id` is used if the request has no member
+    /// ID. The caller must persist the group's changes before it sends the response.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UNKNOWN_MEMBER_ID`, `FENCED_MEMBER_EPOCH`, `FENCED_INSTANCE_ID` or `UNRELEASED_INSTANCE_ID` if the
+    /// member's identity or epoch is wrong, `GROUP_MAX_SIZE_REACHED` if the group is full, `INVALID_REGULAR_EXPRESSION`
+    /// if the regex is rejected, and `COORDINATOR_NOT_AVAILABLE` if the group is dead. The group is unchanged after an
+    /// error.
     pub fn heartbeat(
         &mut self,
-        view: &View,
-        mut beat: Heartbeat,
+        view: &BrokerView,
+        mut request: Heartbeat,
         new_member_id: String,
-    ) -> Result<Heartbeaten, Refusal> {
+    ) -> Result<HeartbeatResult, ConsumerGroupError> {
         if self.dead {
-            return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, "the group is being deleted"));
+            return Err(ConsumerGroupError::new(ErrorCode::CoordinatorNotAvailable, "the group is being deleted"));
         }
-        if beat.member_epoch < JOIN_EPOCH {
-            return self.leave(view, &beat);
+        if request.member_epoch < JOIN_EPOCH {
+            return self.leave(view, &request);
         }
-        if beat.member_id.is_empty() {
-            beat.member_id = new_member_id;
+        if request.member_id.is_empty() {
+            request.member_id = new_member_id;
         }
-        let replaces = self.admit(&beat)?;
-        let before = self.members.get(replaces.as_ref().unwrap_or(&beat.member_id));
+        let replaces = self.admit(&request)?;
+        let before = self.members.get(replaces.as_ref().unwrap_or(&request.member_id));
         if before.is_none() && self.members.len() >= view.settings.max_size {
-            let message = format!("the group has the most members it may have, {}", view.settings.max_size);
-            return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+            let message = format!(
+                "the group has reached its maximum size of {} members (group.consumer.max.size)",
+                view.settings.max_size
+            );
+            return Err(ConsumerGroupError::new(ErrorCode::GroupMaxSizeReached, message));
         }
         let former = before.map(|member| member.subscription.clone()).unwrap_or_default();
-        let subscription = updated(former.clone(), &beat);
-        // The last thing that can be refused; from here on the group changes.
+        let subscription = updated(former.clone(), &request);
+        // This is the last check that can fail. The group is modified only after it.
         let new_pattern = match subscription.pattern() {
             Some(pattern) => self.subscriptions.check(pattern)?,
             None => None,
         };
         if let Some(former_id) = replaces {
-            self.replace_static(&former_id, &beat.member_id);
+            self.replace_static(&former_id, &request.member_id);
         }
         if former.classic.is_some()
-            && let Some(member) = self.members.get_mut(&beat.member_id)
+            && let Some(member) = self.members.get_mut(&request.member_id)
         {
-            // It need not join or sync any more.
+            // The member has switched to the consumer protocol, so its JoinGroup or SyncGroup deadline no longer
+            // applies.
             member.rebalance_deadline_ms = None;
         }
-        let member_id = beat.member_id.clone();
+        let member_id = request.member_id.clone();
         let subscription_changed =
             former.subscribed_names != subscription.subscribed_names || former.pattern() != subscription.pattern();
-        let other_assignor = self.subscribe(view, &member_id, subscription);
+        let assignor_changed = self.subscribe(view, &member_id, subscription);
         if let Some(pattern) = new_pattern {
             self.subscriptions.add(&pattern, view);
         }
         if subscription_changed {
             self.forget_unused_patterns();
         }
-        self.raise_epoch_if_due(view, subscription_changed || other_assignor);
-        self.assign_if_due(view);
+        self.maybe_bump_epoch(view, subscription_changed || assignor_changed);
+        self.maybe_compute_target(view);
 
-        let had = self.members.get(&member_id).map(|member| member.assigned.clone()).unwrap_or_default();
-        self.reconcile(view, &member_id, subscription_changed, beat.owned.as_ref());
-        Ok(self.answered(view, &member_id, &beat, &had))
+        let previous_assignment =
+            self.members.get(&member_id).map(|member| member.assigned.clone()).unwrap_or_default();
+        self.reconcile(view, &member_id, subscription_changed, request.owned.as_ref());
+        Ok(self.heartbeat_response(view, &member_id, &request, &previous_assignment))
     }
 
-    /// Whether the member may be in the group. Where a static member comes back: the id of its former self.
-    fn admit(&self, beat: &Heartbeat) -> Result<Option<String>, Refusal> {
-        let Some(instance_id) = &beat.instance_id else {
-            return match self.members.get(&beat.member_id) {
-                Some(member) => check_epoch(member, beat).map(|()| None),
-                None if beat.joins() => Ok(None),
-                None => Err(unknown_member(&beat.member_id)),
+    /// Validates the member's ID, instance ID and epoch. Returns the member ID to replace if a static member is
+    /// rejoining.
+    fn admit(&self, request: &Heartbeat) -> Result<Option<String>, ConsumerGroupError> {
+        let Some(instance_id) = &request.instance_id else {
+            return match self.members.get(&request.member_id) {
+                Some(member) => check_epoch(member, request).map(|()| None),
+                None if request.is_join() => Ok(None),
+                None => Err(unknown_member(&request.member_id)),
             };
         };
-        let Some(known_id) = self.static_members.get(instance_id) else {
-            return match beat.joins() {
+        let Some(current_id) = self.static_members.get(instance_id) else {
+            return match request.is_join() {
                 true => Ok(None),
-                false => Err(Refusal::new(ErrorCode::UnknownMemberId, format!("instance {instance_id} is unknown"))),
+                false => Err(ConsumerGroupError::new(
+                    ErrorCode::UnknownMemberId,
+                    format!("instance ID {instance_id} is not a member of the group"),
+                )),
             };
         };
-        let Some(known) = self.members.get(known_id) else { return Err(unknown_member(known_id)) };
-        match (*known_id == beat.member_id, beat.joins()) {
-            // The answer to its first try may have been lost.
-            (true, _) if known.epoch != STATIC_LEAVE_EPOCH && known.classic.is_none() => {
-                check_epoch(known, beat).map(|()| None)
+        let Some(current) = self.members.get(current_id) else { return Err(unknown_member(current_id)) };
+        match (*current_id == request.member_id, request.is_join()) {
+            // The same member may also be retrying its join after a lost response.
+            (true, _) if current.epoch != STATIC_LEAVE_EPOCH && current.classic.is_none() => {
+                check_epoch(current, request).map(|()| None)
             }
-            (_, true) if known.epoch == STATIC_LEAVE_EPOCH || known.classic.is_some() => Ok(Some(known_id.clone())),
-            (true, false) => check_epoch(known, beat).map(|()| None),
-            (_, true) => Err(Refusal::new(
+            (_, true) if current.epoch == STATIC_LEAVE_EPOCH || current.classic.is_some() => {
+                Ok(Some(current_id.clone()))
+            }
+            (true, false) => check_epoch(current, request).map(|()| None),
+            (_, true) => Err(ConsumerGroupError::new(
                 ErrorCode::UnreleasedInstanceId,
-                format!("instance {instance_id} is in the group as member {known_id}"),
+                format!(
+                    "instance ID {instance_id} is still in use by member {current_id}, which must leave the group \
+                     first"
+                ),
             )),
-            (false, false) => Err(Refusal::new(
+            (false, false) => Err(ConsumerGroupError::new(
                 ErrorCode::FencedInstanceId,
-                format!("instance {instance_id} is in the group as member {known_id}"),
+                format!("this member is fenced because instance ID {instance_id} belongs to member {current_id}"),
             )),
         }
     }
 
-    /// A static member comes back: what was its former self's is its own.
+    /// Transfers a static member's partitions and target assignment from its old member ID to the new one.
     pub(super) fn replace_static(&mut self, former_id: &str, member_id: &str) {
         let Some(mut member) = self.members.remove(former_id) else { return };
         member.epoch = JOIN_EPOCH;
         member.previous_epoch = JOIN_EPOCH;
         member.rebalance_deadline_ms = None;
-        self.touched.members.insert(former_id.to_owned());
-        self.touched.members.insert(member_id.to_owned());
+        self.dirty.members.insert(former_id.to_owned());
+        self.dirty.members.insert(member_id.to_owned());
         if let Some(target) = self.targets.remove(former_id) {
-            self.touched.targets.insert(former_id.to_owned());
-            self.touched.targets.insert(member_id.to_owned());
+            self.dirty.targets.insert(former_id.to_owned());
+            self.dirty.targets.insert(member_id.to_owned());
             self.targets.insert(member_id.to_owned(), target);
         }
-        self.give_up(former_id, &member);
+        self.release_partitions(former_id, &member);
         self.members.insert(member_id.to_owned(), member);
-        self.take_up(member_id);
+        self.claim_partitions(member_id);
     }
 
-    /// Takes what a member says of itself. Whether the group has another assignor by it.
-    pub(super) fn subscribe(&mut self, view: &View, member_id: &str, subscription: Subscription) -> bool {
+    /// Stores a member's subscription, adding the member if it is new. Returns whether this changes the group's
+    /// assignor.
+    pub(super) fn subscribe(&mut self, view: &BrokerView, member_id: &str, subscription: Subscription) -> bool {
         let former = self.members.get(member_id).and_then(|member| member.instance_id.clone());
         if let Some(former) = former.filter(|former| Some(former) != subscription.instance_id.as_ref()) {
             self.static_members.remove(&former);
@@ -224,72 +266,80 @@ impl ConsumerGroup {
         }
         let assignor = self.assignor(view);
         self.members.entry(member_id.to_owned()).or_insert_with(Member::new).subscription = subscription;
-        self.touched.members.insert(member_id.to_owned());
+        self.dirty.members.insert(member_id.to_owned());
         self.assignor(view) != assignor
     }
 
-    pub(super) fn raise_epoch_if_due(&mut self, view: &View, subscription_changed: bool) {
+    pub(super) fn maybe_bump_epoch(&mut self, view: &BrokerView, subscription_changed: bool) {
         let names = self.members.values().flat_map(|member| member.subscription.subscribed_names.iter());
         let topics_changed = self.subscriptions.refresh(view, names, subscription_changed);
-        // A member that is in the group has an epoch above that with which it joins.
+        // Epoch 0 is reserved for joining, so a group with members needs an epoch of at least 1.
         if topics_changed || subscription_changed || self.epoch == 0 {
-            self.raise_epoch();
+            self.bump_epoch();
         }
     }
 
-    fn answered(&mut self, view: &View, member_id: &str, beat: &Heartbeat, had: &Owned) -> Heartbeaten {
+    fn heartbeat_response(
+        &mut self,
+        view: &BrokerView,
+        member_id: &str,
+        request: &Heartbeat,
+        previous_assignment: &AssignmentWithEpochs,
+    ) -> HeartbeatResult {
         let heartbeat_interval_ms = view.settings.heartbeat_interval_ms;
         let Some(member) = self.members.get_mut(member_id) else {
-            let (member_id, member_epoch) = (member_id.to_owned(), beat.member_epoch);
-            return Heartbeaten { member_id, member_epoch, heartbeat_interval_ms, assignment: None };
+            let (member_id, member_epoch) = (member_id.to_owned(), request.member_epoch);
+            return HeartbeatResult { member_id, member_epoch, heartbeat_interval_ms, assignment: None };
         };
         member.session_deadline_ms = view.now_ms + i64::from(view.settings.session_timeout_ms);
-        let is_told = beat.joins() || beat.is_full() || member.assigned != *had;
-        Heartbeaten {
+        let sends_assignment = request.is_join() || request.is_full() || member.assigned != *previous_assignment;
+        HeartbeatResult {
             member_id: member_id.to_owned(),
             member_epoch: member.epoch,
             heartbeat_interval_ms,
-            assignment: is_told.then(|| partitions(&member.assigned)),
+            assignment: sends_assignment.then(|| partitions(&member.assigned)),
         }
     }
 }
 
-fn updated(mut subscription: Subscription, beat: &Heartbeat) -> Subscription {
-    let beat = beat.clone();
-    subscription.instance_id = beat.instance_id.or(subscription.instance_id);
-    subscription.rack_id = beat.rack_id.or(subscription.rack_id);
-    subscription.client_id = beat.client_id;
-    subscription.client_host = beat.client_host;
-    subscription.rebalance_timeout_ms = beat.rebalance_timeout_ms.unwrap_or(subscription.rebalance_timeout_ms);
-    subscription.subscribed_names = beat.subscribed_names.unwrap_or(subscription.subscribed_names);
-    subscription.subscribed_regex = beat.subscribed_regex.or(subscription.subscribed_regex);
-    subscription.server_assignor = beat.server_assignor.or(subscription.server_assignor);
+fn updated(mut subscription: Subscription, request: &Heartbeat) -> Subscription {
+    let request = request.clone();
+    subscription.instance_id = request.instance_id.or(subscription.instance_id);
+    subscription.rack_id = request.rack_id.or(subscription.rack_id);
+    subscription.client_id = request.client_id;
+    subscription.client_host = request.client_host;
+    subscription.rebalance_timeout_ms = request.rebalance_timeout_ms.unwrap_or(subscription.rebalance_timeout_ms);
+    subscription.subscribed_names = request.subscribed_names.unwrap_or(subscription.subscribed_names);
+    subscription.subscribed_regex = request.subscribed_regex.or(subscription.subscribed_regex);
+    subscription.server_assignor = request.server_assignor.or(subscription.server_assignor);
     subscription.classic = None;
     subscription
 }
 
-pub(super) fn unknown_member(member_id: &str) -> Refusal {
-    Refusal::new(ErrorCode::UnknownMemberId, format!("{member_id} is not a member of the group"))
+pub(super) fn unknown_member(member_id: &str) -> ConsumerGroupError {
+    ConsumerGroupError::new(ErrorCode::UnknownMemberId, format!("member {member_id} is not in the group"))
 }
 
-/// Whether the epoch is the member's, or the one before should the answer that raised it have been lost: then it can only
-/// have what is its own.
-fn check_epoch(member: &Member, beat: &Heartbeat) -> Result<(), Refusal> {
-    let (epoch, known) = (beat.member_epoch, member.epoch);
-    if beat.joins() || epoch == known {
+/// Checks the request's member epoch. The previous epoch is also accepted, because the response with the new epoch may
+/// have been lost, but only if the member reports no partitions outside its current assignment.
+fn check_epoch(member: &Member, request: &Heartbeat) -> Result<(), ConsumerGroupError> {
+    let (epoch, current_epoch) = (request.member_epoch, member.epoch);
+    if request.is_join() || epoch == current_epoch {
         return Ok(());
     }
-    let owns_no_more = || beat.owned.as_ref().is_some_and(|owned| is_within(owned, &member.assigned));
-    if epoch < known && epoch == member.previous_epoch && owns_no_more() {
+    let owns_subset = || request.owned.as_ref().is_some_and(|owned| is_subset(owned, &member.assigned));
+    if epoch < current_epoch && epoch == member.previous_epoch && owns_subset() {
         return Ok(());
     }
-    let message =
-        format!("the member's epoch is {known}, not {epoch}; it has to give up its partitions and join again");
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    let message = format!(
+        "member epoch {epoch} does not match the current epoch {current_epoch}; the member must abandon its \
+             partitions and rejoin"
+    );
+    Err(ConsumerGroupError::new(ErrorCode::FencedMemberEpoch, message))
 }
 
-fn is_within(some: &Assignment, owned: &Owned) -> bool {
-    some.iter().all(|(topic_id, partitions)| {
-        owned.get(topic_id).is_some_and(|known| partitions.iter().all(|partition| known.contains_key(partition)))
+fn is_subset(partitions_by_topic: &Assignment, owned: &AssignmentWithEpochs) -> bool {
+    partitions_by_topic.iter().all(|(topic_id, partitions)| {
+        owned.get(topic_id).is_some_and(|assigned| partitions.iter().all(|partition| assigned.contains_key(partition)))
     })
 }

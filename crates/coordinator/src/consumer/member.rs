@@ -1,24 +1,24 @@
-//! One member of a consumer group.
+//! The state of one member of a consumer group.
 
 use std::collections::BTreeSet;
 
 use chronik_metadata::record::ClassicMembership;
 
-use super::{Assignment, Owned};
+use super::{Assignment, AssignmentWithEpochs};
 
-/// How far a member is on its way to the target.
+/// A member's progress in reconciling with its target assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has all that the target of its epoch gives it.
+    /// The member has its whole target assignment for its epoch.
     Stable,
-    /// It has been asked to let go of partitions and has not yet.
+    /// The member must revoke partitions and has not acknowledged that yet.
     UnrevokedPartitions,
-    /// Others have yet to let go of partitions that it is to have.
+    /// The member is waiting for other members to release partitions in its target assignment.
     UnreleasedPartitions,
 }
 
 impl MemberState {
-    /// Kafka's number.
+    /// Returns the state's numeric value, which is the same as in Kafka.
     pub fn number(self) -> i32 {
         match self {
             MemberState::Stable => 0,
@@ -27,7 +27,8 @@ impl MemberState {
         }
     }
 
-    /// The state of a number; any other is that of a member that has something to wait for.
+    /// Returns the state with this numeric value. An unknown value maps to `UnreleasedPartitions`, so the member is
+    /// reconciled again.
     pub fn from_number(number: i32) -> Self {
         match number {
             0 => MemberState::Stable,
@@ -40,22 +41,23 @@ impl MemberState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub subscription: Subscription,
-    /// 0 before the first assignment; -2 for a static member that is away.
+    /// The member epoch: 0 before the first assignment, and -2 for a static member that has left temporarily.
     pub epoch: i32,
-    /// The epoch it is still let in with, should the answer that raised it have been lost.
+    /// The previous epoch, which is still accepted in case the response with the new epoch was lost.
     pub previous_epoch: i32,
     pub state: MemberState,
-    /// What it has, or may take.
-    pub assigned: Owned,
-    /// What it has to let go of.
-    pub revoking: Owned,
-    /// When it is given up unless heard of.
+    /// The partitions that the member may consume.
+    pub assigned: AssignmentWithEpochs,
+    /// The partitions that the member must revoke.
+    pub revoking: AssignmentWithEpochs,
+    /// When the member's session expires unless it sends a heartbeat.
     pub session_deadline_ms: i64,
-    /// When it is given up unless it has let go; of a classic member, unless it has joined or synced.
+    /// When the member is removed unless it has revoked its partitions or, for a classic member, has rejoined or
+    /// synced.
     pub rebalance_deadline_ms: Option<i64>,
 }
 
-/// What a member says of itself.
+/// The subscription and client details that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub instance_id: Option<String>,
@@ -66,7 +68,7 @@ pub(super) struct Subscription {
     pub subscribed_names: BTreeSet<String>,
     pub subscribed_regex: Option<String>,
     pub server_assignor: Option<String>,
-    /// Of a member of the classic protocol.
+    /// The classic protocol details, or `None` for a consumer protocol member.
     pub classic: Option<ClassicMembership>,
 }
 
@@ -85,8 +87,8 @@ impl Member {
             epoch: 0,
             previous_epoch: 0,
             state: MemberState::Stable,
-            assigned: Owned::new(),
-            revoking: Owned::new(),
+            assigned: AssignmentWithEpochs::new(),
+            revoking: AssignmentWithEpochs::new(),
             session_deadline_ms: 0,
             rebalance_deadline_ms: None,
         }
@@ -96,15 +98,16 @@ impl Member {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
-    /// Its pattern; `None` also for an empty one, which subscribes to nothing.
+    /// Returns the subscription regex, or `None` if it is unset or empty.
     pub fn pattern(&self) -> Option<&str> {
         self.subscription.pattern()
     }
 
-    /// The epoch in which it was given a partition that it has, or has yet to let go of.
-    pub fn given_in(&self, topic_id: super::TopicId, partition: super::PartitionId) -> Option<i32> {
-        let of = |owned: &Owned| owned.get(&topic_id)?.get(&partition).copied();
-        of(&self.assigned).or_else(|| of(&self.revoking))
+    /// Returns the epoch in which a partition was assigned to the member, or `None` if it is neither assigned nor
+    /// pending revocation.
+    pub fn assignment_epoch(&self, topic_id: super::TopicId, partition: super::PartitionId) -> Option<i32> {
+        let lookup = |owned: &AssignmentWithEpochs| owned.get(&topic_id)?.get(&partition).copied();
+        lookup(&self.assigned).or_else(|| lookup(&self.revoking))
     }
 }
 
@@ -114,7 +117,7 @@ impl Subscription {
     }
 }
 
-/// Without the epochs.
-pub(super) fn partitions(owned: &Owned) -> Assignment {
+/// Returns the partitions without their assignment epochs.
+pub(super) fn partitions(owned: &AssignmentWithEpochs) -> Assignment {
     owned.iter().map(|(topic_id, partitions)| (*topic_id, partitions.keys().copied().collect())).collect()
 }

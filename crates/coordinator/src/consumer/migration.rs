@@ -1,113 +1,136 @@
-//! A group with members goes from the classic protocol to this one and back.
+//! Online migration of non-empty groups between the classic protocol and the consumer protocol (KIP-848).
 //!
-//! It comes here with the first member of this protocol, all its members as they are; they live on here as what they are.
-//! It goes back when only they are left.
+//! A classic group is upgraded when the first consumer protocol member joins, and its members continue as classic
+//! members. The group is downgraded when only classic members remain.
 
 use chronik_metadata::record::ClassicMembership;
 use chronik_protocol::error::ErrorCode;
 
-use super::classic_members::{given_in, ids};
+use super::classic_members::{to_topic_ids, with_assignment_epoch};
 use super::embedded;
 use super::member::{Member, Subscription};
-use super::{ConsumerGroup, ConsumerState, Refusal, View};
-use crate::classic::{ClassicGroup, Effects, MovingMember, Settings};
+use super::{BrokerView, ConsumerGroup, ConsumerGroupError, ConsumerState};
+use crate::classic::{ClassicGroup, ClassicSettings, Effects, MigratingMember};
 
-/// Which groups with members change their protocol: `group.consumer.migration.policy`.
+/// The directions in which a non-empty group may change its protocol (`group.consumer.migration.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Migration {
+    /// Neither upgrades nor downgrades are allowed.
     Disabled,
+    /// Only downgrades from a consumer group to a classic group are allowed.
     Downgrade,
+    /// Only upgrades from a classic group to a consumer group are allowed.
     Upgrade,
+    /// Both upgrades and downgrades are allowed.
     Bidirectional,
 }
 
 impl ConsumerGroup {
-    /// A classic group with members, under this protocol.
+    /// Creates a consumer group from a non-empty classic group, keeping its members and their assignments.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND: the policy is against it, the group is too large, its members are no consumers, or what they
-    /// say is not understood.
-    pub fn upgraded(view: &View, classic: &ClassicGroup) -> Result<Self, Refusal> {
-        let refused = |why: &str| Err(Refusal::new(ErrorCode::GroupIdNotFound, why));
+    ///
+    /// Returns `GROUP_ID_NOT_FOUND` if the migration policy does not allow upgrades, the group is too large, its
+    /// protocol type is not `consumer`, or a member's subscription or assignment cannot be converted.
+    pub fn upgraded(view: &BrokerView, classic: &ClassicGroup) -> Result<Self, ConsumerGroupError> {
+        let reject = |message: &str| Err(ConsumerGroupError::new(ErrorCode::GroupIdNotFound, message));
         if !matches!(view.settings.migration, Migration::Upgrade | Migration::Bidirectional) {
-            return refused("the group has members of the classic protocol, and may not change to this one");
+            return reject(
+                "cannot upgrade the classic group to a consumer group: group.consumer.migration.policy does not \
+                 allow upgrades",
+            );
         }
-        let Some(members) = classic.moving() else {
-            return refused("the group has members of the classic protocol that are no consumers");
+        let Some(members) = classic.migrating_members() else {
+            return reject("cannot upgrade the classic group to a consumer group: its protocol type is not 'consumer'");
         };
         if members.len() > view.settings.max_size {
-            return refused("the group has more members of the classic protocol than it may have of this one");
+            return reject(
+                "cannot upgrade the classic group to a consumer group: it has more members than \
+                 group.consumer.max.size allows",
+            );
         }
         let epoch = classic.generation();
         let mut group = ConsumerGroup { epoch, target_epoch: epoch, ..ConsumerGroup::default() };
-        for moving in members {
-            if group.take_over(view, epoch, moving).is_none() {
-                return refused("the group has members of the classic protocol that say what is not understood here");
+        for migrating in members {
+            if group.add_classic_member(view, epoch, migrating).is_none() {
+                return reject(
+                    "cannot upgrade the classic group to a consumer group: a member has a malformed subscription or \
+                     assignment, or uses a custom assignor with user data",
+                );
             }
         }
         let names = group.members.values().flat_map(|member| member.subscription.subscribed_names.iter());
         group.subscriptions.refresh(view, names, true);
-        group.touched.head = true;
+        group.dirty.epochs = true;
         Ok(group)
     }
 
-    fn take_over(&mut self, view: &View, epoch: i32, moving: MovingMember) -> Option<()> {
-        let said = embedded::subscription(&moving.protocols.first()?.metadata)?;
-        let assigned = ids(view, &embedded::assignment(&moving.assignment)?);
+    fn add_classic_member(&mut self, view: &BrokerView, epoch: i32, migrating: MigratingMember) -> Option<()> {
+        let parsed = embedded::parse_subscription(&migrating.protocols.first()?.metadata)?;
+        let assigned = to_topic_ids(view, &embedded::parse_assignment(&migrating.assignment)?);
         let member = Member {
             subscription: Subscription {
-                instance_id: moving.instance_id,
-                rack_id: said.rack_id,
-                client_id: moving.client_id,
-                client_host: moving.client_host,
-                rebalance_timeout_ms: moving.rebalance_timeout_ms,
-                subscribed_names: said.topics,
+                instance_id: migrating.instance_id,
+                rack_id: parsed.rack_id,
+                client_id: migrating.client_id,
+                client_host: migrating.client_host,
+                rebalance_timeout_ms: migrating.rebalance_timeout_ms,
+                subscribed_names: parsed.topics,
                 classic: Some(ClassicMembership {
-                    session_timeout_ms: moving.session_timeout_ms,
-                    protocols: moving.protocols,
+                    session_timeout_ms: migrating.session_timeout_ms,
+                    protocols: migrating.protocols,
                 }),
                 ..Subscription::default()
             },
             epoch,
             previous_epoch: epoch,
-            assigned: given_in(epoch, &assigned),
-            session_deadline_ms: view.now_ms + i64::from(moving.session_timeout_ms),
+            assigned: with_assignment_epoch(epoch, &assigned),
+            session_deadline_ms: view.now_ms + i64::from(migrating.session_timeout_ms),
             ..Member::new()
         };
-        let member_id = moving.member_id;
+        let member_id = migrating.member_id;
         if let Some(instance_id) = &member.instance_id {
             self.static_members.insert(instance_id.clone(), member_id.clone());
         }
-        self.touched.members.insert(member_id.clone());
-        self.touched.targets.insert(member_id.clone());
+        self.dirty.members.insert(member_id.clone());
+        self.dirty.targets.insert(member_id.clone());
         self.targets.insert(member_id.clone(), assigned);
         self.members.insert(member_id.clone(), member);
-        self.take_up(&member_id);
+        self.claim_partitions(&member_id);
         Some(())
     }
 
-    /// The group under the classic protocol, if all its members are of that and it may change. `left`: a member is gone,
-    /// so that the others rebalance; they need not where one only changed its protocol and all have what they are to have.
-    pub fn downgraded(&self, view: &View, settings: Settings, left: bool, out: &mut Effects) -> Option<ClassicGroup> {
-        let may = matches!(view.settings.migration, Migration::Downgrade | Migration::Bidirectional);
-        if self.dead || !may || self.members.is_empty() || self.members.len() > settings.max_size {
+    /// Returns the equivalent classic group, or `None` unless all members are classic and the migration policy and size
+    /// limit allow a downgrade.
+    ///
+    /// The new group starts a rebalance if `member_left` is true or this group is not `Stable`.
+    pub fn downgraded(
+        &self,
+        view: &BrokerView,
+        settings: ClassicSettings,
+        member_left: bool,
+        out: &mut Effects,
+    ) -> Option<ClassicGroup> {
+        let is_allowed = matches!(view.settings.migration, Migration::Downgrade | Migration::Bidirectional);
+        if self.dead || !is_allowed || self.members.is_empty() || self.members.len() > settings.max_size {
             return None;
         }
-        let members = self.members.iter().map(|(member_id, member)| self.moving(view, member_id, member));
+        let members = self.members.iter().map(|(member_id, member)| self.migrating_member(view, member_id, member));
         let members = members.collect::<Option<Vec<_>>>()?;
-        // Of those that have reached the target it is the generation: they may still commit before they join again.
-        let mut group = ClassicGroup::moved_here(settings, view.now_ms, self.target_epoch, members, out);
-        if left || self.state() != ConsumerState::Stable {
-            group.rebalance_or_go_on(view.now_ms, out);
+        // The target epoch becomes the generation ID, so that members that have reached it can still commit offsets
+        // before they rejoin.
+        let mut group = ClassicGroup::from_downgrade(settings, view.now_ms, self.target_epoch, members, out);
+        if member_left || self.state() != ConsumerState::Stable {
+            group.start_or_advance_rebalance(view.now_ms, out);
         }
         Some(group)
     }
 
-    fn moving(&self, view: &View, member_id: &str, member: &Member) -> Option<MovingMember> {
+    fn migrating_member(&self, view: &BrokerView, member_id: &str, member: &Member) -> Option<MigratingMember> {
         let classic = member.classic.clone()?;
         let target = self.targets.get(member_id).cloned().unwrap_or_default();
-        let said = classic.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default();
-        Some(MovingMember {
+        let subscription = classic.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default();
+        Some(MigratingMember {
             member_id: member_id.to_owned(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -115,7 +138,7 @@ impl ConsumerGroup {
             session_timeout_ms: classic.session_timeout_ms,
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             protocols: classic.protocols,
-            assignment: self.embedded_assignment(view, &said, &target),
+            assignment: self.embedded_assignment(view, &subscription, &target),
         })
     }
 }

@@ -1,8 +1,9 @@
-//! The consumer group protocol (KIP-848): the coordinator assigns, and each member is led to its part by heartbeats.
+//! The consumer group protocol (KIP-848): the coordinator computes a target assignment, and each member converges to it
+//! through heartbeats.
 //!
-//! Three epochs: the group's rises whenever there is reason to assign anew, the target's follows when that was done, and a
-//! member's follows when it has let go of all that the target does not give it. A partition changes hands only after the
-//! heartbeat of its former owner no longer lists it.
+//! There are three epochs. The group epoch increases whenever a new assignment is needed. The target assignment epoch
+//! catches up when that assignment has been computed. A member's epoch catches up when it has revoked all partitions
+//! outside its target. A partition moves to a new owner only after the previous owner has released it.
 
 mod assignor;
 mod classic_members;
@@ -27,70 +28,77 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{PartitionId, TopicId};
 
 pub use assignor::Assignor;
-pub use commit::Commits;
+pub use commit::CommitScope;
 pub use describe::{ConsumerMemberSummary, ConsumerSummary};
-pub use heartbeat::{Heartbeat, Heartbeaten, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
+pub use heartbeat::{Heartbeat, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 pub use member::MemberState;
 pub use migration::Migration;
+pub use timers::MemberTimeout;
 pub use topics::{TopicInfo, Topics};
 
 use member::Member;
 use topics::Subscriptions;
 
-/// Partitions by topic.
+/// Partition numbers by topic ID.
 pub type Assignment = BTreeMap<TopicId, BTreeSet<PartitionId>>;
 
-/// Partitions by topic, each with the member epoch in which it was given.
-pub type Owned = BTreeMap<TopicId, BTreeMap<PartitionId, i32>>;
+/// Partition numbers by topic ID, each with the member epoch in which it was assigned.
+pub type AssignmentWithEpochs = BTreeMap<TopicId, BTreeMap<PartitionId, i32>>;
 
-/// What the operator allows one group. Times in milliseconds.
+/// The settings that apply to one consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerSettings {
-    /// `group.consumer.session.timeout.ms`
+    /// How long a member may go without a heartbeat before it is removed (`group.consumer.session.timeout.ms`).
     pub session_timeout_ms: i32,
-    /// `group.consumer.heartbeat.interval.ms`
+    /// The heartbeat interval that is sent to members (`group.consumer.heartbeat.interval.ms`).
     pub heartbeat_interval_ms: i32,
-    /// `group.consumer.assignment.interval.ms`
+    /// Minimum time between two target assignment computations (`group.consumer.assignment.interval.ms`).
     pub assignment_interval_ms: i32,
-    /// `group.consumer.regex.refresh.interval.ms`
+    /// Interval at which regex subscriptions are resolved again even if no topic has changed
+    /// (`group.consumer.regex.refresh.interval.ms`).
     pub regex_refresh_interval_ms: i32,
-    /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms`, for members of the classic protocol
+    /// The session timeouts that classic members may request (`group.min.session.timeout.ms` to
+    /// `group.max.session.timeout.ms`).
     pub classic_session_timeouts_ms: RangeInclusive<i32>,
-    /// `group.consumer.max.size`
+    /// Maximum number of members (`group.consumer.max.size`).
     pub max_size: usize,
-    /// `group.consumer.assignors`, the default first; never empty.
+    /// The enabled assignors (`group.consumer.assignors`). Never empty; the first is the default.
     pub assignors: Vec<Assignor>,
-    /// `group.consumer.migration.policy`
+    /// The allowed directions of protocol migration (`group.consumer.migration.policy`).
     pub migration: Migration,
 }
 
-/// What a step may know of the world.
+/// The broker state that a consumer group operation reads: the time, settings, topics and the caller's permissions.
 #[derive(Clone, Copy)]
-pub struct View<'a> {
-    /// Milliseconds of the caller's monotonic clock.
+pub struct BrokerView<'a> {
+    /// The current time, in milliseconds of the caller's monotonic clock.
     pub now_ms: i64,
+    /// The group's settings.
     pub settings: &'a ConsumerSettings,
+    /// The topics in the cluster.
     pub topics: &'a dyn Topics,
-    /// Which topics the member may know of whose heartbeat it is. `None`: it is nobody's.
+    /// Whether the member that sent the heartbeat may describe a topic. `None` for other operations, which therefore do
+    /// not resolve regex subscriptions.
     pub may_describe: Option<&'a dyn Fn(&str) -> bool>,
 }
 
-/// Kafka's states of such a group.
+/// The state of a consumer group, as defined by Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumerState {
-    /// No members; there may be offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
-    /// The target is older than the group's epoch.
+    /// The target assignment has not been computed for the current group epoch yet.
     Assigning,
-    /// Some members have yet to reach the target.
+    /// At least one member has not reached its target assignment yet.
     Reconciling,
+    /// Every member has reached its target assignment.
     Stable,
-    /// Deleted; a request that still finds it must look for the coordinator again.
+    /// The group was deleted or unloaded. Clients must rediscover the coordinator.
     Dead,
 }
 
 impl ConsumerState {
-    /// As Kafka spells it.
+    /// Returns the state name that Kafka uses in ConsumerGroupDescribe and ListGroups.
     pub fn name(self) -> &'static str {
         match self {
             ConsumerState::Empty => "Empty",
@@ -102,54 +110,58 @@ impl ConsumerState {
     }
 }
 
-/// Why a request is not served.
+/// The reason why a consumer group request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ConsumerGroupError {
+    /// The Kafka error code.
     pub error: ErrorCode,
+    /// The error message for the client.
     pub message: String,
 }
 
-impl Refusal {
+impl ConsumerGroupError {
+    /// Creates an error from a code and a message.
     pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Refusal { error, message: message.into() }
+        ConsumerGroupError { error, message: message.into() }
     }
 }
 
-/// One group.
+/// The state machine of one consumer group.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerGroup {
-    /// Raised whenever there is reason to assign anew.
+    /// The group epoch, incremented whenever a new target assignment is needed.
     epoch: i32,
-    /// The group epoch of which `targets` is the outcome. Invariant: `target_epoch <= epoch`.
+    /// The group epoch for which `targets` was computed. Invariant: `target_epoch <= epoch`.
     target_epoch: i32,
-    /// What each member is to have in the end. Nobody's target lists what another's does.
+    /// The target assignment by member ID. No partition is in more than one member's target.
     targets: BTreeMap<String, Assignment>,
-    /// When the targets were computed; `None` if that was before a restart.
+    /// When the target assignment was last computed, or `None` if not since the group was created or loaded.
     assigned_ms: Option<i64>,
     members: BTreeMap<String, Member>,
-    /// Member ids by `group.instance.id`.
+    /// Member IDs by `group.instance.id`.
     static_members: BTreeMap<String, String>,
-    /// The member that has each partition, or has yet to let go of it.
+    /// The ID of the member that owns each partition, including partitions that are pending revocation.
     owners: BTreeMap<(TopicId, PartitionId), String>,
     subscriptions: Subscriptions,
-    touched: Touched,
+    dirty: DirtyState,
     dead: bool,
 }
 
-/// What differs from what was last written down.
+/// The parts of a group that have changed since the last call to `take_changes`.
 #[derive(Clone, Debug, Default)]
-struct Touched {
-    head: bool,
+struct DirtyState {
+    epochs: bool,
     members: BTreeSet<String>,
     targets: BTreeSet<String>,
 }
 
 impl ConsumerGroup {
-    /// A group that nobody has joined.
+    /// Creates an empty group at epoch 0.
     pub fn new() -> Self {
         ConsumerGroup::default()
     }
 
+    /// Returns the group's current state.
     pub fn state(&self) -> ConsumerState {
         if self.dead {
             ConsumerState::Dead
@@ -164,36 +176,39 @@ impl ConsumerGroup {
         }
     }
 
+    /// Returns the group epoch.
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 
+    /// Returns the group epoch for which the target assignment was computed.
     pub fn target_epoch(&self) -> i32 {
         self.target_epoch
     }
 
-    /// Whether it has no members.
+    /// Returns whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
+    /// Returns whether the group has been shut down.
     pub fn is_dead(&self) -> bool {
         self.dead
     }
 
-    /// The group is deleted.
-    pub fn end(&mut self) {
+    /// Marks the group as `Dead`, because it is being deleted or unloaded.
+    pub fn shut_down(&mut self) {
         self.dead = true;
     }
 
-    /// The topics that members subscribe to, by name or pattern.
+    /// Returns the topics that the members subscribe to, by name or by regex.
     pub fn subscribed_topics(&self) -> BTreeSet<String> {
         let by_name = self.members.values().flat_map(|member| member.subscribed_names.iter().map(String::as_str));
         by_name.chain(self.subscriptions.matched()).map(str::to_owned).collect()
     }
 
-    fn raise_epoch(&mut self) {
+    fn bump_epoch(&mut self) {
         self.epoch += 1;
-        self.touched.head = true;
+        self.dirty.epochs = true;
     }
 }

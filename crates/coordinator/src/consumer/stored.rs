@@ -1,4 +1,4 @@
-//! A group as it is written down, and back.
+//! Conversion between a consumer group and its metadata records.
 
 use std::collections::BTreeMap;
 
@@ -8,24 +8,24 @@ use chronik_metadata::request::StoreConsumerGroup;
 
 use super::member::{Member, Subscription};
 use super::topics::Subscriptions;
-use super::{Assignment, ConsumerGroup, MemberState, Owned, View};
+use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, MemberState};
 
 impl ConsumerGroup {
-    /// Whether it differs from what [`ConsumerGroup::take_changes`] last gave.
+    /// Returns whether the group has changed since the last call to [`ConsumerGroup::take_changes`].
     pub fn has_changes(&self) -> bool {
-        self.touched.head || !self.touched.members.is_empty() || !self.touched.targets.is_empty()
+        self.dirty.epochs || !self.dirty.members.is_empty() || !self.dirty.targets.is_empty()
     }
 
-    /// What has changed since this was last asked; `None` if nothing has.
+    /// Returns the changes since the last call as a controller request, or `None` if there are none.
     pub fn take_changes(&mut self, group_id: &str) -> Option<StoreConsumerGroup> {
         if !self.has_changes() {
             return None;
         }
-        let touched = std::mem::take(&mut self.touched);
+        let dirty = std::mem::take(&mut self.dirty);
         let (present, removed): (Vec<_>, Vec<_>) =
-            touched.members.into_iter().partition(|member_id| self.members.contains_key(member_id));
-        let member = |member_id: String| self.members.get(&member_id).map(|known| to_store(group_id, member_id, known));
-        // A member that left and is back has none yet: that, too, is written over what it had.
+            dirty.members.into_iter().partition(|member_id| self.members.contains_key(member_id));
+        let member = |member_id: String| self.members.get(&member_id).map(|state| to_store(group_id, member_id, state));
+        // A member that left and rejoined has no target yet. An empty target is written to overwrite its old one.
         let target = |member_id: String| {
             let topics = self.targets.get(&member_id).map(target_to_store).unwrap_or_default();
             let is_member = self.members.contains_key(&member_id);
@@ -40,12 +40,12 @@ impl ConsumerGroup {
             },
             members: present.into_iter().filter_map(member).collect(),
             removed,
-            targets: touched.targets.into_iter().filter_map(target).collect(),
+            targets: dirty.targets.into_iter().filter_map(target).collect(),
         })
     }
 
-    /// A group as it was stored. Its members have their whole session timeout to be heard of again.
-    pub fn restore(view: &View, stored: &image::ConsumerGroup) -> Self {
+    /// Restores a group from the metadata image. Every member gets a full session timeout starting at `view.now_ms`.
+    pub fn restore(view: &BrokerView, stored: &image::ConsumerGroup) -> Self {
         let epochs = stored.epochs();
         let mut group = ConsumerGroup {
             epoch: epochs.epoch,
@@ -59,13 +59,14 @@ impl ConsumerGroup {
                 group.static_members.insert(instance_id.clone(), member_id.clone());
             }
             group.members.insert(member_id.clone(), member);
-            group.take_up(&member_id);
+            group.claim_partitions(&member_id);
         }
-        let of_members = stored.targets().filter(|target| group.members.contains_key(&target.member_id));
-        group.targets = of_members.map(|target| (target.member_id.clone(), restored_target(target))).collect();
-        let given = group.targets.values().flat_map(Assignment::keys).filter_map(|id| view.topics.name(*id)).collect();
+        let member_targets = stored.targets().filter(|target| group.members.contains_key(&target.member_id));
+        group.targets = member_targets.map(|target| (target.member_id.clone(), restored_target(target))).collect();
+        let assigned_topics =
+            group.targets.values().flat_map(Assignment::keys).filter_map(|id| view.topics.name(*id)).collect();
         for pattern in group.members.values().filter_map(Member::pattern) {
-            group.subscriptions.restore(pattern, &given);
+            group.subscriptions.restore(pattern, &assigned_topics);
         }
         group
     }
@@ -92,9 +93,9 @@ fn to_store(group_id: &str, member_id: String, member: &Member) -> ConsumerMembe
     }
 }
 
-fn restored(view: &View, stored: ConsumerMember) -> Member {
+fn restored(view: &BrokerView, stored: ConsumerMember) -> Member {
     let state = MemberState::from_number(stored.state);
-    let has_to_let_go = state == MemberState::UnrevokedPartitions && stored.classic.is_none();
+    let must_revoke = state == MemberState::UnrevokedPartitions && stored.classic.is_none();
     let session_timeout_ms =
         stored.classic.as_ref().map_or(view.settings.session_timeout_ms, |classic| classic.session_timeout_ms);
     Member {
@@ -115,14 +116,17 @@ fn restored(view: &View, stored: ConsumerMember) -> Member {
         assigned: restored_owned(&stored.assigned),
         revoking: restored_owned(&stored.revoking),
         session_deadline_ms: view.now_ms + i64::from(session_timeout_ms),
-        rebalance_deadline_ms: has_to_let_go.then(|| view.now_ms + i64::from(stored.rebalance_timeout_ms)),
+        rebalance_deadline_ms: must_revoke.then(|| view.now_ms + i64::from(stored.rebalance_timeout_ms)),
     }
 }
 
 fn target_to_store(target: &Assignment) -> Vec<TopicPartitions> {
     let topics = target.iter();
     topics
-        .map(|(id, of)| TopicPartitions { topic_id: (*id).into(), partitions: of.iter().copied().collect() })
+        .map(|(id, partitions)| TopicPartitions {
+            topic_id: (*id).into(),
+            partitions: partitions.iter().copied().collect(),
+        })
         .collect()
 }
 
@@ -130,7 +134,7 @@ fn restored_target(target: &ConsumerTarget) -> Assignment {
     target.topics.iter().map(|topic| (topic.topic_id.uuid(), topic.partitions.iter().copied().collect())).collect()
 }
 
-fn owned_to_store(owned: &Owned) -> Vec<OwnedPartitions> {
+fn owned_to_store(owned: &AssignmentWithEpochs) -> Vec<OwnedPartitions> {
     let topic = |(topic_id, partitions): (_, &BTreeMap<_, _>)| OwnedPartitions {
         topic_id,
         partitions: partitions.keys().copied().collect(),
@@ -139,7 +143,7 @@ fn owned_to_store(owned: &Owned) -> Vec<OwnedPartitions> {
     owned.iter().map(|(topic_id, partitions)| topic(((*topic_id).into(), partitions))).collect()
 }
 
-fn restored_owned(owned: &[OwnedPartitions]) -> Owned {
+fn restored_owned(owned: &[OwnedPartitions]) -> AssignmentWithEpochs {
     let topic = |topic: &OwnedPartitions| {
         let partitions = topic.partitions.iter().copied().zip(topic.epochs.iter().copied());
         (topic.topic_id.uuid(), partitions.collect())

@@ -1,4 +1,5 @@
-//! What a group subscribes to, against the topics there are.
+//! Resolves a consumer group's subscriptions against the cluster's topics and detects changes that require a new
+//! assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,41 +7,50 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
 
 use super::pattern::Pattern;
-use super::{Refusal, View};
+use super::{BrokerView, ConsumerGroupError};
 
-/// Patterns are not held against new topics more often than this; Kafka's.
+/// Minimum interval between regex resolutions that are triggered by topic changes. The value is the same as in Kafka.
 const MIN_RESOLVE_INTERVAL_MS: i64 = 10_000;
 
-/// Different patterns in one group: each is held against every topic, and takes memory for those that match.
+/// Maximum number of distinct regexes per group. Each one is matched against every topic and uses memory for its
+/// matches.
 const MAX_PATTERNS: usize = 100;
 
-/// A topic as its consumers need it.
+/// The topic metadata that assignment needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
+    /// The topic ID.
     pub id: TopicId,
+    /// The number of partitions.
     pub partitions: i32,
 }
 
-/// The topics there are.
+/// Read access to the cluster's topics.
 pub trait Topics {
-    /// Another number whenever a topic or a partition has come or gone.
+    /// Returns a number that changes whenever a topic is created or deleted, or its partition count changes.
     fn version(&self) -> i64;
+    /// Returns the topic with this name, if it exists.
     fn topic(&self, name: &str) -> Option<TopicInfo>;
+    /// Returns the name of the topic with this ID, if it exists.
     fn name(&self, id: TopicId) -> Option<&str>;
+    /// Returns the names of all topics.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
 }
 
-/// The patterns of a group with the topics that match, and a digest of all topics subscribed to. As with Kafka, members share a pattern
-/// and what it matches: the topics that the member may know of whose heartbeat had it held against them last.
+/// A group's regex subscriptions with their matching topics, and a hash of all subscribed topics.
+///
+/// As in Kafka, members with the same regex share its result. The result contains only topics that the member whose
+/// heartbeat triggered the last resolution may describe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscriptions {
-    /// Patterns are compiled only while they are held against the topics: compiled ones are large, and groups are many.
-    patterns: BTreeMap<String, Matching>,
-    /// When and for which topics all patterns were last held against their names.
+    /// The matching topics of each regex. Regexes are compiled only during resolution, because compiled ones are large
+    /// and there may be many groups.
+    patterns: BTreeMap<String, MatchedTopics>,
+    /// The time in milliseconds and the topics version of the last resolution of all regexes.
     resolved: Option<(i64, i64)>,
-    /// For which topics `digest` is.
+    /// The topics version for which `digest` was computed.
     digested: Option<i64>,
-    /// Of the topics subscribed to: names, ids and numbers of partitions.
+    /// A hash of the names, IDs and partition counts of the subscribed topics.
     pub digest: u64,
 }
 
@@ -49,42 +59,43 @@ impl Subscriptions {
         Subscriptions { digest, ..Subscriptions::default() }
     }
 
-    /// A pattern to be [added](Self::add); `None` if it is known.
+    /// Compiles a regex so that it can be [added](Self::add). Returns `None` if the group already has it.
     ///
     /// # Errors
-    /// INVALID_REGULAR_EXPRESSION: it is no pattern, or there are too many.
-    pub fn check(&self, pattern: &str) -> Result<Option<Pattern>, Refusal> {
+    ///
+    /// Returns `INVALID_REGULAR_EXPRESSION` if the regex is invalid or the group has reached [`MAX_PATTERNS`].
+    pub fn check(&self, pattern: &str) -> Result<Option<Pattern>, ConsumerGroupError> {
         if self.patterns.contains_key(pattern) {
             return Ok(None);
         }
         if self.patterns.len() >= MAX_PATTERNS {
-            let message = format!("the members of the group subscribe by {MAX_PATTERNS} other patterns already");
-            return Err(Refusal::new(ErrorCode::InvalidRegularExpression, message));
+            let message = format!("the group has reached its limit of {MAX_PATTERNS} distinct subscription regexes");
+            return Err(ConsumerGroupError::new(ErrorCode::InvalidRegularExpression, message));
         }
         Pattern::new(pattern).map(Some)
     }
 
-    /// The topics that match a pattern.
+    /// Returns the topics that match one regex.
     pub fn matching(&self, pattern: &str) -> impl Iterator<Item = &str> {
-        self.patterns.get(pattern).into_iter().flat_map(Matching::names)
+        self.patterns.get(pattern).into_iter().flat_map(MatchedTopics::names)
     }
 
-    /// The topics that match any pattern.
+    /// Returns the topics that match any of the group's regexes.
     pub fn matched(&self) -> impl Iterator<Item = &str> {
-        self.patterns.values().flat_map(Matching::names)
+        self.patterns.values().flat_map(MatchedTopics::names)
     }
 
-    pub fn add(&mut self, pattern: &Pattern, view: &View) {
-        self.patterns.insert(pattern.text.clone(), Matching::known(pattern, view));
+    pub fn add(&mut self, pattern: &Pattern, view: &BrokerView) {
+        self.patterns.insert(pattern.text.clone(), MatchedTopics::resolve(pattern, view));
     }
 
-    /// Adds a pattern that was valid when it was stored; one that is not any more matches nothing. Until a member is heard of it matches
-    /// of the topics that the group was `given`: whoever subscribes by it may know of no others.
-    pub fn restore(&mut self, pattern: &str, given: &BTreeSet<&str>) {
+    /// Adds a stored regex. If it no longer compiles, it matches nothing. Until the next heartbeat it is matched only
+    /// against `assigned_topics`, because the member's permissions are unknown until then.
+    pub fn restore(&mut self, pattern: &str, assigned_topics: &BTreeSet<&str>) {
         if !self.patterns.contains_key(pattern) {
             let valid = Pattern::new(pattern).ok();
             let matches = |name: &&str| valid.as_ref().is_some_and(|pattern| pattern.matches(name));
-            let matching = Matching::new(given.iter().copied().filter(matches));
+            let matching = MatchedTopics::new(assigned_topics.iter().copied().filter(matches));
             self.patterns.insert(pattern.to_owned(), matching);
         }
     }
@@ -93,12 +104,13 @@ impl Subscriptions {
         self.patterns.retain(|pattern, _| is_used(pattern));
     }
 
-    /// Whether what is subscribed to has changed, by other topics or, where `changed` says that it may have, by other
-    /// subscriptions. `names` are those subscribed to by name.
-    pub fn refresh<'a>(&mut self, view: &View, names: impl Iterator<Item = &'a String>, changed: bool) -> bool {
+    /// Resolves the regexes if that is due, updates the digest, and returns whether the subscribed topics have changed.
+    /// `names` are the topics subscribed to by name. `changed` forces an update of the digest after a subscription
+    /// change.
+    pub fn refresh<'a>(&mut self, view: &BrokerView, names: impl Iterator<Item = &'a String>, changed: bool) -> bool {
         let version = view.topics.version();
-        let resolved_anew = self.resolve_if_due(view, version);
-        if !changed && !resolved_anew && self.digested == Some(version) {
+        let matches_changed = self.resolve_if_due(view, version);
+        if !changed && !matches_changed && self.digested == Some(version) {
             return false;
         }
         self.digested = Some(version);
@@ -114,19 +126,19 @@ impl Subscriptions {
                 digest = fold(digest, &topic.partitions.to_be_bytes());
             }
         }
-        std::mem::replace(&mut self.digest, digest) != digest || resolved_anew
+        std::mem::replace(&mut self.digest, digest) != digest || matches_changed
     }
 
-    /// Whether some pattern matches other topics than before.
-    fn resolve_if_due(&mut self, view: &View, version: i64) -> bool {
+    /// Resolves all regexes again if that is due. Returns whether any regex matches different topics than before.
+    fn resolve_if_due(&mut self, view: &BrokerView, version: i64) -> bool {
         if self.patterns.is_empty() || view.may_describe.is_none() {
             return false;
         }
         let since_ms = self.resolved.map(|(at_ms, _)| view.now_ms - at_ms);
         let is_due = match (since_ms, self.resolved) {
-            (Some(since_ms), Some((_, known))) => {
-                let longest_ms = i64::from(view.settings.regex_refresh_interval_ms);
-                since_ms > longest_ms || (known != version && since_ms > MIN_RESOLVE_INTERVAL_MS)
+            (Some(since_ms), Some((_, resolved_version))) => {
+                let refresh_interval_ms = i64::from(view.settings.regex_refresh_interval_ms);
+                since_ms > refresh_interval_ms || (resolved_version != version && since_ms > MIN_RESOLVE_INTERVAL_MS)
             }
             _ => true,
         };
@@ -136,34 +148,35 @@ impl Subscriptions {
         self.resolved = Some((view.now_ms, version));
         let mut changed = false;
         for (pattern, matching) in &mut self.patterns {
-            let now = Pattern::new(pattern).map(|pattern| Matching::known(&pattern, view)).unwrap_or_default();
-            changed |= now != *matching;
-            *matching = now;
+            let current =
+                Pattern::new(pattern).map(|pattern| MatchedTopics::resolve(&pattern, view)).unwrap_or_default();
+            changed |= current != *matching;
+            *matching = current;
         }
         changed
     }
 }
 
-/// Names of topics in their order, a line each: less than half of what they would take one by one.
+/// Topic names in one newline-separated string, which uses less than half the memory of separate strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Matching(Box<str>);
+struct MatchedTopics(Box<str>);
 
-impl Matching {
+impl MatchedTopics {
     fn new<'a>(matching: impl Iterator<Item = &'a str>) -> Self {
         let mut names = String::new();
         for name in matching {
             names.push_str(name);
             names.push('\n');
         }
-        Matching(names.into())
+        MatchedTopics(names.into())
     }
 
-    /// Of the topics that the member may know of that is heard of.
-    fn known(pattern: &Pattern, view: &View) -> Self {
+    /// Returns the topics that match `pattern` and that the heartbeating member may describe.
+    fn resolve(pattern: &Pattern, view: &BrokerView) -> Self {
         let may_describe = |name: &&str| view.may_describe.is_some_and(|may_describe| may_describe(name));
-        // What does not match need not be asked for.
+        // Matching comes first so that only matching topics need an ACL check.
         let matching = view.topics.names().filter(|name| pattern.matches(name));
-        Matching::new(matching.filter(may_describe))
+        MatchedTopics::new(matching.filter(may_describe))
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -171,7 +184,7 @@ impl Matching {
     }
 }
 
-/// FNV-1a over the length of a part and the part; 0 stands for nothing at all.
+/// Adds the length and bytes of `part` to an FNV-1a hash. A `digest` of 0 represents empty input.
 fn fold(digest: u64, part: &[u8]) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;

@@ -1,16 +1,17 @@
-//! A group with its waiters and its disk, driven step by step.
-#![allow(dead_code, reason = "each test file uses a part")]
+//! A test fixture that drives a classic group with a manual clock and simulated storage.
+#![allow(dead_code, reason = "each test target uses only some of these helpers")]
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_coordinator::{
-    Answer, ClassicGroup, Effects, Join, Joined, Leaver, Protocol, Settings, Sync, Synced, Waiter,
+    ClassicGroup, ClassicResponse, ClassicSettings, Effects, JoinRequest, JoinResponse, LeavingMember, Protocol,
+    SyncRequest, SyncResponse, Waiter,
 };
 use chronik_metadata::record::GroupRecord;
 use chronik_protocol::error::ErrorCode;
 
-pub const SETTINGS: Settings = Settings {
+pub const SETTINGS: ClassicSettings = ClassicSettings {
     min_session_timeout_ms: 6_000,
     max_session_timeout_ms: 1_800_000,
     max_size: usize::MAX,
@@ -19,9 +20,9 @@ pub const SETTINGS: Settings = Settings {
 pub const SESSION_MS: i32 = 10_000;
 pub const REBALANCE_MS: i32 = 60_000;
 
-/// A JoinGroup as a consumer of one protocol sends it.
-pub fn join(member_id: &str) -> Join {
-    Join {
+/// Returns the JoinGroup request of a consumer that supports only the `range` protocol.
+pub fn join(member_id: &str) -> JoinRequest {
+    JoinRequest {
         member_id: member_id.to_owned(),
         instance_id: None,
         client_id: "client".into(),
@@ -35,33 +36,34 @@ pub fn join(member_id: &str) -> Join {
     }
 }
 
-pub fn static_join(member_id: &str, instance: &str) -> Join {
-    Join { instance_id: Some(instance.to_owned()), ..join(member_id) }
+pub fn static_join(member_id: &str, instance: &str) -> JoinRequest {
+    JoinRequest { instance_id: Some(instance.to_owned()), ..join(member_id) }
 }
 
 pub fn protocols(names: &[&str]) -> Vec<Protocol> {
-    let of = |name: &&str| Protocol { name: (*name).to_owned(), metadata: Bytes::from(format!("topics by {name}")) };
-    names.iter().map(of).collect()
+    let protocol =
+        |name: &&str| Protocol { name: (*name).to_owned(), metadata: Bytes::from(format!("topics by {name}")) };
+    names.iter().map(protocol).collect()
 }
 
-pub struct World {
+pub struct ClassicFixture {
     pub group: ClassicGroup,
     pub now_ms: i64,
-    pub answers: BTreeMap<Waiter, Answer>,
-    /// What was asked to be stored and is not settled yet.
+    pub responses: BTreeMap<Waiter, ClassicResponse>,
+    /// The record whose write is in progress.
     pub storing: Option<GroupRecord>,
-    /// What a restart finds.
+    /// The last durable record, which survives a restart.
     pub disk: Option<GroupRecord>,
     waiters: Waiter,
     ids: u32,
 }
 
-impl World {
-    pub fn new(settings: Settings) -> Self {
-        World {
+impl ClassicFixture {
+    pub fn new(settings: ClassicSettings) -> Self {
+        ClassicFixture {
             group: ClassicGroup::new(settings),
             now_ms: 0,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             storing: None,
             disk: None,
             waiters: 0,
@@ -74,42 +76,43 @@ impl World {
         self.waiters
     }
 
-    pub fn take(&mut self, out: Effects) {
-        for (waiter, answer) in out.answers {
-            let twice = self.answers.insert(waiter, answer);
-            assert_eq!(twice, None, "waiter {waiter} is answered once");
+    pub fn apply_effects(&mut self, out: Effects) {
+        for (waiter, response) in out.responses {
+            let previous = self.responses.insert(waiter, response);
+            assert_eq!(previous, None, "request {waiter} received more than one response");
         }
         if out.store.is_some() {
             self.storing = out.store;
         }
     }
 
-    pub fn begin_join(&mut self, join: Join) -> Waiter {
+    pub fn begin_join(&mut self, join: JoinRequest) -> Waiter {
         let (waiter, mut out) = (self.waiter(), Effects::default());
         self.ids += 1;
         let new_id = format!("m{}", self.ids);
         self.group.join(self.now_ms, join, new_id, waiter, &mut out);
-        self.take(out);
+        self.apply_effects(out);
         waiter
     }
 
-    pub fn joined(&mut self, waiter: Waiter) -> Option<Joined> {
-        match self.answers.remove(&waiter)? {
-            Answer::Join(joined) => Some(joined),
-            Answer::Sync(other) => panic!("a join is answered by {other:?}"),
+    pub fn take_join_response(&mut self, waiter: Waiter) -> Option<JoinResponse> {
+        match self.responses.remove(&waiter)? {
+            ClassicResponse::Join(joined) => Some(joined),
+            ClassicResponse::Sync(other) => panic!("expected a JoinGroup response, got {other:?}"),
         }
     }
 
-    /// Joins and is answered at once.
-    pub fn join(&mut self, join: Join) -> Joined {
+    /// Sends JoinGroup and expects an immediate response.
+    pub fn join(&mut self, join: JoinRequest) -> JoinResponse {
         let waiter = self.begin_join(join);
-        self.joined(waiter).expect("answered at once")
+        self.take_join_response(waiter).expect("JoinGroup should complete immediately")
     }
 
     pub fn begin_sync(&mut self, member_id: &str, generation: i32, assignments: &[(&str, &str)]) -> Waiter {
         let (waiter, mut out) = (self.waiter(), Effects::default());
-        let assignments = assignments.iter().map(|(id, what)| ((*id).to_owned(), Bytes::from((*what).to_owned())));
-        let sync = Sync {
+        let assignments =
+            assignments.iter().map(|(id, assignment)| ((*id).to_owned(), Bytes::from((*assignment).to_owned())));
+        let sync = SyncRequest {
             member_id: member_id.to_owned(),
             instance_id: None,
             generation,
@@ -118,69 +121,74 @@ impl World {
             assignments: assignments.collect(),
         };
         self.group.sync(self.now_ms, sync, waiter, &mut out);
-        self.take(out);
+        self.apply_effects(out);
         waiter
     }
 
-    pub fn synced(&mut self, waiter: Waiter) -> Option<Result<Synced, ErrorCode>> {
-        match self.answers.remove(&waiter)? {
-            Answer::Sync(synced) => Some(synced),
-            Answer::Join(other) => panic!("a sync is answered by {other:?}"),
+    pub fn take_sync_response(&mut self, waiter: Waiter) -> Option<Result<SyncResponse, ErrorCode>> {
+        match self.responses.remove(&waiter)? {
+            ClassicResponse::Sync(synced) => Some(synced),
+            ClassicResponse::Join(other) => panic!("expected a SyncGroup response, got {other:?}"),
         }
     }
 
-    /// What is on its way to the disk gets there, or fails.
-    pub fn settle(&mut self, outcome: Result<(), ErrorCode>) {
+    /// Completes the write in progress, if any, with `result`.
+    pub fn complete_write(&mut self, result: Result<(), ErrorCode>) {
         let Some(store) = self.storing.take() else { return };
         let mut out = Effects::default();
-        if outcome.is_ok() {
+        if result.is_ok() {
             self.disk = Some(store.clone());
         }
-        self.group.stored(self.now_ms, &store, outcome, &mut out);
-        self.take(out);
+        self.group.on_stored(self.now_ms, &store, result, &mut out);
+        self.apply_effects(out);
     }
 
-    /// Syncs, all of it durable at once.
+    /// Sends SyncGroup, completes the resulting write and returns the assignment.
     pub fn sync(&mut self, member_id: &str, generation: i32, assignments: &[(&str, &str)]) -> Result<Bytes, ErrorCode> {
         let waiter = self.begin_sync(member_id, generation, assignments);
-        self.settle(Ok(()));
-        self.synced(waiter).expect("answered").map(|synced| synced.assignment)
+        self.complete_write(Ok(()));
+        self.take_sync_response(waiter)
+            .expect("SyncGroup should complete after the write")
+            .map(|synced| synced.assignment)
     }
 
-    pub fn leave(&mut self, leavers: &[(&str, Option<&str>)]) -> Vec<Result<(), ErrorCode>> {
+    pub fn leave(&mut self, leaving: &[(&str, Option<&str>)]) -> Vec<Result<(), ErrorCode>> {
         let mut out = Effects::default();
-        let leavers: Vec<_> = leavers
+        let leaving: Vec<_> = leaving
             .iter()
-            .map(|(id, instance)| Leaver { member_id: (*id).to_owned(), instance_id: instance.map(str::to_owned) })
+            .map(|(id, instance)| LeavingMember {
+                member_id: (*id).to_owned(),
+                instance_id: instance.map(str::to_owned),
+            })
             .collect();
-        let outcomes = self.group.leave(self.now_ms, &leavers, &mut out);
-        self.take(out);
-        outcomes
+        let results = self.group.leave(self.now_ms, &leaving, &mut out);
+        self.apply_effects(out);
+        results
     }
 
     pub fn heartbeat(&mut self, member_id: &str, generation: i32) -> Result<(), ErrorCode> {
         self.group.heartbeat(self.now_ms, member_id, None, generation)
     }
 
-    /// Lets time pass, doing what is due when it is due.
-    pub fn pass(&mut self, ms: i64) {
+    /// Advances the clock by `ms`, firing each timer at its deadline.
+    pub fn advance(&mut self, ms: i64) {
         let end = self.now_ms + ms;
         while let Some(due) = self.group.next_deadline_ms().filter(|due| *due <= end) {
             self.now_ms = self.now_ms.max(due);
             let mut out = Effects::default();
             self.group.tick(self.now_ms, &mut out);
-            self.take(out);
+            self.apply_effects(out);
             assert!(
                 self.group.next_deadline_ms().is_none_or(|next| next > self.now_ms),
-                "what is due is done: {:?}",
+                "tick left an expired deadline: {:?}",
                 self.group
             );
         }
         self.now_ms = end;
     }
 
-    /// One member alone in a stable group: its id and generation.
-    pub fn alone(&mut self, first: Join) -> (String, i32) {
+    /// Creates a stable group with one member. Returns its member ID and the generation.
+    pub fn join_single_member(&mut self, first: JoinRequest) -> (String, i32) {
         let joined = self.join(first);
         assert_eq!((joined.error, &joined.leader), (ErrorCode::None, &joined.member_id));
         assert_eq!(self.sync(&joined.member_id, joined.generation, &[(&joined.member_id, "all")]), Ok("all".into()));

@@ -1,10 +1,10 @@
-//! The machine's clocks.
+//! The system clocks.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use crate::clock::Clock;
 
-/// Wall time from the system, monotonic time since this value was made.
+/// A clock that reads the system's wall time, and measures monotonic time from its own creation.
 pub struct RealClock {
     start: Instant,
 }

@@ -1,4 +1,4 @@
-//! Files of the operating system.
+//! The [`Disk`] implementation for the operating system's file system.
 
 use std::fs::{self, File as StdFile, OpenOptions};
 use std::io::{self, IoSlice, Read};
@@ -14,12 +14,13 @@ use rustix::io::Errno;
 
 use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
 
-/// How many parts of a write are laid out on the stack; more of them cost one allocation.
+/// The maximum number of buffers in a vectored write whose `IoSlice`s are kept on the stack. A write with more buffers
+/// needs one heap allocation.
 const PARTS_ON_STACK: usize = 32;
-/// The most parts one call to the kernel takes (`IOV_MAX` of Linux and macOS).
-const MAX_PARTS_A_CALL: usize = 1024;
+/// The maximum number of buffers in one `pwritev` call (`IOV_MAX` on Linux and macOS).
+const MAX_PARTS_PER_CALL: usize = 1024;
 
-/// The file system of this machine. Entry names that are not UTF-8 are shown with replacement characters.
+/// The local file system. Directory listings replace invalid UTF-8 in entry names with U+FFFD.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
@@ -60,7 +61,7 @@ impl Disk for RealDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
-            // Through symbolic links, so that a partition may live on another volume.
+            // `fs::metadata` follows symbolic links, which lets a partition directory live on another volume.
             let metadata = match fs::metadata(entry.path()) {
                 Ok(metadata) => metadata,
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
@@ -102,19 +103,20 @@ impl Disk for RealDisk {
 
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         let opened = StdFile::open(dir)?;
-        // The file may be removed by hand, and a second one of its name locked. The directory cannot be taken away so.
-        let by_dir = match rustix::fs::flock(&opened, FlockOperation::NonBlockingLockExclusive) {
+        // The directory is locked as well as the file, because an operator could delete the lock file, and a second
+        // process could then lock a new file with the same name.
+        let is_dir_locked = match rustix::fs::flock(&opened, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => true,
             Err(Errno::WOULDBLOCK) => return Ok(None),
-            // File systems such as NFS lock files only.
+            // Some file systems, such as NFS, can lock only regular files.
             Err(_) => false,
         };
         let path = dir.join(name);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
-                let (path, held) = if by_dir { (dir.to_owned(), &opened) } else { (path, &file) };
-                let identity = identity(&held.metadata()?);
+                let (path, locked) = if is_dir_locked { (dir.to_owned(), &opened) } else { (path, &file) };
+                let identity = identity(&locked.metadata()?);
                 Ok(Some(Box::new(RealLock { path, identity, _files: [opened, file] })))
             }
             Err(Errno::WOULDBLOCK) => Ok(None),
@@ -123,15 +125,18 @@ impl Disk for RealDisk {
     }
 }
 
-/// All that a path leads to: a file, or a pipe, whose length nobody knows beforehand.
+/// Reads `path` until end of file. This also works for a pipe, whose length is not known in advance.
 ///
 /// # Errors
-/// Also where there are more than `limit` bytes.
+///
+/// Returns `FileTooLarge` if there are more than `limit` bytes, or the I/O error if the path cannot be opened or read.
 pub fn read_to_end(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     StdFile::open(path)?.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > limit {
-        true => Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("there are more than {limit} bytes"))),
+        true => {
+            Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("file is larger than the limit of {limit} bytes")))
+        }
         false => Ok(bytes),
     }
 }
@@ -144,15 +149,15 @@ impl Dir for RealDir {
     }
 }
 
-/// Closing the files gives the lock back.
+/// A directory lock based on `flock`. Closing the files releases it.
 struct RealLock {
-    /// Of what is locked: the directory, or where those cannot be locked the file in it.
+    /// The locked directory, or the lock file if the file system cannot lock directories.
     path: PathBuf,
     identity: (u64, u64),
     _files: [StdFile; 2],
 }
 
-/// Device and inode: no two files of a machine have both in common while either is open.
+/// Returns the device and inode numbers, which uniquely identify a file for as long as it is open.
 fn identity(metadata: &fs::Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
 }
@@ -160,7 +165,7 @@ fn identity(metadata: &fs::Metadata) -> (u64, u64) {
 impl DirLock for RealLock {
     fn is_in_place(&self) -> io::Result<bool> {
         match fs::metadata(&self.path) {
-            Ok(found) => Ok(identity(&found) == self.identity),
+            Ok(metadata) => Ok(identity(&metadata) == self.identity),
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
             Err(e) => Err(e),
         }
@@ -171,8 +176,8 @@ struct RealFile(StdFile);
 
 impl File for RealFile {
     #[cfg(target_os = "linux")]
-    fn expect_reads(&self, offset: u64, len: usize) {
-        // Only advice: where it is not taken, the reads take longer.
+    fn prefetch(&self, offset: u64, len: usize) {
+        // The error is ignored because the call is only a hint. Without it, the reads are merely slower.
         _ = rustix::fs::fadvise(&self.0, offset, NonZero::new(len as u64), rustix::fs::Advice::WillNeed);
     }
 
@@ -214,17 +219,17 @@ impl File for RealFile {
         self.0.sync_data()
     }
 
-    fn has_name(&self) -> io::Result<bool> {
+    fn is_linked(&self) -> io::Result<bool> {
         Ok(self.0.metadata()?.nlink() > 0)
     }
 }
 
-/// Writes everything, going on after short writes and interruptions.
+/// Writes all of `slices` at `offset`, retrying after short writes and `EINTR`.
 fn write_slices(file: &StdFile, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
     IoSlice::advance_slices(&mut slices, 0);
     while !slices.is_empty() {
-        let now = slices.len().min(MAX_PARTS_A_CALL);
-        match rustix::io::pwritev(file, &slices[..now], offset) {
+        let count = slices.len().min(MAX_PARTS_PER_CALL);
+        match rustix::io::pwritev(file, &slices[..count], offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(n) => {
                 offset += n as u64;

@@ -1,7 +1,8 @@
-//! The world as the binary meets it: the kernel's files and sockets, the machine's clocks, a thread for each worker.
+//! The production implementation of [`Env`]: operating system files, TCP sockets, system clocks and one thread per
+//! worker.
 //!
-//! Owns every thread of the process. Never decides anything: which worker, which file, when to stop is the caller's
-//! business.
+//! This module owns the threads of the process, but contains no policy. The caller chooses the worker for each task and
+//! decides when to shut down.
 
 mod clock;
 mod disk;
@@ -16,35 +17,39 @@ use std::thread::available_parallelism;
 
 pub use clock::RealClock;
 pub use disk::{RealDisk, read_to_end};
-pub use net::{RealNet, is_free};
+pub use net::{RealNet, can_bind};
 pub use tasks::{RealTasks, StopSignal, stop_process, stop_signal, stop_with_parent};
 
 use crate::Env;
 use crate::random::Random;
 
-/// How many threads the process gets.
+/// The sizes of the thread pools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Workers, each a thread with its own runtime; at least 1 is started.
+    /// The number of worker threads, each with its own async runtime. At least one is started.
     pub workers: usize,
-    /// Threads for work that blocks on the disk; at least 1 is started.
+    /// The number of threads for blocking disk I/O. At least one is started.
     pub blocking_threads: usize,
-    /// Threads for syncs; at least 1 is started.
+    /// The number of threads reserved for fsync calls. At least one is started.
     pub sync_threads: usize,
 }
 
 impl Default for Options {
-    /// One worker a core; a few threads that may block, which wait for the device and not for a core.
+    /// Returns one worker per CPU core. The blocking and fsync pools have a small fixed size, because their threads
+    /// wait for the disk and use little CPU.
     fn default() -> Self {
         Options { workers: available_parallelism().map_or(1, NonZero::get), blocking_threads: 3, sync_threads: 4 }
     }
 }
 
-/// The real world. The second value is what [`Env::tasks`] points to, for the owner of the process: it runs the main
-/// future ([`RealTasks::run`]) and ends the threads ([`RealTasks::shutdown`]).
+/// Starts the threads and returns the production environment.
+///
+/// The second value is the executor behind [`Env::tasks`]. The owner of the process uses it to run the main future
+/// ([`RealTasks::run`]) and to stop the threads ([`RealTasks::shutdown`]).
 ///
 /// # Errors
-/// The operating system refused a thread or a runtime.
+///
+/// Returns an error if a thread or an async runtime cannot be created.
 pub fn env(options: &Options) -> io::Result<(Env, Arc<RealTasks>)> {
     let tasks = Arc::new(RealTasks::start(options)?);
     let env = Env {
@@ -57,23 +62,23 @@ pub fn env(options: &Options) -> io::Result<(Env, Arc<RealTasks>)> {
     Ok((env, tasks))
 }
 
-/// Keeps this process on pages of the usual size. Memory that the allocator asks for in one piece would otherwise be
-/// backed by 2 MiB at its first byte, which doubles what an idle broker holds.
-pub fn use_small_pages() {
-    // Not every kernel has huge pages, and one that refuses costs memory only.
+/// Disables transparent huge pages for this process. With huge pages, touching one byte of a large allocation makes 2
+/// MiB resident, which doubles the memory usage of an idle broker.
+pub fn disable_huge_pages() {
+    // The error is ignored because some kernels have no huge pages, and a failure only increases memory usage.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// Raises the limit of open files of this process as far as it may go without privileges. Returns the limit now in
-/// force; `u64::MAX` where there is none.
+/// Raises the soft limit on open files to the hard limit. Returns the limit that is in effect afterward, or `u64::MAX`
+/// if it is unlimited.
 pub fn raise_open_file_limit() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    match setrlimit(Resource::Nofile, wanted) {
+    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    match setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum.unwrap_or(u64::MAX),
-        // macOS refuses "no limit" for files; what was there stays.
+        // macOS rejects an unlimited value for open files, so the previous limit stays in effect.
         Err(_) => limit.current.unwrap_or(u64::MAX),
     }
 }

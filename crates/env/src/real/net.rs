@@ -1,4 +1,4 @@
-//! TCP sockets of the operating system.
+//! The [`Net`] implementation for TCP.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream as StdStream};
@@ -17,11 +17,11 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::fs::FileSlice;
 use crate::net::{BoxFuture, Incoming, ListenOptions, Listener, Net, Stream};
 
-/// Connections that may wait to be accepted where nothing else is said.
-const BACKLOG: u32 = 1024;
+/// The default maximum number of connections waiting to be accepted.
+const DEFAULT_BACKLOG: u32 = 1024;
 
-/// Whether nobody listens there now.
-pub fn is_free(address: SocketAddr) -> bool {
+/// Returns whether a listener can currently be bound to `address`.
+pub fn can_bind(address: SocketAddr) -> bool {
     let bind = || {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
@@ -31,19 +31,20 @@ pub fn is_free(address: SocketAddr) -> bool {
     bind().is_ok()
 }
 
-/// TCP with `TCP_NODELAY` on every connection, accepted or made: frames are written whole, so waiting for more only
-/// delays them.
+/// The TCP network. Every connection sets `TCP_NODELAY`, because frames are written whole and Nagle's algorithm would
+/// only delay them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealNet;
 
 impl Net for RealNet {
-    /// Binds with `SO_REUSEADDR`, so that a restart need not wait for old connections to time out. Must be called on a
-    /// runtime.
+    /// Binds with `SO_REUSEADDR`, so that a restarted broker does not have to wait for old connections to time out.
+    /// Must be called from within an async runtime.
     fn bind(&self, addr: SocketAddr, options: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
             socket.set_reuse_address(true)?;
-            // Connections inherit both; the receive buffer bounds the window that is agreed on when they are made.
+            // Accepted connections inherit both buffer sizes. They are set before listening because the receive buffer
+            // limits the window that the TCP handshake negotiates.
             if let Some(bytes) = options.send_buffer_bytes {
                 socket.set_send_buffer_size(bytes as usize)?;
             }
@@ -51,7 +52,7 @@ impl Net for RealNet {
                 socket.set_recv_buffer_size(bytes as usize)?;
             }
             socket.bind(&addr.into())?;
-            socket.listen(i32::try_from(options.backlog.unwrap_or(BACKLOG)).unwrap_or(i32::MAX))?;
+            socket.listen(i32::try_from(options.backlog.unwrap_or(DEFAULT_BACKLOG)).unwrap_or(i32::MAX))?;
             socket.set_nonblocking(true)?;
             Ok(Box::new(RealListener(TcpListener::from_std(socket.into())?)) as Box<dyn Listener>)
         })
@@ -75,12 +76,12 @@ impl Net for RealNet {
 }
 
 impl Stream for TcpStream {
-    fn adopt(&mut self) -> io::Result<()> {
+    fn move_to_current_runtime(&mut self) -> io::Result<()> {
         *self = TcpStream::from_std(socket2::SockRef::from(&*self).try_clone()?.into())?;
         Ok(())
     }
 
-    fn forget_unsent_at_end(&self) -> io::Result<()> {
+    fn discard_unsent_on_close(&self) -> io::Result<()> {
         socket2::SockRef::from(self).set_linger(Some(Duration::ZERO))
     }
 
@@ -95,11 +96,11 @@ impl Stream for TcpStream {
             let mut offset = bytes.offset;
             let send = || Ok(rustix::fs::sendfile(&*self, file, Some(&mut offset), bytes.len)?);
             match self.try_io(Interest::WRITABLE, send) {
-                // Some file systems and sandboxes have no such call.
+                // Some file systems and sandboxes do not support `sendfile`.
                 Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)) => {
                     return None;
                 }
-                // Not ready after all: the next look registers for when it is.
+                // The readiness was stale. The next `poll_write_ready` call registers the waker.
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Ok(0) => return Some(Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()))),
@@ -116,8 +117,8 @@ impl Listener for RealListener {
         self.0.local_addr()
     }
 
-    /// The next connection. One that died before it could be set up is passed over. An error, such as too many open
-    /// files, is about this call only: the listener goes on.
+    /// Waits for the next connection, skipping any that closed before setup completed. The listener remains usable
+    /// after an error such as too many open files.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>> {
         Box::pin(async move {
             loop {
@@ -145,7 +146,7 @@ impl RealIncoming {
     fn new(stream: TcpStream, peer: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let local = stream.local_addr()?;
-        // Leaves the runtime of the listener; the socket stays non-blocking.
+        // `into_std` deregisters the socket from the listener's runtime. The socket stays non-blocking.
         Ok(RealIncoming { stream: stream.into_std()?, peer, local })
     }
 }

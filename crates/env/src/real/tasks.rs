@@ -1,5 +1,5 @@
-//! The threads of the process: workers and the control plane with a single-threaded runtime each, and a few that may
-//! block.
+//! The threads and signal handling of the process. Each worker, the control plane and the handshake thread run a
+//! single-threaded async runtime. Two small thread pools run blocking I/O and fsync calls.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,50 +18,53 @@ use super::{Options, usage};
 use crate::net::BoxFuture;
 use crate::task::{Job, Tasks, Usage};
 
-/// A set of running threads. Dropping it without [`RealTasks::shutdown`] ends them too, without waiting for them.
+/// The production executor. Dropping it without calling [`RealTasks::shutdown`] stops the threads but does not wait for
+/// them to exit.
 pub struct RealTasks {
     workers: Vec<Handle>,
     control: Handle,
-    lobby: Handle,
-    queue: Arc<Queue>,
-    /// Syncs have threads of their own.
-    syncs: Arc<Queue>,
-    running: Mutex<Running>,
+    handshake: Handle,
+    queue: Arc<JobQueue>,
+    /// The queue of fsync jobs, which has its own threads so that other blocking work cannot delay them.
+    syncs: Arc<JobQueue>,
+    running: Mutex<ThreadHandles>,
 }
 
-/// What is needed to end the threads; empty after a shutdown.
+/// The handles for stopping and joining the threads. They are empty after shutdown.
 #[derive(Default)]
-struct Running {
-    /// Dropping one ends the runtime that waits for it.
+struct ThreadHandles {
+    /// One sender per runtime. Dropping a sender stops its runtime.
     runtime_stops: Vec<oneshot::Sender<()>>,
     runtimes: Vec<JoinHandle<()>>,
     blocking: Vec<JoinHandle<()>>,
 }
 
 impl RealTasks {
-    /// Starts the threads `worker-0..`, `control`, `lobby` and `blocking-0..`.
+    /// Starts the threads `worker-N`, `control`, `handshake`, `blocking-N` and `sync-N`.
     ///
     /// # Errors
-    /// The operating system refused a thread or a runtime; what was started is ended.
+    ///
+    /// Returns an error if a thread or an async runtime cannot be created. Threads that were already started are
+    /// stopped.
     pub fn start(options: &Options) -> io::Result<Self> {
-        let mut running = Running::default();
+        let mut running = ThreadHandles::default();
         let workers = (0..options.workers.max(1))
             .map(|n| start_runtime(format!("worker-{n}"), &mut running))
             .collect::<io::Result<_>>()?;
         let control = start_runtime("control".to_owned(), &mut running)?;
-        let lobby = start_runtime("lobby".to_owned(), &mut running)?;
-        lobby.spawn(async { give_way() });
+        let handshake = start_runtime("handshake".to_owned(), &mut running)?;
+        handshake.spawn(async { lower_thread_priority() });
         let tasks = RealTasks {
             workers,
             control,
-            lobby,
+            handshake,
             queue: Arc::default(),
             syncs: Arc::default(),
             running: Mutex::new(running),
         };
-        let lanes =
+        let pools =
             [("blocking", &tasks.queue, options.blocking_threads), ("sync", &tasks.syncs, options.sync_threads)];
-        for (name, queue, threads) in lanes {
+        for (name, queue, threads) in pools {
             for n in 0..threads.max(1) {
                 let queue = Arc::clone(queue);
                 let thread = thread::Builder::new().name(format!("{name}-{n}")).spawn(move || queue.serve())?;
@@ -71,20 +74,20 @@ impl RealTasks {
         Ok(tasks)
     }
 
-    /// Runs a future on the control plane's runtime and blocks the calling thread until it is done. `None` when it
-    /// panicked or the threads were shut down first. Not to be called from a thread of these tasks.
+    /// Runs a future on the control plane runtime and blocks the calling thread until it completes. Returns `None` if
+    /// the future panicked or the executor was shut down first. Must not be called from one of this executor's threads.
     pub fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
         self.control.spawn(async move {
-            // The receiver waits below and goes away only after it has the value.
+            // The send cannot fail, because the receiver below waits until it has the value.
             let _ = sender.send(future.await);
         });
         receiver.recv().ok()
     }
 
-    /// Ends all threads and waits for them: first the runtimes, dropping the futures they hold, then the blocking
-    /// threads, after they ran the jobs already queued. Later futures and jobs are dropped unrun. Not to be called from
-    /// a thread of these tasks.
+    /// Stops all threads and waits for them to exit. The runtimes stop first and drop their unfinished futures. The
+    /// blocking threads then finish their queued jobs. Futures and jobs submitted later are dropped without running.
+    /// Must not be called from one of this executor's threads.
     pub fn shutdown(&self) {
         let running = std::mem::take(&mut *self.running.lock());
         drop(running.runtime_stops);
@@ -115,8 +118,8 @@ impl Tasks for RealTasks {
         self.control.spawn(future);
     }
 
-    fn spawn_in_lobby(&self, future: BoxFuture<'static, ()>) {
-        self.lobby.spawn(future);
+    fn spawn_handshake(&self, future: BoxFuture<'static, ()>) {
+        self.handshake.spawn(future);
     }
 
     fn run_blocking(&self, job: Job) {
@@ -132,17 +135,17 @@ impl Tasks for RealTasks {
     }
 
     fn usage(&self) -> Option<Usage> {
-        usage::of_this_process()
+        usage::current()
     }
 }
 
-/// A thread with a runtime of its own, which lives until its stop is dropped.
-fn start_runtime(name: String, running: &mut Running) -> io::Result<Handle> {
+/// Starts a thread with its own runtime. The thread runs until its sender in `runtime_stops` is dropped.
+fn start_runtime(name: String, running: &mut ThreadHandles) -> io::Result<Handle> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
     let (stop, stopped) = oneshot::channel::<()>();
     let thread = thread::Builder::new().name(name).spawn(move || {
-        // An error means that the other end was dropped, which is how it tells us to stop.
+        // The receiver returns an error when the sender is dropped, which is the signal to stop.
         let _ = runtime.block_on(stopped);
         runtime.shutdown_background();
     })?;
@@ -151,24 +154,25 @@ fn start_runtime(name: String, running: &mut Running) -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Leaves this thread a tenth of a processor that another one wants: clients still log in to a busy broker. Only Linux knows how nice a
-/// single thread is; elsewhere, and where it is refused, the thread is as the others.
-fn give_way() {
+/// Sets the calling thread's nice value to 10, which gives it about a tenth of a contended CPU, so clients can still
+/// authenticate with a busy broker. Only Linux has per-thread nice values. On other systems, or if the call fails, the
+/// priority is unchanged.
+fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(10);
 }
 
 fn join(threads: Vec<JoinHandle<()>>) {
     for thread in threads {
-        // A panic in a task or job is caught before it could end a thread; there is nothing to add to its message.
+        // The result is ignored because panics in tasks and jobs are caught and have already been reported.
         let _ = thread.join();
     }
 }
 
-/// Jobs for the blocking threads, first in first out. Not bounded here: who submits holds a permit or has one job in
-/// flight.
+/// A FIFO queue of jobs for a blocking thread pool. The queue itself is unbounded, because each submitter holds a
+/// permit or has only one job in flight.
 #[derive(Default)]
-struct Queue {
+struct JobQueue {
     state: Mutex<QueueState>,
     wake: Condvar,
 }
@@ -179,11 +183,11 @@ struct QueueState {
     closed: bool,
 }
 
-impl Queue {
+impl JobQueue {
     fn push(&self, job: Job) {
         let mut state = self.state.lock();
         if state.closed {
-            // The job may own senders whose drop runs code of others: not under this lock.
+            // The lock is released first because dropping the job can drop channel senders, which runs arbitrary code.
             drop(state);
             drop(job);
             return;
@@ -198,10 +202,11 @@ impl Queue {
         self.wake.notify_all();
     }
 
-    /// Runs jobs until the queue is closed and empty. A job that panics ends alone.
+    /// Runs jobs until the queue is closed and empty. A job that panics does not stop the thread.
     fn serve(&self) {
         while let Some(job) = self.next() {
-            // What the job shared is the submitter's to distrust: its answer will be missing.
+            // After a panic the submitter receives no result, and must assume that any state shared with the job is
+            // inconsistent.
             let _ = catch_unwind(AssertUnwindSafe(job));
         }
     }
@@ -220,23 +225,27 @@ impl Queue {
     }
 }
 
-/// The signal that asked the process to end.
+/// The signal that requested a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopSignal {
+    /// `SIGHUP`.
     HangUp,
+    /// `SIGINT`.
     Interrupt,
+    /// `SIGTERM`.
     Terminate,
 }
 
-/// Waits for SIGINT, SIGTERM, or SIGHUP where that is not ignored (`nohup`). Once called, none of them ends the process by itself any
-/// more.
+/// Waits for `SIGINT`, `SIGTERM` or `SIGHUP`. `SIGHUP` is handled only if the process is known not to ignore it, as it
+/// would under `nohup`. Once the handlers are installed, these signals no longer terminate the process.
 ///
 /// # Errors
-/// The handlers could not be installed.
+///
+/// Returns an error if the signal handlers cannot be installed.
 pub async fn stop_signal() -> io::Result<StopSignal> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut hang_up = if ignores_hang_up() { None } else { Some(signal(SignalKind::hangup())?) };
+    let mut hang_up = if ignores_sighup() { None } else { Some(signal(SignalKind::hangup())?) };
     let hung_up = async {
         match &mut hang_up {
             Some(signal) => signal.recv().await,
@@ -251,22 +260,23 @@ pub async fn stop_signal() -> io::Result<StopSignal> {
     }
 }
 
-/// Asks a process that this one has started to stop, as an operator does. One that is gone does not mind.
+/// Sends `SIGTERM` to a child process. Does nothing if the process has already exited.
 pub fn stop_process(pid: u32) {
     let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
     let _ = pid.map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::TERM));
 }
 
-/// Has this process stop, as an operator would have it, once the one that started it is gone. Where the system cannot do that it goes on.
+/// Arranges for this process to receive `SIGTERM` when its parent exits. Has no effect on systems other than Linux.
 pub fn stop_with_parent() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM));
 }
 
-/// Whether the process was started to outlive its terminal. Where nobody can tell, SIGHUP stays as it is.
-fn ignores_hang_up() -> bool {
-    const HANG_UP: u64 = 1;
+/// Returns whether the process ignores `SIGHUP`, as it does under `nohup`. Returns `true` if this cannot be determined,
+/// so that the signal's disposition is left unchanged.
+fn ignores_sighup() -> bool {
+    const SIGHUP_MASK: u64 = 1;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_none_or(|mask| mask & HANG_UP != 0)
+    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_none_or(|mask| mask & SIGHUP_MASK != 0)
 }

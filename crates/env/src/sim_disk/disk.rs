@@ -1,103 +1,103 @@
-//! The simulated disk as a [`Disk`]: names, checks and failures around the operations.
+//! The [`Disk`] implementation of the simulated disk: path resolution, precondition checks and fault injection.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::faults::{Call, Failure};
+use super::faults::{DiskCall, Failure};
 use super::file::{SimDir, SimFile, SimLock};
 use super::op::{Inode, Op};
-use super::paths::{child, components, lookup, place};
+use super::paths::{child, components, lookup, resolve};
 use super::tree::Node;
 use super::{Inner, SimDisk};
 use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
 
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let mut inner = self.admit(Call::Open, path);
-        inner.strike(Call::Open, path)?;
-        let at = place(&inner.state.now, path)?;
-        let inode = match (at.inode, mode) {
+        let mut inner = self.admit(DiskCall::Open, path);
+        inner.check_fault(DiskCall::Open, path)?;
+        let resolved = resolve(&inner.state.visible, path)?;
+        let inode = match (resolved.inode, mode) {
             (Some(_), OpenMode::CreateNew) => return Err(io::ErrorKind::AlreadyExists.into()),
-            (Some(inode), _) if inner.state.now.contents(inode).is_none() => {
+            (Some(inode), _) if inner.state.visible.contents(inode).is_none() => {
                 return Err(io::ErrorKind::IsADirectory.into());
             }
             (Some(inode), _) => inode,
             (None, OpenMode::Read | OpenMode::ReadWrite) => return Err(io::ErrorKind::NotFound.into()),
-            (None, OpenMode::Create | OpenMode::CreateNew) => inner.create(at.dir, at.name, false),
+            (None, OpenMode::Create | OpenMode::CreateNew) => inner.create(resolved.dir, resolved.name, false),
         };
         *inner.handles.entry(inode).or_default() += 1;
         Ok(Arc::new(SimFile::new(self.clone(), path, inode, inner.generation, mode != OpenMode::Read)))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        let mut inner = self.admit(Call::Open, path);
-        inner.strike(Call::Open, path)?;
-        let at = place(&inner.state.now, path)?;
-        match at.inode {
+        let mut inner = self.admit(DiskCall::Open, path);
+        inner.check_fault(DiskCall::Open, path)?;
+        let resolved = resolve(&inner.state.visible, path)?;
+        match resolved.inode {
             Some(_) => Err(io::ErrorKind::AlreadyExists.into()),
             None => {
-                inner.create(at.dir, at.name, true);
+                inner.create(resolved.dir, resolved.name, true);
                 Ok(())
             }
         }
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut inner = self.admit(Call::Open, path);
-        inner.strike(Call::Open, path)?;
+        let mut inner = self.admit(DiskCall::Open, path);
+        inner.check_fault(DiskCall::Open, path)?;
         let mut dir = super::ROOT;
         for name in components(path)? {
-            dir = match child(&inner.state.now, dir, name)? {
+            dir = match child(&inner.state.visible, dir, name)? {
                 Some(inode) => inode,
                 None => inner.create(dir, Arc::from(name), true),
             };
         }
-        match inner.state.now.dir(dir) {
+        match inner.state.visible.dir(dir) {
             Some(_) => Ok(()),
             None => Err(io::ErrorKind::AlreadyExists.into()),
         }
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut inner = self.admit(Call::Entry, path);
-        inner.strike(Call::Entry, path)?;
-        let at = place(&inner.state.now, path)?;
-        let inode = at.inode.ok_or(io::ErrorKind::NotFound)?;
-        if inner.state.now.dir(inode).is_some() {
+        let mut inner = self.admit(DiskCall::Entry, path);
+        inner.check_fault(DiskCall::Entry, path)?;
+        let resolved = resolve(&inner.state.visible, path)?;
+        let inode = resolved.inode.ok_or(io::ErrorKind::NotFound)?;
+        if inner.state.visible.dir(inode).is_some() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        inner.execute(Op::Remove { dir: at.dir, name: at.name, inode });
+        inner.execute(Op::Remove { dir: resolved.dir, name: resolved.name, inode });
         Ok(())
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut inner = self.admit(Call::Entry, path);
-        inner.strike(Call::Entry, path)?;
-        let at = place(&inner.state.now, path)?;
-        let inode = at.inode.ok_or(io::ErrorKind::NotFound)?;
-        if inner.state.now.dir(inode).is_none() {
+        let mut inner = self.admit(DiskCall::Entry, path);
+        inner.check_fault(DiskCall::Entry, path)?;
+        let resolved = resolve(&inner.state.visible, path)?;
+        let inode = resolved.inode.ok_or(io::ErrorKind::NotFound)?;
+        if inner.state.visible.dir(inode).is_none() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
         inner.empty_dir(inode);
-        inner.execute(Op::Remove { dir: at.dir, name: at.name, inode });
+        inner.execute(Op::Remove { dir: resolved.dir, name: resolved.name, inode });
         Ok(())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut inner = self.admit(Call::Entry, from);
-        inner.strike(Call::Entry, from)?;
-        let source = place(&inner.state.now, from)?;
+        let mut inner = self.admit(DiskCall::Entry, from);
+        inner.check_fault(DiskCall::Entry, from)?;
+        let source = resolve(&inner.state.visible, from)?;
         let inode = source.inode.ok_or(io::ErrorKind::NotFound)?;
         if components(to)?.starts_with(&components(from)?) {
-            // Onto itself: nothing to do. Into itself: impossible.
+            // Renaming a path to itself is a no-op. Moving a directory into itself is invalid.
             return if components(to)?.len() == components(from)?.len() {
                 Ok(())
             } else {
                 Err(io::ErrorKind::InvalidInput.into())
             };
         }
-        let target = place(&inner.state.now, to)?;
+        let target = resolve(&inner.state.visible, to)?;
         if let Some(replaced) = target.inode {
             inner.check_replaceable(inode, replaced)?;
         }
@@ -117,7 +117,7 @@ impl Disk for SimDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let inner = self.0.lock();
-        let now = &inner.state.now;
+        let now = &inner.state.visible;
         let entries = now.dir(lookup(now, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
         let entry = |(name, inode): (&Arc<str>, &Inode)| {
             let len = now.contents(*inode).map(|contents| contents.len() as u64);
@@ -128,13 +128,13 @@ impl Disk for SimDisk {
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
         let inner = self.0.lock();
-        let now = &inner.state.now;
+        let now = &inner.state.visible;
         let entries = now.dir(lookup(now, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
         Ok(entries.keys().map(|name| name.to_string()).collect())
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        match lookup(&self.0.lock().state.now, path) {
+        match lookup(&self.0.lock().state.visible, path) {
             Ok(_) => Ok(true),
             Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
             Err(e) => Err(e),
@@ -142,10 +142,10 @@ impl Disk for SimDisk {
     }
 
     fn open_dir(&self, dir: &Path) -> io::Result<Box<dyn Dir>> {
-        let mut inner = self.admit(Call::OpenDir, dir);
-        inner.strike(Call::OpenDir, dir)?;
-        let inode = lookup(&inner.state.now, dir)?;
-        if inner.state.now.dir(inode).is_none() {
+        let mut inner = self.admit(DiskCall::OpenDir, dir);
+        inner.check_fault(DiskCall::OpenDir, dir)?;
+        let inode = lookup(&inner.state.visible, dir)?;
+        if inner.state.visible.dir(inode).is_none() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
         Ok(Box::new(SimDir::new(self.clone(), dir, inode, inner.generation)))
@@ -153,14 +153,14 @@ impl Disk for SimDisk {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         let inner = self.0.lock();
-        lookup(&inner.state.now, path)?;
+        lookup(&inner.state.visible, path)?;
         Ok(Space { free_bytes: inner.capacity.saturating_sub(inner.used), total_bytes: inner.capacity })
     }
 
     fn lock(&self, dir: &Path, name: &str) -> io::Result<Option<Box<dyn DirLock>>> {
         self.open(&dir.join(name), OpenMode::Create)?;
         let mut inner = self.0.lock();
-        let inode = lookup(&inner.state.now, dir)?;
+        let inode = lookup(&inner.state.visible, dir)?;
         if !inner.locked.insert(inode) {
             return Ok(None);
         }
@@ -169,9 +169,10 @@ impl Disk for SimDisk {
 }
 
 impl Inner {
-    /// Fails when a fault says so. `Some` means: pretend it worked.
-    pub(super) fn strike(&mut self, call: Call, path: &Path) -> io::Result<Option<Failure>> {
-        match self.faults.strike(call, path, &mut self.dice) {
+    /// Applies fault injection to a call. Returns the injected error, or `Ok(Some(_))` if the call must report success
+    /// without doing anything.
+    pub(super) fn check_fault(&mut self, call: DiskCall, path: &Path) -> io::Result<Option<Failure>> {
+        match self.faults.next_fault(call, path, &mut self.rng) {
             None => Ok(None),
             Some(failure) => match failure.error() {
                 Some(error) => Err(error),
@@ -180,10 +181,10 @@ impl Inner {
         }
     }
 
-    /// Carries out and records one operation.
+    /// Applies an operation, and appends it to the history if recording is enabled.
     pub(super) fn execute(&mut self, op: Op) {
         if let Some(freed) = self.state.apply(&op) {
-            self.nameless.insert(freed);
+            self.unlinked.insert(freed);
             self.free_if_unused(freed);
         }
         if let Some(history) = &mut self.recording {
@@ -198,10 +199,10 @@ impl Inner {
         inode
     }
 
-    /// Removes all below a directory, deepest first, one operation each.
+    /// Removes the contents of a directory depth-first, with one operation per entry.
     fn empty_dir(&mut self, dir: Inode) {
         let entries: Vec<(Arc<str>, Inode)> =
-            self.state.now.dir(dir).into_iter().flatten().map(|(name, inode)| (Arc::clone(name), *inode)).collect();
+            self.state.visible.dir(dir).into_iter().flatten().map(|(name, inode)| (Arc::clone(name), *inode)).collect();
         for (name, inode) in entries {
             self.empty_dir(inode);
             self.execute(Op::Remove { dir, name, inode });
@@ -209,7 +210,7 @@ impl Inner {
     }
 
     fn check_replaceable(&self, source: Inode, target: Inode) -> io::Result<()> {
-        match (self.state.now.node(source), self.state.now.node(target)) {
+        match (self.state.visible.node(source), self.state.visible.node(target)) {
             (Some(Node::File(_)), Some(Node::Dir(_))) => Err(io::ErrorKind::IsADirectory.into()),
             (Some(Node::Dir(_)), Some(Node::File(_))) => Err(io::ErrorKind::NotADirectory.into()),
             (_, Some(Node::Dir(entries))) if !entries.is_empty() => Err(io::ErrorKind::DirectoryNotEmpty.into()),
@@ -217,18 +218,18 @@ impl Inner {
         }
     }
 
-    /// Gives back the space of a file that has neither a name nor a user.
+    /// Frees the space of a file if it is unlinked and has no open handles.
     pub(super) fn free_if_unused(&mut self, inode: Inode) {
-        if self.handles.contains_key(&inode) || !self.nameless.remove(&inode) {
+        if self.handles.contains_key(&inode) || !self.unlinked.remove(&inode) {
             return;
         }
-        self.used -= self.state.now.contents(inode).map_or(0, |contents| contents.len() as u64);
-        self.state.now.forget(inode);
+        self.used -= self.state.visible.contents(inode).map_or(0, |contents| contents.len() as u64);
+        self.state.visible.remove_subtree(inode);
     }
 
-    /// The file at a path.
+    /// Returns the inode of the regular file at `path`.
     pub(super) fn file_at(&self, path: &Path) -> io::Result<Inode> {
-        let inode = lookup(&self.state.now, path)?;
-        self.state.now.contents(inode).map(|_| inode).ok_or(io::ErrorKind::IsADirectory.into())
+        let inode = lookup(&self.state.visible, path)?;
+        self.state.visible.contents(inode).map(|_| inode).ok_or(io::ErrorKind::IsADirectory.into())
     }
 }

@@ -1,108 +1,125 @@
-//! Failures on demand: by rule, for a test that wants one in a certain place, or by chance, for a simulation.
+//! Fault injection for the simulated disk: rules that fail specific calls in tests, and random fault rates for
+//! simulations.
 
 use std::io;
 use std::path::Path;
 
-use super::dice::Dice;
+use super::rng::Rng;
 
-/// `EIO` of Linux and macOS, the error of a failing device.
+/// The `errno` value for a device I/O error on Linux and macOS.
 const EIO: i32 = 5;
 
-/// The calls that can be made to fail.
+/// A category of disk call that a fault rule or a gate can target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Call {
-    /// Opening, locking and creating directories.
+pub enum DiskCall {
+    /// Opening or creating a file, creating a directory, or taking a lock.
     Open,
     /// Opening a directory to sync it.
     OpenDir,
+    /// Reading from a file.
     Read,
-    /// Writes and changes of length.
+    /// Writing to or resizing a file.
     Write,
-    /// Renames and removals.
+    /// Renaming or removing a directory entry.
     Entry,
+    /// Syncing a file.
     SyncData,
+    /// Syncing a directory.
     SyncDir,
 }
 
-/// How a call fails.
+/// The effect of an injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// An I/O error. A write has written a random prefix. After a sync of a file a random part of what was dirty is on
-    /// the disk and the rest never will be, though it is still read back and the next sync succeeds (Rebello et al.,
-    /// "Can Applications Recover from fsync Failures?", USENIX ATC 2020). A failed sync of a directory leaves its
-    /// changes unsynced.
+    /// The call fails with `EIO`.
+    ///
+    /// - A failed write has written a random prefix of its data.
+    /// - After a failed file sync, a random subset of the dirty data is durable and the rest never will be, although it
+    ///   can still be read and the next sync succeeds (Rebello et al., "Can Applications Recover from fsync Failures?",
+    ///   USENIX ATC 2020).
+    /// - A failed directory sync leaves the directory's changes unsynced.
     Eio,
-    /// No space left, for this call.
+    /// The call fails with a disk-full error, regardless of the free space.
     NoSpace,
-    /// A sync that says it succeeded and did nothing; other calls are not affected.
-    Lie,
+    /// A sync reports success but makes nothing durable. Other calls are not affected.
+    LyingSync,
 }
 
-/// A failure in a certain place.
+/// A rule that injects a fault into matching calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
-    pub call: Call,
-    /// Only paths whose text contains this; empty for all.
+pub struct FaultRule {
+    /// The category of call that the rule matches.
+    pub call: DiskCall,
+    /// A substring that the path must contain. The empty string matches every path.
     pub path_contains: String,
-    /// Matching calls that succeed first.
+    /// The number of matching calls that succeed before the first failure.
     pub after: u64,
-    /// Matching calls that fail then; `u64::MAX` for a device that stays broken.
+    /// The number of matching calls that fail. `u64::MAX` means that the fault is permanent.
     pub times: u64,
+    /// The fault to inject.
     pub failure: Failure,
 }
 
-/// Failures by chance, each in parts per million of the calls.
+/// The probabilities of random faults, in parts per million of calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Chances {
+pub struct FaultRates {
+    /// The probability that a read fails with `EIO`.
     pub read_error_ppm: u32,
+    /// The probability that a write or resize fails with `EIO`.
     pub write_error_ppm: u32,
+    /// The probability that a file or directory sync fails with `EIO`.
     pub sync_error_ppm: u32,
+    /// The probability that a sync reports success but makes nothing durable.
     pub lying_sync_ppm: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
-    pub(super) rules: Vec<Rule>,
-    pub(super) chances: Chances,
+    pub(super) rules: Vec<FaultRule>,
+    pub(super) rates: FaultRates,
 }
 
 impl Faults {
-    /// Whether this call fails, and how. Counts it.
-    pub(super) fn strike(&mut self, call: Call, path: &Path, dice: &mut Dice) -> Option<Failure> {
-        let mut struck = None;
+    /// Returns the fault to inject into this call, if any, and updates the counters of the matching rules.
+    pub(super) fn next_fault(&mut self, call: DiskCall, path: &Path, rng: &mut Rng) -> Option<Failure> {
+        let mut injected = None;
         for rule in &mut self.rules {
             if rule.call != call || rule.times == 0 || !path.to_string_lossy().contains(&rule.path_contains) {
                 continue;
             }
             if rule.after > 0 {
                 rule.after -= 1;
-            } else if struck.is_none() {
+            } else if injected.is_none() {
                 rule.times = if rule.times == u64::MAX { u64::MAX } else { rule.times - 1 };
-                struck = Some(rule.failure);
+                injected = Some(rule.failure);
             }
         }
-        struck.or_else(|| self.chance(call, dice))
+        injected.or_else(|| self.random_fault(call, rng))
     }
 
-    fn chance(&self, call: Call, dice: &mut Dice) -> Option<Failure> {
-        let chances = &self.chances;
+    fn random_fault(&self, call: DiskCall, rng: &mut Rng) -> Option<Failure> {
+        let rates = &self.rates;
         match call {
-            Call::Read => dice.chance(chances.read_error_ppm).then_some(Failure::Eio),
-            Call::Write => dice.chance(chances.write_error_ppm).then_some(Failure::Eio),
-            Call::SyncData | Call::SyncDir if dice.chance(chances.lying_sync_ppm) => Some(Failure::Lie),
-            Call::SyncData | Call::SyncDir => dice.chance(chances.sync_error_ppm).then_some(Failure::Eio),
-            Call::Open | Call::OpenDir | Call::Entry => None,
+            DiskCall::Read => rng.with_probability(rates.read_error_ppm).then_some(Failure::Eio),
+            DiskCall::Write => rng.with_probability(rates.write_error_ppm).then_some(Failure::Eio),
+            DiskCall::SyncData | DiskCall::SyncDir if rng.with_probability(rates.lying_sync_ppm) => {
+                Some(Failure::LyingSync)
+            }
+            DiskCall::SyncData | DiskCall::SyncDir => {
+                rng.with_probability(rates.sync_error_ppm).then_some(Failure::Eio)
+            }
+            DiskCall::Open | DiskCall::OpenDir | DiskCall::Entry => None,
         }
     }
 }
 
 impl Failure {
-    /// The error the caller sees; `None` for a lie.
+    /// Returns the error that the caller receives, or `None` for a sync that falsely reports success.
     pub(super) fn error(self) -> Option<io::Error> {
         match self {
             Failure::Eio => Some(io::Error::from_raw_os_error(EIO)),
             Failure::NoSpace => Some(io::ErrorKind::StorageFull.into()),
-            Failure::Lie => None,
+            Failure::LyingSync => None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Open files and locks of the simulated disk.
+//! File handles, directory handles and locks of the simulated disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
-use super::cut::PAGE;
-use super::faults::{Call, Failure};
+use super::crash_mode::PAGE;
+use super::faults::{DiskCall, Failure};
 use super::op::{Inode, Op};
 use super::paths::lookup;
 use super::{Inner, SimDisk};
@@ -15,7 +15,7 @@ use crate::fs::{Dir, DirLock, File};
 
 pub(super) struct SimFile {
     disk: SimDisk,
-    /// As opened; for rules of failure and gates only.
+    /// The path that the file was opened with. It is used only to match fault rules and gates.
     path: PathBuf,
     inode: Inode,
     generation: u64,
@@ -27,8 +27,9 @@ impl SimFile {
         SimFile { disk, path: path.to_owned(), inode, generation, writable }
     }
 
-    /// Runs a call on the disk, unless the file was opened before a crash.
-    fn with<T>(&self, call: Call, run: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
+    /// Waits at any matching gate and then calls `run` with the disk locked. Fails if the file was opened before a
+    /// crash.
+    fn with<T>(&self, call: DiskCall, run: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
         self.with_inner(self.disk.admit(call, &self.path), run)
     }
 
@@ -43,12 +44,12 @@ impl SimFile {
         run(&mut inner)
     }
 
-    fn strike(&self, call: Call, inner: &mut Inner) -> Option<Failure> {
-        let Inner { faults, dice, .. } = inner;
-        faults.strike(call, &self.path, dice)
+    fn next_fault(&self, call: DiskCall, inner: &mut Inner) -> Option<Failure> {
+        let Inner { faults, rng, .. } = inner;
+        faults.next_fault(call, &self.path, rng)
     }
 
-    fn meets_unreadable(&self, inner: &Inner, offset: u64, len: u64) -> bool {
+    fn overlaps_bad_page(&self, inner: &Inner, offset: u64, len: u64) -> bool {
         let pages = (self.inode, offset / PAGE)..(self.inode, (offset + len).div_ceil(PAGE));
         len > 0 && inner.unreadable.range(pages).next().is_some()
     }
@@ -57,11 +58,11 @@ impl SimFile {
         if self.writable { Ok(()) } else { Err(io::ErrorKind::PermissionDenied.into()) }
     }
 
-    /// Writes as much of `data` as there is room for, and says whether that was all.
+    /// Writes as much of `data` as fits on the disk. Returns whether all of it was written.
     fn write(&self, inner: &mut Inner, data: &[u8], offset: u64) -> bool {
-        let len = inner.state.now.contents(self.inode).map_or(0, |contents| contents.len() as u64);
-        let room = inner.capacity.saturating_sub(inner.used).saturating_add(len).max(len);
-        let fits = room.saturating_sub(offset).min(data.len() as u64);
+        let len = inner.state.visible.contents(self.inode).map_or(0, |contents| contents.len() as u64);
+        let max_len = inner.capacity.saturating_sub(inner.used).saturating_add(len).max(len);
+        let fits = max_len.saturating_sub(offset).min(data.len() as u64);
         if fits > 0 {
             inner.used += (offset + fits).saturating_sub(len);
             inner.execute(Op::Write { inode: self.inode, offset, data: Arc::from(&data[..fits as usize]) });
@@ -71,20 +72,20 @@ impl SimFile {
 }
 
 impl File for SimFile {
-    fn has_name(&self) -> io::Result<bool> {
-        self.with_inner(self.disk.0.lock(), |inner| Ok(!inner.nameless.contains(&self.inode)))
+    fn is_linked(&self) -> io::Result<bool> {
+        self.with_inner(self.disk.0.lock(), |inner| Ok(!inner.unlinked.contains(&self.inode)))
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.with(Call::Read, |inner| {
-            if let Some(error) = self.strike(Call::Read, inner).and_then(Failure::error) {
+        self.with(DiskCall::Read, |inner| {
+            if let Some(error) = self.next_fault(DiskCall::Read, inner).and_then(Failure::error) {
                 return Err(error);
             }
-            let contents = inner.state.now.contents(self.inode).ok_or(io::ErrorKind::NotFound)?;
+            let contents = inner.state.visible.contents(self.inode).ok_or(io::ErrorKind::NotFound)?;
             let start = offset.min(contents.len() as u64) as usize;
             let n = buf.len().min(contents.len() - start);
-            if self.meets_unreadable(inner, start as u64, n as u64) {
-                return Err(Failure::Eio.error().expect("it is an error"));
+            if self.overlaps_bad_page(inner, start as u64, n as u64) {
+                return Err(Failure::Eio.error().expect("`Failure::Eio` always maps to an error"));
             }
             buf[..n].copy_from_slice(&contents[start..start + n]);
             Ok(n)
@@ -93,21 +94,21 @@ impl File for SimFile {
 
     fn write_all_at(&self, parts: &[&[u8]], offset: u64) -> io::Result<()> {
         self.check_writable()?;
-        self.with(Call::Write, |inner| {
+        self.with(DiskCall::Write, |inner| {
             let data = parts.concat();
-            // The rest of a page that is written in part is read first.
+            // A partial page write has to read the rest of the page first, so it fails if that page is unreadable.
             let end = offset + data.len() as u64;
             let (first, last) = (offset.div_ceil(PAGE), end / PAGE);
-            let is_edge = |at: u64| !at.is_multiple_of(PAGE) && self.meets_unreadable(inner, at, 1);
-            if is_edge(offset) || is_edge(end) {
-                return Err(Failure::Eio.error().expect("it is an error"));
+            let is_partial_bad_page = |at: u64| !at.is_multiple_of(PAGE) && self.overlaps_bad_page(inner, at, 1);
+            if is_partial_bad_page(offset) || is_partial_bad_page(end) {
+                return Err(Failure::Eio.error().expect("`Failure::Eio` always maps to an error"));
             }
             inner.unreadable.retain(|(inode, page)| *inode != self.inode || !(first..last).contains(page));
-            match self.strike(Call::Write, inner).and_then(Failure::error) {
+            match self.next_fault(DiskCall::Write, inner).and_then(Failure::error) {
                 None if self.write(inner, &data, offset) => Ok(()),
                 None => Err(io::ErrorKind::StorageFull.into()),
                 Some(error) => {
-                    let written = inner.dice.below(data.len() as u64 + 1) as usize;
+                    let written = inner.rng.below(data.len() as u64 + 1) as usize;
                     self.write(inner, &data[..written], offset);
                     Err(error)
                 }
@@ -117,18 +118,18 @@ impl File for SimFile {
 
     fn len(&self) -> io::Result<u64> {
         self.with_inner(self.disk.0.lock(), |inner| {
-            Ok(inner.state.now.contents(self.inode).map_or(0, |contents| contents.len() as u64))
+            Ok(inner.state.visible.contents(self.inode).map_or(0, |contents| contents.len() as u64))
         })
     }
 
-    /// Longer lengths take space at once: there are no holes.
+    /// Resizes the file. Extending it uses disk space immediately, because sparse files are not modeled.
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.check_writable()?;
-        self.with(Call::Write, |inner| {
-            if let Some(error) = self.strike(Call::Write, inner).and_then(Failure::error) {
+        self.with(DiskCall::Write, |inner| {
+            if let Some(error) = self.next_fault(DiskCall::Write, inner).and_then(Failure::error) {
                 return Err(error);
             }
-            let before = inner.state.now.contents(self.inode).map_or(0, |contents| contents.len() as u64);
+            let before = inner.state.visible.contents(self.inode).map_or(0, |contents| contents.len() as u64);
             if len == before {
                 return Ok(());
             }
@@ -142,7 +143,7 @@ impl File for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.with(Call::SyncData, |inner| match self.strike(Call::SyncData, inner) {
+        self.with(DiskCall::SyncData, |inner| match self.next_fault(DiskCall::SyncData, inner) {
             None => {
                 inner.execute(Op::SyncData { inode: self.inode });
                 Ok(())
@@ -150,7 +151,7 @@ impl File for SimFile {
             Some(failure) => match failure.error() {
                 None => Ok(()),
                 Some(error) => {
-                    let seed = inner.dice.next();
+                    let seed = inner.rng.next();
                     inner.execute(Op::FailedSync { inode: self.inode, seed });
                     Err(error)
                 }
@@ -159,10 +160,10 @@ impl File for SimFile {
     }
 }
 
-/// A directory opened to sync it.
+/// A directory handle, which is used only for syncing.
 pub(super) struct SimDir {
     disk: SimDisk,
-    /// As opened; for rules of failure and gates only.
+    /// The path that the directory was opened with. It is used only to match fault rules and gates.
     path: PathBuf,
     inode: Inode,
     generation: u64,
@@ -176,11 +177,11 @@ impl SimDir {
 
 impl Dir for SimDir {
     fn sync(&self) -> io::Result<()> {
-        let mut inner = self.disk.admit(Call::SyncDir, &self.path);
+        let mut inner = self.disk.admit(DiskCall::SyncDir, &self.path);
         if inner.generation != self.generation {
             return Err(io::ErrorKind::StaleNetworkFileHandle.into());
         }
-        if inner.strike(Call::SyncDir, &self.path).map_err(io::Error::other)?.is_none() {
+        if inner.check_fault(DiskCall::SyncDir, &self.path).map_err(io::Error::other)?.is_none() {
             inner.execute(Op::SyncDir { dir: self.inode });
         }
         Ok(())
@@ -219,7 +220,7 @@ impl SimLock {
 impl DirLock for SimLock {
     fn is_in_place(&self) -> io::Result<bool> {
         let inner = self.disk.0.lock();
-        Ok(lookup(&inner.state.now, &self.dir).is_ok_and(|found| found == self.inode))
+        Ok(lookup(&inner.state.visible, &self.dir).is_ok_and(|inode| inode == self.inode))
     }
 }
 

@@ -1,15 +1,17 @@
-//! Gates: calls that wait until a test lets them go on, so that what happens meanwhile is chosen rather than hoped for.
+//! Gates, which block selected disk calls until a test releases them. They let a test force a specific thread
+//! interleaving.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Condvar, MutexGuard};
 
-use super::faults::Call;
+use super::faults::DiskCall;
 use super::{Inner, SimDisk};
 
-/// Holds up all calls of one kind on some paths that come after it, before they do anything, until it is dropped. Only for real
-/// threads: in a simulation there is but one, and nobody would go on.
+/// A guard that blocks new disk calls of one category on matching paths, before they take effect, until it is dropped.
+///
+/// Use it only with real threads. A simulation has a single thread, so a blocked call would deadlock it.
 #[must_use]
 pub struct Gate {
     disk: SimDisk,
@@ -17,9 +19,9 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// How many calls wait.
-    pub fn held_up(&self) -> usize {
-        self.disk.0.lock().gates.iter().find(|gate| gate.id == self.id).map_or(0, |gate| gate.held_up)
+    /// Returns the number of calls that are blocked at this gate.
+    pub fn blocked_calls(&self) -> usize {
+        self.disk.0.lock().gates.iter().find(|gate| gate.id == self.id).map_or(0, |gate| gate.blocked_calls)
     }
 }
 
@@ -32,34 +34,35 @@ impl Drop for Gate {
     }
 }
 
-pub(super) struct Closed {
+pub(super) struct ClosedGate {
     id: u64,
-    call: Call,
+    call: DiskCall,
     path_contains: String,
-    held_up: usize,
+    blocked_calls: usize,
     opened: Arc<Condvar>,
 }
 
 impl SimDisk {
-    /// Holds up all calls of a kind on paths whose text contains this.
-    pub fn hold_up(&self, call: Call, path_contains: &str) -> Gate {
+    /// Blocks calls of the given category on paths that contain `path_contains`, until the returned gate is dropped.
+    pub fn block_calls(&self, call: DiskCall, path_contains: &str) -> Gate {
         let mut inner = self.0.lock();
         inner.last_gate += 1;
         let id = inner.last_gate;
         let path_contains = path_contains.to_owned();
-        inner.gates.push(Closed { id, call, path_contains, held_up: 0, opened: Arc::default() });
+        inner.gates.push(ClosedGate { id, call, path_contains, blocked_calls: 0, opened: Arc::default() });
         Gate { disk: self.clone(), id }
     }
 
-    /// The disk for one call, once no gate holds it up that was there when it came.
-    pub(super) fn admit(&self, call: Call, path: &Path) -> MutexGuard<'_, Inner> {
+    /// Waits until every matching gate that existed when the call arrived has been dropped, and returns the locked
+    /// disk.
+    pub(super) fn admit(&self, call: DiskCall, path: &Path) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();
         let newest = inner.last_gate;
-        let stops = |gate: &&mut Closed| {
+        let is_match = |gate: &&mut ClosedGate| {
             gate.id <= newest && gate.call == call && path.to_string_lossy().contains(&gate.path_contains)
         };
-        while let Some(gate) = inner.gates.iter_mut().find(stops) {
-            gate.held_up += 1;
+        while let Some(gate) = inner.gates.iter_mut().find(is_match) {
+            gate.blocked_calls += 1;
             let (id, opened) = (gate.id, gate.opened.clone());
             opened.wait_while(&mut inner, |inner| inner.gates.iter().any(|gate| gate.id == id));
         }

@@ -1,19 +1,19 @@
-//! A recorded run, and the disks its interruptions would leave.
+//! Records and replays disk operations, to generate the disk images that a crash at any point could leave.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::SimDisk;
-use super::cut::Cut;
-use super::dice::Dice;
+use super::crash_mode::CrashMode;
 use super::op::Op;
+use super::rng::Rng;
 use super::state::State;
 use super::tree::Tree;
 
-/// How many images already seen in a row make a boundary count as exhausted.
+/// The number of consecutive duplicate crash images after which the search for another distinct image stops.
 const RETRIES: usize = 48;
 
-/// What a disk did since recording began, and what it held then.
+/// The state of a disk when recording started, and the operations performed since.
 #[derive(Clone)]
 pub struct History {
     pub(super) base: State,
@@ -21,18 +21,18 @@ pub struct History {
 }
 
 impl History {
-    /// The operations in order. Boundary n is the moment after the first n of them.
+    /// Returns the operations in order. Boundary `n` is the point after the first `n` operations.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
 
-    /// A cursor at boundary 0.
+    /// Returns a cursor positioned before the first operation.
     pub fn replay(&self) -> Replay<'_> {
         Replay { ops: &self.ops, state: self.base.clone(), boundary: 0 }
     }
 }
 
-/// Walks a history boundary by boundary.
+/// A cursor that replays a [`History`] one operation at a time.
 #[derive(Clone)]
 pub struct Replay<'a> {
     ops: &'a [Op],
@@ -41,44 +41,47 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// How many operations have been carried out.
+    /// Returns the number of operations replayed so far.
     pub fn boundary(&self) -> usize {
         self.boundary
     }
 
-    /// Carries out the next operation and returns it; `None` at the end.
+    /// Applies the next operation and returns it. Returns `None` at the end of the history.
     pub fn step(&mut self) -> Option<&'a Op> {
         let op = self.ops.get(self.boundary)?;
-        // A file that lost its name may still be open: the history has no closes, so it stays until an image is taken.
+        // The history does not record closes, so an unlinked file might still be open. It is kept until a crash image
+        // is taken.
         self.state.apply(op);
         self.boundary += 1;
         Some(op)
     }
 
-    /// How many changes are unsynced here.
+    /// Returns the number of unsynced changes at the current position.
     pub fn pending(&self) -> usize {
         self.state.pending.len()
     }
 
-    /// A new disk as found after the machine stopped here. It shares nothing with this cursor.
-    pub fn image(&self, cut: Cut, seed: u64) -> SimDisk {
-        SimDisk::from_state(self.state.after(cut, seed), seed)
+    /// Returns an independent disk in the state that a crash at the current position would leave.
+    pub fn image(&self, mode: CrashMode, seed: u64) -> SimDisk {
+        SimDisk::from_state(self.state.after_crash(mode, seed), seed)
     }
 
-    /// Up to `count` new disks as power cuts at this boundary would leave them, no two alike: each of [`Cut::POWER`] in
-    /// turn, and [`Cut::Mixed`] after each. Fewer when no more can be found; one when all is synced.
-    pub fn images(&self, seed: u64, count: usize) -> impl Iterator<Item = (Cut, SimDisk)> + use<'_, 'a> {
+    /// Returns up to `count` distinct disks that a power failure at the current position could leave.
+    ///
+    /// It cycles through [`CrashMode::POWER_LOSS`], with [`CrashMode::Mixed`] after each mode. It yields fewer disks if
+    /// it finds no more distinct states, and only one if there are no unsynced changes.
+    pub fn images(&self, seed: u64, count: usize) -> impl Iterator<Item = (CrashMode, SimDisk)> + use<'_, 'a> {
         let mut seen = BTreeSet::new();
-        let mut dice = Dice::new(seed);
-        // The mixture reaches what no other cut does, so it has every other turn.
-        let mut cuts = Cut::POWER.into_iter().flat_map(|cut| [cut, Cut::Mixed]).cycle();
+        let mut rng = Rng::new(seed);
+        // `Mixed` is used for every second attempt because it reaches states that no other mode can.
+        let mut modes = CrashMode::POWER_LOSS.into_iter().flat_map(|mode| [mode, CrashMode::Mixed]).cycle();
         let retries = if self.state.pending.is_empty() { 1 } else { RETRIES };
         std::iter::from_fn(move || {
             for _ in 0..retries {
-                let cut = cuts.next()?;
-                let state = self.state.after_keeping(&cut.choose(&self.state.pending, dice.next()));
-                if seen.insert(fingerprint(&state.now)) {
-                    return Some((cut, SimDisk::from_state(state, dice.next())));
+                let mode = modes.next()?;
+                let state = self.state.after_keeping(&mode.choose(&self.state.pending, rng.next()));
+                if seen.insert(fingerprint(&state.visible)) {
+                    return Some((mode, SimDisk::from_state(state, rng.next())));
                 }
             }
             None

@@ -1,33 +1,35 @@
-//! A disk in memory that forgets what was not synced, fails when told to, and can be replayed.
+//! A deterministic in-memory disk for crash testing and fault injection.
 //!
-//! # What it promises and what it takes away
+//! # Durability model
 //!
-//! There are two trees. The running system sees one; the other holds what survives a power cut for certain. A change is
-//! made in the first and waits in a list until a sync carries it to the second:
+//! The disk keeps two file trees: the visible tree, which the running system sees, and the durable tree, which is
+//! guaranteed to survive a power failure. A change is applied to the visible tree and stays pending until a sync
+//! applies it to the durable tree:
 //!
-//! - [`File::sync_data`](crate::fs::File::sync_data) carries over the writes and lengths of that file, not its name;
-//! - [`Disk::sync_dir`](crate::fs::Disk::sync_dir) carries over the creations, renames and removals in that directory,
-//!   not the contents of the files, and not the directory's own name in its parent;
-//! - nothing else makes anything durable. Real file systems often do more (ext4 makes a new file's name durable with
-//!   its first sync); code that needs it would be right on one of them only.
+//! - [`File::sync_data`](crate::fs::File::sync_data) makes the file's contents and size durable, but not its directory
+//!   entry.
+//! - [`Disk::sync_dir`](crate::fs::Disk::sync_dir) makes the creations, renames and removals in that directory durable,
+//!   but not the contents of its files or its own entry in its parent.
+//! - No other call makes a change durable. Real file systems often do more (ext4 persists a new file's entry on its
+//!   first fsync), but code that relies on this is not portable.
 //!
-//! A power cut ([`Cut`]) keeps all that is durable and some of the waiting changes: none, all, a prefix, a random
-//! choice, writes torn at sectors or pages, lengths without contents, contents without names, later changes without
-//! earlier ones.
+//! A power failure ([`CrashMode`]) keeps all durable state and some of the pending changes: none, all, a prefix or a
+//! random subset. It can tear writes at sector or page boundaries, keep a file's size without its contents or its
+//! contents without its directory entry, and keep later changes while losing earlier ones.
 //!
-//! # Where it is kinder than the world
+//! # Limitations
 //!
-//! - A rename is atomic, also between directories. A sync of either directory makes it durable and, with it, what was
-//!   done before in both.
-//! - What survives half is zero or old, never foreign bytes; sectors are written whole; what is durable does not rot by
-//!   itself (but see [`SimDisk::damage`]).
-//! - There are no permissions, no links, no inodes to run out of, no delays; directories take no space.
-//! - `..` is refused in paths; relative paths start at the root.
+//! - A rename is atomic, even between directories. Syncing either directory makes the rename durable, along with all
+//!   earlier changes in both directories.
+//! - The lost part of a torn write contains zeros or the old data, never unrelated bytes. Sector writes are atomic.
+//!   Durable data is corrupted only by [`SimDisk::corrupt`].
+//! - Permissions, links, inode exhaustion and latency are not modeled. Directories use no space.
+//! - Paths that contain `..` are rejected. Relative paths start at the root.
 //!
-//! Equal seeds and equal calls give equal results, failures included. One mutex guards the whole disk.
+//! The same seed and the same sequence of calls produce the same results, including injected faults. A single mutex
+//! guards the whole disk.
 
-mod cut;
-mod dice;
+mod crash_mode;
 mod disk;
 mod faults;
 mod file;
@@ -35,6 +37,7 @@ mod gate;
 mod history;
 mod op;
 mod paths;
+mod rng;
 mod state;
 mod tree;
 
@@ -45,172 +48,179 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-pub use cut::{Cut, PAGE, SECTOR};
-pub use faults::{Call, Chances, Failure, Rule};
+pub use crash_mode::{CrashMode, PAGE, SECTOR};
+pub use faults::{DiskCall, Failure, FaultRates, FaultRule};
 pub use gate::Gate;
 pub use history::{History, Replay};
 pub use op::{Inode, Op, ROOT};
 
-use dice::Dice;
 use faults::Faults;
-use gate::Closed;
+use gate::ClosedGate;
+use rng::Rng;
 use state::State;
 
-/// Bytes a disk holds unless told otherwise.
+/// The default disk capacity in bytes (1 TiB).
 const DEFAULT_CAPACITY: u64 = 1 << 40;
 
-/// A simulated disk. Clones are the same disk.
+/// A simulated disk. Clones share the same state.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<Inner>>);
 
 struct Inner {
     state: State,
-    /// Grows at each crash; files opened before are dead.
+    /// The number of crashes so far. File handles from an earlier generation are stale.
     generation: u64,
     next_inode: Inode,
-    /// How many open files each inode has.
+    /// The number of open handles for each inode.
     handles: BTreeMap<Inode, usize>,
-    /// Open files without a name, which take space until closed.
-    nameless: BTreeSet<Inode>,
+    /// Files that are unlinked but still open. They use space until they are closed.
+    unlinked: BTreeSet<Inode>,
     locked: BTreeSet<Inode>,
-    /// Bytes in files that have a name or are open.
+    /// The total size in bytes of all files that are linked or open.
     used: u64,
     capacity: u64,
     faults: Faults,
-    gates: Vec<Closed>,
+    gates: Vec<ClosedGate>,
     last_gate: u64,
-    dice: Dice,
+    rng: Rng,
     recording: Option<History>,
     unsynced_renames: Vec<PathBuf>,
-    /// Pages that cannot be read until they are written whole.
+    /// Simulated bad sectors, as (inode, page index). Reading such a page fails until it is completely overwritten.
     unreadable: BTreeSet<(Inode, u64)>,
 }
 
 impl SimDisk {
-    /// An empty disk. The seed decides by how much failing calls fail, and which calls fail by chance.
+    /// Creates an empty disk. The seed determines which calls fail at random, and how much of a failed write or sync
+    /// takes effect.
     pub fn new(seed: u64) -> Self {
         SimDisk::from_state(State::default(), seed)
     }
 
     fn from_state(state: State, seed: u64) -> Self {
-        // Numbers of nodes still to come must not meet those in the trees or among the unsynced changes.
+        // New inode numbers must not collide with those in either tree or in the pending changes.
         let next_inode = state.highest_inode() + 1;
-        let used = state.now.bytes();
+        let used = state.visible.bytes();
         SimDisk(Arc::new(Mutex::new(Inner {
             state,
             generation: 0,
             next_inode,
             handles: BTreeMap::new(),
-            nameless: BTreeSet::new(),
+            unlinked: BTreeSet::new(),
             locked: BTreeSet::new(),
             used,
             capacity: DEFAULT_CAPACITY,
             faults: Faults::default(),
             gates: Vec::new(),
             last_gate: 0,
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             recording: None,
             unsynced_renames: Vec::new(),
             unreadable: BTreeSet::new(),
         })))
     }
 
-    /// Stops the machine and starts it again: open files are dead, locks are free, contents are what `cut` leaves.
-    /// Recording, when on, starts anew.
-    pub fn crash(&self, cut: Cut) {
+    /// Simulates a crash and restart. Open handles become stale, locks are released, and `mode` determines which
+    /// unsynced changes survive. If recording is enabled, the history is reset.
+    pub fn crash(&self, mode: CrashMode) {
         let mut inner = self.0.lock();
-        let seed = inner.dice.next();
-        inner.state = inner.state.after(cut, seed);
+        let seed = inner.rng.next();
+        inner.state = inner.state.after_crash(mode, seed);
         inner.generation += 1;
         inner.handles.clear();
-        inner.nameless.clear();
+        inner.unlinked.clear();
         inner.locked.clear();
-        inner.used = inner.state.now.bytes();
+        inner.used = inner.state.visible.bytes();
         if inner.recording.is_some() {
             inner.recording = Some(History { base: inner.state.clone(), ops: Vec::new() });
         }
     }
 
-    /// An independent disk, as this one would be found after `cut`. This one goes on as if nothing had happened.
-    pub fn image(&self, cut: Cut, seed: u64) -> SimDisk {
-        SimDisk::from_state(self.0.lock().state.after(cut, seed), seed)
+    /// Returns an independent copy of the disk as it would be after a crash in the given `mode`. This disk is not
+    /// affected.
+    pub fn image(&self, mode: CrashMode, seed: u64) -> SimDisk {
+        SimDisk::from_state(self.0.lock().state.after_crash(mode, seed), seed)
     }
 
-    /// Keeps every operation from now on, with its data.
+    /// Starts recording every change and sync, including the written data. Discards any earlier recording.
     pub fn record(&self) {
         let mut inner = self.0.lock();
         inner.recording = Some(History { base: inner.state.clone(), ops: Vec::new() });
     }
 
-    /// How many operations are recorded: the boundary at which the disk stands now.
+    /// Returns the number of operations recorded so far, which is the current position in the [`History`].
     pub fn boundary(&self) -> usize {
         self.0.lock().recording.as_ref().map_or(0, |history| history.ops.len())
     }
 
-    /// What was recorded; empty when recording is off.
+    /// Returns the recorded operations. The history is empty if recording is disabled.
     pub fn history(&self) -> History {
         let inner = self.0.lock();
         inner.recording.clone().unwrap_or_else(|| History { base: inner.state.clone(), ops: Vec::new() })
     }
 
-    /// Adds a rule by which calls fail.
-    pub fn fail(&self, rule: Rule) {
+    /// Adds a fault injection rule.
+    pub fn inject_fault(&self, rule: FaultRule) {
         self.0.lock().faults.rules.push(rule);
     }
 
-    /// How many rules have not made all the calls fail that they were to.
-    pub fn unmet_rules(&self) -> usize {
+    /// Returns the number of rules that have not yet injected all of their failures.
+    pub fn pending_fault_rules(&self) -> usize {
         self.0.lock().faults.rules.iter().filter(|rule| rule.times > 0).count()
     }
 
-    /// Takes all rules and chances of failure back.
-    pub fn heal(&self) {
+    /// Removes all fault injection rules and resets the random fault rates to zero.
+    pub fn clear_faults(&self) {
         self.0.lock().faults = Faults::default();
     }
 
-    pub fn set_chances(&self, chances: Chances) {
-        self.0.lock().faults.chances = chances;
+    /// Sets the probabilities of random faults.
+    pub fn set_fault_rates(&self, rates: FaultRates) {
+        self.0.lock().faults.rates = rates;
     }
 
-    /// Bytes of file contents the disk holds. May be less than is used: then nothing can be written until something is
-    /// removed.
+    /// Sets the disk capacity in bytes. If it is less than the space in use, files cannot grow until enough space is
+    /// freed.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.lock().capacity = bytes;
     }
 
-    /// Changes a file at rest, behind the back of the running system: bit rot, a stale or truncated copy. Both trees
-    /// get the result, and unsynced writes to the file are in it.
+    /// Modifies a file out of band, to simulate bit rot or a stale or truncated copy. The file's pending writes are
+    /// synced first, and the modified contents are durable.
     ///
     /// # Errors
-    /// The path names no file.
-    pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+    ///
+    /// Returns an error if `path` does not refer to a file.
+    pub fn corrupt(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
         let mut inner = self.0.lock();
         let inode = inner.file_at(path)?;
         inner.state.apply(&Op::SyncData { inode });
-        let mut contents = inner.state.now.contents(inode).map(|contents| contents.to_vec()).unwrap_or_default();
+        let mut contents = inner.state.visible.contents(inode).map(|contents| contents.to_vec()).unwrap_or_default();
         let before = contents.len() as u64;
         change(&mut contents);
         inner.used = inner.used - before + contents.len() as u64;
         let contents = Arc::new(contents);
-        inner.state.now.set_contents(inode, Arc::clone(&contents));
+        inner.state.visible.set_contents(inode, Arc::clone(&contents));
         inner.state.durable.set_contents(inode, contents);
         Ok(())
     }
 
-    /// Makes a page of a file unreadable, as a bad sector does, until it is written whole: then the device uses another one.
+    /// Simulates a bad sector: reads of the page with index `page` fail with `EIO` until the page is completely
+    /// overwritten, as if the device had remapped it.
     ///
     /// # Errors
-    /// The path names no file.
-    pub fn spoil(&self, path: &Path, page: u64) -> io::Result<()> {
+    ///
+    /// Returns an error if `path` does not refer to a file.
+    pub fn make_unreadable(&self, path: &Path, page: u64) -> io::Result<()> {
         let mut inner = self.0.lock();
         let inode = inner.file_at(path)?;
         inner.unreadable.insert((inode, page));
         Ok(())
     }
 
-    /// Files that were renamed while some of their contents was unsynced, by their new paths. After a power cut such a
-    /// name can stand for an empty file, so a file that replaces another, or is trusted by its name, must be synced
-    /// first.
+    /// Returns the new paths of files that were renamed while they had unsynced contents.
+    ///
+    /// Such a file can be empty after a power failure. A file must therefore be synced before the rename if it replaces
+    /// another file, or if its name implies that it is complete.
     pub fn unsynced_renames(&self) -> Vec<PathBuf> {
         self.0.lock().unsynced_renames.clone()
     }

@@ -1,4 +1,4 @@
-//! From paths to numbers.
+//! Resolves paths to inodes on the simulated disk.
 
 use std::io;
 use std::path::{Component, Path};
@@ -7,15 +7,15 @@ use std::sync::Arc;
 use super::op::{Inode, ROOT};
 use super::tree::{Node, Tree};
 
-/// Where a path leads: the directory it ends in and the last name there.
-pub(super) struct Place {
+/// A path resolved to its parent directory and final component.
+pub(super) struct ResolvedPath {
     pub(super) dir: Inode,
     pub(super) name: Arc<str>,
-    /// What has that name, if anything does.
+    /// The inode of the entry, or `None` if the entry does not exist.
     pub(super) inode: Option<Inode>,
 }
 
-/// The names of a path from the root on. Refuses `..` and names that are not UTF-8.
+/// Splits a path into its components, starting at the root. Rejects `..` and names that are not valid UTF-8.
 pub(super) fn components(path: &Path) -> io::Result<Vec<&str>> {
     let mut names = Vec::new();
     for component in path.components() {
@@ -28,7 +28,7 @@ pub(super) fn components(path: &Path) -> io::Result<Vec<&str>> {
     Ok(names)
 }
 
-/// The file or directory at a path.
+/// Returns the inode of the file or directory at `path`.
 pub(super) fn lookup(tree: &Tree, path: &Path) -> io::Result<Inode> {
     let mut inode = ROOT;
     for name in components(path)? {
@@ -37,15 +37,16 @@ pub(super) fn lookup(tree: &Tree, path: &Path) -> io::Result<Inode> {
     Ok(inode)
 }
 
-/// The directory a path ends in, which must exist, and the last name, which need not. The root has no such place.
-pub(super) fn place(tree: &Tree, path: &Path) -> io::Result<Place> {
+/// Resolves the parent directory of `path`, which must exist, and the final component, which may be missing. Fails for
+/// the root, which has no parent.
+pub(super) fn resolve(tree: &Tree, path: &Path) -> io::Result<ResolvedPath> {
     let names = components(path)?;
     let (name, parents) = names.split_last().ok_or(io::ErrorKind::InvalidInput)?;
     let mut dir = ROOT;
     for parent in parents {
         dir = child(tree, dir, parent)?.ok_or(io::ErrorKind::NotFound)?;
     }
-    Ok(Place { dir, name: Arc::from(*name), inode: child(tree, dir, name)? })
+    Ok(ResolvedPath { dir, name: Arc::from(*name), inode: child(tree, dir, name)? })
 }
 
 pub(super) fn child(tree: &Tree, dir: Inode, name: &str) -> io::Result<Option<Inode>> {

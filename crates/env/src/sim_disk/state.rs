@@ -1,44 +1,45 @@
-//! The two trees of a disk and the changes that are in one but not yet for certain in the other.
+//! The state of a simulated disk: the visible tree, the durable tree and the pending changes between them.
 
 use std::collections::BTreeSet;
 
-use super::cut::Cut;
-use super::dice::Dice;
+use super::crash_mode::CrashMode;
 use super::op::{Inode, Op};
+use super::rng::Rng;
 use super::tree::{Keep, Tree};
 
-/// Unsynced changes kept apart; beyond these the oldest half settles by itself, as a kernel's writeback would do.
+/// The maximum number of pending changes. Above this limit the oldest half becomes durable, which mimics kernel
+/// writeback.
 const MAX_PENDING: usize = 16 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
-    /// What the running system sees.
-    pub(super) now: Tree,
-    /// What is certain to survive.
+    /// The tree that the running system sees.
+    pub(super) visible: Tree,
+    /// The tree that is guaranteed to survive a power failure.
     pub(super) durable: Tree,
-    /// Changes in `now` that may or may not survive, oldest first.
+    /// The changes that are visible but not yet durable, oldest first.
     pub(super) pending: Vec<Op>,
 }
 
 impl State {
-    /// Carries out an operation of the running system. Returns the inode that lost its name by it.
+    /// Applies an operation. Returns the inode that the operation unlinked, if any.
     pub(super) fn apply(&mut self, op: &Op) -> Option<Inode> {
         match op {
             Op::SyncData { inode } => {
-                self.settle(*inode, |_| true);
+                self.flush_pending(*inode, |_| true);
                 None
             }
             Op::SyncDir { dir } => {
-                self.settle(*dir, |_| true);
+                self.flush_pending(*dir, |_| true);
                 None
             }
             Op::FailedSync { inode, seed } => {
-                let mut dice = Dice::new(*seed);
-                self.settle(*inode, |_| dice.coin());
+                let mut rng = Rng::new(*seed);
+                self.flush_pending(*inode, |_| rng.next_bool());
                 None
             }
             change => {
-                let freed = self.now.apply(change);
+                let freed = self.visible.apply(change);
                 self.pending.push(change.clone());
                 if self.pending.len() > MAX_PENDING {
                     self.write_back();
@@ -48,11 +49,12 @@ impl State {
         }
     }
 
-    /// Takes the pending changes of a file or directory off the list; those `reached` says yes to become durable.
+    /// Removes the pending changes of the file or directory `target`. Each becomes durable if `should_persist` returns
+    /// `true`, and is otherwise never persisted.
     ///
-    /// A rename between two directories is one change, so it takes along what came before it in either; and a removal
-    /// takes along what was done to the removed file or inside the removed directory.
-    fn settle(&mut self, target: Inode, mut reached: impl FnMut(&Op) -> bool) {
+    /// A rename between directories is atomic, so flushing it also flushes the earlier changes in both directories.
+    /// Flushing a removal also flushes the earlier changes to the removed file or directory.
+    fn flush_pending(&mut self, target: Inode, mut should_persist: impl FnMut(&Op) -> bool) {
         let mut targets = BTreeSet::from([target]);
         let mut covered = vec![false; self.pending.len()];
         for (op, covered) in self.pending.iter().zip(&mut covered).rev() {
@@ -78,7 +80,7 @@ impl State {
         for op in pending {
             if !covered.next().unwrap_or(false) {
                 self.pending.push(op);
-            } else if reached(&op) {
+            } else if should_persist(&op) {
                 self.make_durable(&op);
             }
         }
@@ -93,20 +95,20 @@ impl State {
 
     fn make_durable(&mut self, op: &Op) {
         if let Some(freed) = self.durable.apply(op) {
-            self.durable.forget(freed);
+            self.durable.remove_subtree(freed);
         }
     }
 
-    /// The highest number in use.
+    /// Returns the highest inode number in use.
     pub(super) fn highest_inode(&self) -> Inode {
         let pending = self.pending.iter().map(|op| match op {
             Op::Create { inode, .. } | Op::Write { inode, .. } | Op::SetLen { inode, .. } => *inode,
             _ => 0,
         });
-        pending.chain([self.now.highest_inode(), self.durable.highest_inode()]).max().unwrap_or(0)
+        pending.chain([self.visible.highest_inode(), self.durable.highest_inode()]).max().unwrap_or(0)
     }
 
-    /// Whether some of a file's contents are not certain to survive.
+    /// Returns whether the file has writes or size changes that are not yet durable.
     pub(super) fn has_unsynced_data(&self, file: Inode) -> bool {
         self.pending.iter().any(|op| match op {
             Op::Write { inode, .. } | Op::SetLen { inode, .. } => *inode == file,
@@ -114,23 +116,23 @@ impl State {
         })
     }
 
-    /// The disk as it is found after the machine stopped here.
-    pub(super) fn after(&self, cut: Cut, seed: u64) -> State {
-        if cut == Cut::Process {
+    /// Returns the state after a crash in the given mode.
+    pub(super) fn after_crash(&self, mode: CrashMode, seed: u64) -> State {
+        if mode == CrashMode::Process {
             let mut state = self.clone();
-            state.now.prune();
+            state.visible.prune();
             return state;
         }
-        self.after_keeping(&cut.choose(&self.pending, seed))
+        self.after_keeping(&mode.choose(&self.pending, seed))
     }
 
-    /// The disk as found when of each pending change this much had reached it.
+    /// Returns the state after a power failure in which `keep[i]` specifies how much of pending change `i` survived.
     pub(super) fn after_keeping(&self, keep: &[Keep]) -> State {
         let mut tree = self.durable.clone();
         for (op, keep) in self.pending.iter().zip(keep) {
             tree.apply_part(op, *keep);
         }
         tree.prune();
-        State { now: tree.clone(), durable: tree, pending: Vec::new() }
+        State { visible: tree.clone(), durable: tree, pending: Vec::new() }
     }
 }

@@ -1,12 +1,12 @@
-//! A tree of files and directories: what the running system sees is one, what would be found after a power cut is
-//! another.
+//! An in-memory tree of files and directories. A simulated disk has one for its visible state and one for its durable
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::op::{Inode, Op, ROOT};
 
-/// Contents are shared until written, so that a copy of a tree costs little.
+/// A file or directory. File contents are copy-on-write, so cloning a tree is cheap.
 #[derive(Clone, Debug, Hash)]
 pub(super) enum Node {
     File(Arc<Vec<u8>>),
@@ -15,19 +15,19 @@ pub(super) enum Node {
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Tree {
-    /// May hold nodes no directory names: files whose entry is not there yet, or not any more.
+    /// All nodes by inode, including files whose directory entry does not exist yet or has been removed.
     nodes: BTreeMap<Inode, Node>,
 }
 
-/// What became of a change at a power cut.
+/// The part of an unsynced change that survives a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keep {
     Nothing,
     Everything,
-    /// Of a write only the length: the bytes are zero where the file was shorter.
+    /// Only the size change of a write survives. The file is extended with zeros.
     Length,
-    /// Of a write the aligned units of the file whose bit is set, counted from the first it touches; the bits repeat
-    /// after 64.
+    /// A torn write. The file is divided into aligned blocks of `unit` bytes, and the `i`-th block that the write
+    /// touches survives if bit `i % 64` of `mask` is set.
     Units {
         unit: u64,
         mask: u64,
@@ -35,7 +35,7 @@ pub(super) enum Keep {
 }
 
 impl Keep {
-    /// How many aligned units of the file a change touches; 1 when it is no write.
+    /// Returns the number of aligned blocks of `unit` bytes that a write touches, or 1 for any other operation.
     pub(super) fn unit_count(op: &Op, unit: u64) -> u64 {
         match op {
             Op::Write { offset, data, .. } => (offset + data.len() as u64).div_ceil(unit) - offset / unit,
@@ -43,7 +43,7 @@ impl Keep {
         }
     }
 
-    /// What is left of `op` when of the units it touches those set in `mask` reached the disk.
+    /// Returns the part of `op` that survives if only the blocks selected by `mask` reached the disk.
     pub(super) fn units(op: &Op, unit: u64, mask: u64) -> Keep {
         let count = Keep::unit_count(op, unit);
         let all = if count >= 64 { u64::MAX } else { (1 << count) - 1 };
@@ -80,7 +80,8 @@ impl Tree {
         }
     }
 
-    /// The contents of a file for change; an unknown file starts empty, since its data may settle before its name does.
+    /// Returns a file's contents for modification. An unknown inode starts as an empty file, because data can become
+    /// durable before its directory entry does.
     pub(super) fn contents_mut(&mut self, inode: Inode) -> Option<&mut Vec<u8>> {
         match self.nodes.entry(inode).or_insert_with(|| Node::File(Arc::default())) {
             Node::File(contents) => Some(Arc::make_mut(contents)),
@@ -99,8 +100,8 @@ impl Tree {
         }
     }
 
-    /// Carries out a change in full. Returns the file or directory that lost its name by it, which stays as a nameless
-    /// node.
+    /// Applies a change in full. Returns the inode that the change unlinked, if any. The unlinked node stays in the
+    /// tree.
     pub(super) fn apply(&mut self, op: &Op) -> Option<Inode> {
         match op {
             Op::Create { dir, name, inode, is_dir } => {
@@ -119,7 +120,8 @@ impl Tree {
                 if entries.get(from_name) == Some(inode) {
                     entries.remove(from_name);
                 } else {
-                    // An earlier rename of the same file may not have reached this tree, and a file has one name.
+                    // An earlier rename of this file may be missing from this tree. The file's older entry is removed
+                    // so that it never has two names.
                     entries.retain(|_, named| named != inode);
                 }
                 let replaced = self.dir_mut(*to_dir)?.insert(Arc::clone(to_name), *inode);
@@ -137,7 +139,7 @@ impl Tree {
         }
     }
 
-    /// Carries out what is kept of a change.
+    /// Applies the part of a change that survived a power failure.
     pub(super) fn apply_part(&mut self, op: &Op, keep: Keep) {
         match (op, keep) {
             (_, Keep::Everything) => {
@@ -148,7 +150,8 @@ impl Tree {
                     write_part(contents, *offset, data, keep);
                 }
             }
-            // Without its name, but a later rename may give it another.
+            // The directory entry is lost, but the node is still created because a later rename that survived may link
+            // it.
             (Op::Create { inode, is_dir, .. }, _) => self.create_node(*inode, *is_dir),
             _ => {}
         }
@@ -159,33 +162,36 @@ impl Tree {
         self.nodes.entry(inode).or_insert_with(node);
     }
 
-    /// Forgets a file, or a directory with all below it.
-    pub(super) fn forget(&mut self, inode: Inode) {
+    /// Removes a file, or a directory and all of its descendants.
+    pub(super) fn remove_subtree(&mut self, inode: Inode) {
         if let Some(Node::Dir(entries)) = self.nodes.remove(&inode) {
             for child in entries.into_values() {
-                self.forget(child);
+                self.remove_subtree(child);
             }
         }
     }
 
-    /// Forgets what cannot be reached from the root.
+    /// Removes all nodes that are not reachable from the root.
     pub(super) fn prune(&mut self) {
-        let mut reached = BTreeSet::new();
-        let mut open = vec![ROOT];
-        while let Some(inode) = open.pop() {
-            if reached.insert(inode) {
-                assert!(self.nodes.contains_key(&inode), "inode {inode} has a name and nothing else");
-                open.extend(self.dir(inode).into_iter().flat_map(BTreeMap::values));
+        let mut reachable = BTreeSet::new();
+        let mut stack = vec![ROOT];
+        while let Some(inode) = stack.pop() {
+            if reachable.insert(inode) {
+                assert!(
+                    self.nodes.contains_key(&inode),
+                    "a directory entry refers to inode {inode}, which does not exist"
+                );
+                stack.extend(self.dir(inode).into_iter().flat_map(BTreeMap::values));
             }
         }
-        self.nodes.retain(|inode, _| reached.contains(inode));
+        self.nodes.retain(|inode, _| reachable.contains(inode));
     }
 
     pub(super) fn highest_inode(&self) -> Inode {
         self.nodes.keys().next_back().copied().unwrap_or(ROOT)
     }
 
-    /// Bytes in files.
+    /// Returns the total size of all files in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let len = |node: &Node| if let Node::File(contents) = node { contents.len() as u64 } else { 0 };
         self.nodes.values().map(len).sum()

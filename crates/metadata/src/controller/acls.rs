@@ -1,85 +1,87 @@
-//! Making and deleting ACLs (KIP-140), as Kafka's controller does it.
+//! Creates and deletes ACLs (KIP-140), with the same validation as Kafka's controller.
 
 use chronik_security::Acls;
 use chronik_security::acl::{
-    AclBinding, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, host_as_kept,
+    AclBinding, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, canonical_host,
 };
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::error::AclError;
 use crate::image::acl_record;
 use crate::record::{AclRecord, Record};
 use crate::request::{AclFilter, CreateAcls, DeleteAcls};
 
-/// ACLs that the filters of one request may fit, as in Kafka: each is told to whoever asked.
+/// The maximum number of ACLs that the filters of one request may match, as in Kafka. The response lists every match.
 const MAX_DELETED: usize = 10_000;
-/// Filters times ACLs in one request. They are compared while nothing else is decided.
+/// The maximum of filters times existing ACLs for one request. Matching blocks all other controller work.
 const MAX_COMPARISONS: usize = 50_000_000;
 
-impl Draft<'_> {
-    /// One result per ACL, in order. One that is refused changes nothing; the others take effect.
+impl EntryBuilder<'_> {
+    /// Creates ACLs and returns one result per ACL, in request order. A rejected ACL does not affect the rest.
     pub(super) fn create_acls(&mut self, request: CreateAcls) -> Vec<Result<(), AclError>> {
-        request.acls.into_iter().map(|wanted| self.create_acl(wanted)).collect()
+        request.acls.into_iter().map(|record| self.create_acl(record)).collect()
     }
 
-    fn create_acl(&mut self, mut wanted: AclRecord) -> Result<(), AclError> {
-        check_names(&wanted)?;
-        wanted.host = host_as_kept(&wanted.host);
-        let acl = AclBinding::try_from(&wanted)?;
+    fn create_acl(&mut self, mut record: AclRecord) -> Result<(), AclError> {
+        check_names(&record)?;
+        record.host = canonical_host(&record.host);
+        let acl = AclBinding::try_from(&record)?;
         let acls = self.image.acls();
         if acls.contains(&acl) {
             return Ok(());
         }
         if acls.len() >= self.limits.max_acls {
-            return Err(AclError::Acls(self.limits.max_acls));
+            return Err(AclError::TooManyAcls(self.limits.max_acls));
         }
-        Ok(self.add(vec![Record::Acl(wanted)])?)
+        Ok(self.try_add(vec![Record::Acl(record)])?)
     }
 
-    /// One result per filter, in order. An ACL that several fit is told by each of them.
+    /// Deletes the matching ACLs and returns one result per filter, in request order. An ACL that matches several
+    /// filters is listed in each result.
     pub(super) fn delete_acls(&mut self, request: DeleteAcls) -> Vec<Result<Vec<AclRecord>, AclError>> {
         let before = self.image.acls().clone();
         if request.filters.len().saturating_mul(before.len()) > MAX_COMPARISONS {
             return request.filters.iter().map(|_| Err(AclError::TooManyFilters)).collect();
         }
-        let mut left = MAX_DELETED;
-        request.filters.iter().map(|filter| self.delete_matching(&before, filter, &mut left)).collect()
+        let mut remaining = MAX_DELETED;
+        request.filters.iter().map(|filter| self.delete_matching(&before, filter, &mut remaining)).collect()
     }
 
     fn delete_matching(
         &mut self,
         before: &Acls,
         filter: &AclFilter,
-        left: &mut usize,
+        remaining: &mut usize,
     ) -> Result<Vec<AclRecord>, AclError> {
         let filter = AclBindingFilter::try_from(filter)?;
-        let found: Vec<AclBinding> = before.matching(&filter).take(*left + 1).collect();
-        if found.len() > *left {
-            return Err(AclError::Deleted(MAX_DELETED));
+        let matches: Vec<AclBinding> = before.matching(&filter).take(*remaining + 1).collect();
+        if matches.len() > *remaining {
+            return Err(AclError::TooManyMatches(MAX_DELETED));
         }
-        let still_there = found.iter().filter(|acl| self.image.acls().contains(acl));
-        self.add(still_there.map(|acl| Record::RemoveAcl(acl_record(acl))).collect())?;
-        *left -= found.len();
-        Ok(found.iter().map(acl_record).collect())
+        let not_yet_deleted = matches.iter().filter(|acl| self.image.acls().contains(acl));
+        self.try_add(not_yet_deleted.map(|acl| Record::RemoveAcl(acl_record(acl))).collect())?;
+        *remaining -= matches.len();
+        Ok(matches.iter().map(acl_record).collect())
     }
 }
 
-fn check_names(wanted: &AclRecord) -> Result<(), AclError> {
-    let AclRecord { resource_type, resource_name, principal, host, .. } = wanted;
+fn check_names(record: &AclRecord) -> Result<(), AclError> {
+    let AclRecord { resource_type, resource_name, principal, host, .. } = record;
     if *resource_type == i32::from(ResourceType::Cluster.number()) && resource_name != CLUSTER_NAME {
         return Err(AclError::ClusterName);
     }
     if resource_name.is_empty() {
         return Err(AclError::EmptyName);
     }
-    // Kafka takes them. They would look like another name to whoever reads the ACL.
+    // Kafka accepts control characters. Chronik rejects them because they can make a name look like a different one
+    // when ACLs are listed.
     if [resource_name, principal, host].into_iter().any(|text| text.contains(char::is_control)) {
         return Err(AclError::ControlCharacter);
     }
     Ok(())
 }
 
-/// Refused where a number is not known: no ACL can be meant.
+/// Converts a filter from its wire codes. Fails on an unknown code, which could not match any ACL.
 impl TryFrom<&AclFilter> for AclBindingFilter {
     type Error = AclError;
 
@@ -89,7 +91,7 @@ impl TryFrom<&AclFilter> for AclBindingFilter {
             pattern_type: PatternType::from_number(filter.pattern_type).ok_or(AclError::UnknownPattern)?,
             name: filter.resource_name.clone(),
             principal: filter.principal.clone(),
-            host: filter.host.as_deref().map(host_as_kept),
+            host: filter.host.as_deref().map(canonical_host),
             operation: Operation::from_number(filter.operation).ok_or(AclError::UnknownEntry)?,
             permission: PermissionType::from_number(filter.permission).ok_or(AclError::UnknownEntry)?,
         })

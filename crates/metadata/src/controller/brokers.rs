@@ -1,30 +1,34 @@
-//! Brokers come and go.
+//! Registers, unregisters, fences and unfences brokers.
 
 use chronik_protocol::types::BrokerId;
 
-use super::Draft;
-use super::sessions::is_own;
+use super::EntryBuilder;
+use super::sessions::is_local_broker;
 use crate::error::{RegisterBrokerError, UnregisterBrokerError};
 use crate::image::{Broker, Configs, Image, has_drain};
 use crate::record::{self, Record};
 use crate::request::{ConfigResource, RegisterBroker, RegisteredBroker, UnregisterBroker};
 
-/// Whether another process has registered since this one asked, or since it last saw who was registered: then it asks again.
-pub(super) fn has_been_replaced(image: &Image, request: &RegisterBroker) -> bool {
-    let other = image.broker(request.broker_id).filter(|known| known.incarnation_id != request.incarnation_id);
-    other.is_some_and(|other| request.replaces.is_some_and(|epoch| epoch != other.epoch))
+/// Returns whether a different process has registered with this broker ID since the sender last read the metadata. The
+/// sender must then retry with the current broker epoch.
+pub(super) fn is_stale_registration(image: &Image, request: &RegisterBroker) -> bool {
+    let other = image.broker(request.broker_id).filter(|existing| existing.incarnation_id != request.incarnation_id);
+    other.is_some_and(|other| request.previous_epoch.is_some_and(|epoch| epoch != other.epoch))
 }
 
-impl Draft<'_> {
-    /// The same incarnation keeps its epoch and goes on as it was. Another one begins fenced, and only once the last
-    /// one is: that may still live. The epoch is the offset of the entry, so it rises.
+impl EntryBuilder<'_> {
+    /// Registers a broker.
     ///
-    /// That of the controller's own process, `own`, serves at once: what was registered as this broker before is an earlier process,
-    /// which is gone.
+    /// A repeated registration by the same incarnation keeps its broker epoch and fencing state. A new incarnation
+    /// starts fenced, and is accepted only after the previous one is fenced, because that one may still be running. Its
+    /// broker epoch is the offset of the entry, so epochs only increase.
+    ///
+    /// The broker in the controller's own process (`local_incarnation_id`) is unfenced immediately, because any earlier
+    /// registration with its ID belongs to a process that has exited.
     pub(super) fn register_broker(
         &mut self,
         request: RegisterBroker,
-        own: uuid::Uuid,
+        local_incarnation_id: uuid::Uuid,
     ) -> Result<RegisteredBroker, RegisterBrokerError> {
         if request.broker_id < 0 {
             return Err(RegisterBrokerError::Id(request.broker_id));
@@ -32,23 +36,24 @@ impl Draft<'_> {
         if let Some(endpoint) = request.endpoints.iter().find(|endpoint| endpoint.port > u32::from(u16::MAX)) {
             return Err(RegisterBrokerError::Port(endpoint.port));
         }
-        if self.image.has_removed(request.directory_id) {
-            // A node joins before it registers: it was a member when it asked.
+        if self.image.is_removed_from_quorum(request.directory_id) {
+            // A node joins the quorum before it registers, so this node was removed after it sent the request.
             return Err(RegisterBrokerError::Removed(request.broker_id));
         }
-        if has_been_replaced(&self.image, &request) {
+        if is_stale_registration(&self.image, &request) {
             return Err(RegisterBrokerError::Duplicate(request.broker_id));
         }
-        let known = self.image.broker(request.broker_id);
-        let is_own = is_own(&self.image, request.broker_id) && request.incarnation_id == own;
-        let (broker_epoch, fenced, moved_at) = match known {
-            Some(known) if known.incarnation_id == request.incarnation_id => {
-                (known.epoch, known.fenced, known.moved_at)
+        let existing = self.image.broker(request.broker_id);
+        let is_local =
+            is_local_broker(&self.image, request.broker_id) && request.incarnation_id == local_incarnation_id;
+        let (broker_epoch, fenced, moved_at) = match existing {
+            Some(existing) if existing.incarnation_id == request.incarnation_id => {
+                (existing.epoch, existing.fenced, existing.state_change_offset)
             }
-            Some(known) if !known.fenced && !is_own => return Err(RegisterBrokerError::Duplicate(known.id)),
-            _ => (self.offset, !is_own, self.offset),
+            Some(existing) if !existing.fenced && !is_local => return Err(RegisterBrokerError::Duplicate(existing.id)),
+            _ => (self.offset, !is_local, self.offset),
         };
-        self.add(vec![Record::RegisterBroker(record::RegisterBroker {
+        self.try_add(vec![Record::RegisterBroker(record::RegisterBroker {
             broker_id: request.broker_id,
             broker_epoch,
             incarnation_id: request.incarnation_id.into(),
@@ -56,48 +61,49 @@ impl Draft<'_> {
             rack: request.rack,
             fenced,
             registered_ms: self.now_ms,
-            moved_at,
+            state_change_offset: moved_at,
         })])?;
         Ok(RegisteredBroker { broker_epoch })
     }
 
-    /// A node is gone for good: as a broker and as one of those who keep the metadata log, in one decision.
+    /// Decommissions a node: removes its broker registration and its quorum membership in one entry.
     pub(super) fn unregister_broker(&mut self, request: UnregisterBroker) -> Result<(), UnregisterBrokerError> {
         let broker_id = request.broker_id;
         let broker = self.image.broker(broker_id);
-        // One that has joined and never registered is a member alone.
+        // A node that joined the quorum but never registered has only a quorum membership to remove.
         let member = self.image.quorum().find(|member| member.node_id == broker_id);
         if broker.is_none() && member.is_none() {
             return Err(UnregisterBrokerError::Unknown(broker_id));
         }
         let replicas = self.image.load(broker_id).replicas;
         if replicas > 0 {
-            return Err(UnregisterBrokerError::HoldsReplicas { broker: broker_id, replicas });
+            return Err(UnregisterBrokerError::HasReplicas { broker: broker_id, replicas });
         }
-        if is_own(&self.image, broker_id) {
+        if is_local_broker(&self.image, broker_id) {
             return Err(UnregisterBrokerError::Controller(broker_id));
         }
         if broker.is_some_and(|broker| !broker.fenced) {
-            return Err(UnregisterBrokerError::Lives(broker_id));
+            return Err(UnregisterBrokerError::NotFenced(broker_id));
         }
-        let gone = member.map(|member| self.remove_member(member)).transpose()?;
+        let member_removal = member.map(|member| self.remove_member(member)).transpose()?;
         let unregistered = broker
             .map(|broker| Record::UnregisterBroker(record::UnregisterBroker { broker_id, broker_epoch: broker.epoch }));
-        Ok(self.add(gone.into_iter().chain(unregistered).collect())?)
+        Ok(self.try_add(member_removal.into_iter().chain(unregistered).collect())?)
     }
 
-    /// What must come with new configs of a broker. Groups move where it is drained from here on, or not any more.
-    pub(super) fn move_groups(&self, resource: &ConfigResource, configs: &Configs) -> Option<Record> {
+    /// Returns the record that updates a broker's `state_change_offset` if `configs` drain or undrain it, because that
+    /// moves group coordinators.
+    pub(super) fn drain_change_record(&self, resource: &ConfigResource, configs: &Configs) -> Option<Record> {
         let ConfigResource::Broker(Some(id)) = resource else { return None };
         let broker = self.image.broker(*id).filter(|broker| broker.is_drained != has_drain(configs))?;
-        Some(Record::RegisterBroker(record::RegisterBroker { moved_at: self.offset, ..broker.into() }))
+        Some(Record::RegisterBroker(record::RegisterBroker { state_change_offset: self.offset, ..broker.into() }))
     }
 
-    /// The records that fence brokers, or unfence them.
-    pub(super) fn fence(&self, brokers: &[BrokerId], fenced: bool) -> Vec<Record> {
+    /// Returns the records that fence `brokers`, or unfence them if `fenced` is false.
+    pub(super) fn fencing_records(&self, brokers: &[BrokerId], fenced: bool) -> Vec<Record> {
         let registered = brokers.iter().filter_map(|id| self.image.broker(*id));
         let record = |broker: &Broker| {
-            Record::RegisterBroker(record::RegisterBroker { fenced, moved_at: self.offset, ..broker.into() })
+            Record::RegisterBroker(record::RegisterBroker { fenced, state_change_offset: self.offset, ..broker.into() })
         };
         registered.map(record).collect()
     }

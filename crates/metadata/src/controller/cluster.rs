@@ -1,16 +1,19 @@
-//! Becoming the controller; the first records of a cluster.
+//! Activates a controller and writes the initial records of a new cluster.
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::error::ActivateError;
 use crate::record::{ClusterCreated, ControllerElected, FEATURE_LEVEL, FeatureLevel, Record};
 use crate::request::Activate;
 
-impl Draft<'_> {
+impl EntryBuilder<'_> {
     pub(super) fn activate(&mut self, request: Activate) -> Result<(), ActivateError> {
         let mut records = Vec::new();
         match self.image.cluster_id() {
             Some(found) if found != request.cluster_id => {
-                return Err(ActivateError::OtherCluster { found: found.to_owned(), asked: request.cluster_id });
+                return Err(ActivateError::ClusterIdMismatch {
+                    found: found.to_owned(),
+                    requested: request.cluster_id,
+                });
             }
             Some(_) => {}
             None => records.push(Record::ClusterCreated(ClusterCreated {
@@ -21,7 +24,7 @@ impl Draft<'_> {
         match self.image.feature_level() {
             0 => records.push(Record::FeatureLevel(FeatureLevel { level: FEATURE_LEVEL })),
             found if found > FEATURE_LEVEL => {
-                return Err(ActivateError::NewerFeatureLevel { found, known: FEATURE_LEVEL });
+                return Err(ActivateError::NewerFeatureLevel { found, supported: FEATURE_LEVEL });
             }
             _ => {}
         }
@@ -29,7 +32,7 @@ impl Draft<'_> {
             controller_id: request.node_id,
             elected_ms: self.now_ms,
         }));
-        self.decide(records);
+        self.add_unchecked(records);
         Ok(())
     }
 }

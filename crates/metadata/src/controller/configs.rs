@@ -1,20 +1,20 @@
-//! Setting and unsetting configs.
+//! Sets and removes dynamic configs.
 
 use std::collections::BTreeSet;
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::error::{LimitError, SetConfigsError};
 use crate::image::{RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::record::{Config, Record};
 use crate::request::{ConfigResource, ResourceChanges, SetConfigs, SetConfigsResult};
 
-impl Draft<'_> {
-    /// One result per distinct resource, in the order of first mention.
+impl EntryBuilder<'_> {
+    /// Applies config changes and returns one result per distinct resource, in order of first occurrence.
     pub(super) fn set_configs(&mut self, request: SetConfigs) -> Vec<SetConfigsResult> {
-        let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
+        let (mut seen, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
         for changes in &request.resources {
             if !seen.insert(changes.resource.clone()) {
-                twice.insert(changes.resource.clone());
+                duplicates.insert(changes.resource.clone());
             }
         }
         let mut results = Vec::with_capacity(seen.len());
@@ -23,7 +23,7 @@ impl Draft<'_> {
             if !seen.remove(&resource) {
                 continue;
             }
-            let duplicate = twice.contains(&resource);
+            let duplicate = duplicates.contains(&resource);
             let result = if duplicate { Err(SetConfigsError::DuplicateResource) } else { self.set_resource(changes) };
             results.push(SetConfigsResult { resource, result });
         }
@@ -58,12 +58,12 @@ impl Draft<'_> {
             Record::Config(Config { resource_type, resource_name, key, value })
         };
         let mut records: Vec<_> = unset.chain(set).map(record).collect();
-        records.extend(self.end_eligibility(&request.resource, &after));
-        records.extend(self.move_groups(&request.resource, &after));
-        Ok(self.add(records)?)
+        records.extend(self.clear_elr_records(&request.resource, &after));
+        records.extend(self.drain_change_record(&request.resource, &after));
+        Ok(self.try_add(records)?)
     }
 
-    /// The resource as records name it.
+    /// Validates a resource and returns its type and name as they appear in config records.
     fn check_resource(&self, resource: &ConfigResource) -> Result<(i32, String), SetConfigsError> {
         match resource {
             ConfigResource::Topic(name) if self.image.topic(name).is_none() => {
@@ -75,17 +75,18 @@ impl Draft<'_> {
                 Err(SetConfigsError::UnknownBroker(id.to_string()))
             }
             ConfigResource::Broker(Some(id)) => Ok((RESOURCE_BROKER, id.to_string())),
-            ConfigResource::ClientMetrics(name) => self.unlisted(RESOURCE_CLIENT_METRICS, name),
-            ConfigResource::Group(id) => self.unlisted(RESOURCE_GROUP, id),
+            ConfigResource::ClientMetrics(name) => self.check_implicit_resource(RESOURCE_CLIENT_METRICS, name),
+            ConfigResource::Group(id) => self.check_implicit_resource(RESOURCE_GROUP, id),
         }
     }
 
-    /// A resource that exists by what is set on it. There may be only so many.
-    fn unlisted(&self, resource_type: i32, name: &str) -> Result<(i32, String), SetConfigsError> {
+    /// Enforces [`max_configured_resources`](crate::request::Limits::max_configured_resources) for a resource that
+    /// exists only through its configs (a group or a client metrics subscription).
+    fn check_implicit_resource(&self, resource_type: i32, name: &str) -> Result<(i32, String), SetConfigsError> {
         let limit = self.limits.max_configured_resources;
-        let known = || self.image.configured(resource_type);
-        if !known().any(|known| known == name) && known().count() as u64 >= limit {
-            return Err(SetConfigsError::Resources(limit));
+        let configured = || self.image.configured_resources(resource_type);
+        if !configured().any(|existing| existing == name) && configured().count() as u64 >= limit {
+            return Err(SetConfigsError::TooManyResources(limit));
         }
         Ok((resource_type, name.to_owned()))
     }

@@ -1,36 +1,37 @@
-//! Delegation tokens are made, renewed and expired, with the checks that Kafka's controller makes (KIP-48, KIP-373).
+//! Creates, renews and expires delegation tokens, with the same validation as Kafka's controller (KIP-48, KIP-373).
 
 use chronik_security::Principal;
 
-use super::Draft;
+use super::EntryBuilder;
 use super::scram::credential_record;
 use crate::error::DelegationTokenError;
 use crate::record::{DelegationTokenRecord, Record, RemoveDelegationToken};
 use crate::request::{ChangeDelegationToken, CreateDelegationToken};
 
-/// Every user may make tokens: none is to leave no room for those of others.
-const MAX_OF_ONE_REQUESTER: usize = 1_000;
+/// The maximum number of tokens per requester. Any user may create tokens, so one user must not be able to exhaust
+/// `MAX_TOKENS`.
+const MAX_TOKENS_PER_REQUESTER: usize = 1_000;
 const MAX_TOKENS: usize = 20_000;
-/// Of the principals that one token names.
-const MAX_NAMED_BYTES: usize = 4_096;
+/// The maximum combined length of a token's owner, requester and renewers.
+const MAX_PRINCIPAL_BYTES: usize = 4_096;
 const MAX_RENEWERS: usize = 32;
 
-impl Draft<'_> {
+impl EntryBuilder<'_> {
     pub(super) fn create_delegation_token(
         &mut self,
         request: CreateDelegationToken,
     ) -> Result<DelegationTokenRecord, DelegationTokenError> {
         let CreateDelegationToken { token_id, owner, requester, renewers, hmac_digest, .. } = request;
         if renewers.len() > MAX_RENEWERS
-            || renewers.iter().chain([&owner, &requester]).map(String::len).sum::<usize>() > MAX_NAMED_BYTES
+            || renewers.iter().chain([&owner, &requester]).map(String::len).sum::<usize>() > MAX_PRINCIPAL_BYTES
         {
             return Err(DelegationTokenError::Malformed);
         }
         let credentials = request.credentials.into_iter().map(|(mechanism, new)| credential_record(mechanism, new));
         let credentials = credentials.collect::<Option<_>>().ok_or(DelegationTokenError::Malformed)?;
-        let known = self.image.delegation_tokens();
-        let of_requester = known.values().filter(|token| token.requester == requester).count();
-        if known.len() >= MAX_TOKENS || of_requester >= MAX_OF_ONE_REQUESTER {
+        let tokens = self.image.delegation_tokens();
+        let requester_tokens = tokens.values().filter(|token| token.requester == requester).count();
+        if tokens.len() >= MAX_TOKENS || requester_tokens >= MAX_TOKENS_PER_REQUESTER {
             return Err(DelegationTokenError::TooMany);
         }
         let max_ms = self.now_ms.saturating_add(request.max_lifetime_ms);
@@ -45,51 +46,56 @@ impl Draft<'_> {
             hmac_digest,
             credentials,
         };
-        self.decide(vec![Record::DelegationToken(token.clone())]);
-        self.keep_salt_secret(request.salt_secret);
+        self.add_unchecked(vec![Record::DelegationToken(token.clone())]);
+        self.init_salt_secret(request.salt_secret);
         Ok(token)
     }
 
-    /// When it expires now.
+    /// Renews a token, or removes it if the request has no period. Returns the new expiry time in milliseconds since
+    /// the Unix epoch.
     pub(super) fn change_delegation_token(
         &mut self,
         request: &ChangeDelegationToken,
     ) -> Result<i64, DelegationTokenError> {
-        let found = self.image.delegation_token_by_digest(&request.hmac_digest);
-        let token = DelegationTokenRecord::clone(found.ok_or(DelegationTokenError::NotFound)?);
+        let existing = self.image.delegation_token_by_digest(&request.hmac_digest);
+        let token = DelegationTokenRecord::clone(existing.ok_or(DelegationTokenError::NotFound)?);
         if !token.managers().any(|manager| *manager == request.principal) {
             return Err(DelegationTokenError::OwnerMismatch);
         }
         let Some(period_ms) = request.period_ms else {
-            self.decide(vec![removal(&token)]);
+            self.add_unchecked(vec![removal_record(&token)]);
             return Ok(self.now_ms);
         };
         if token.is_expired(self.now_ms) {
             return Err(DelegationTokenError::Expired);
         }
         let expiry_ms = self.now_ms.saturating_add(period_ms).min(token.max_ms);
-        self.decide(vec![Record::DelegationToken(DelegationTokenRecord { expiry_ms, ..token })]);
+        self.add_unchecked(vec![Record::DelegationToken(DelegationTokenRecord { expiry_ms, ..token })]);
         Ok(expiry_ms)
     }
 
-    /// What has to come with the removal of a user: nobody else could expire its tokens.
-    pub(super) fn without_delegation_tokens_of(&self, user: &str) -> Vec<Record> {
+    /// Returns the records that remove all tokens owned or requested by `user`. They accompany the deletion of the
+    /// user, who could no longer expire the tokens.
+    pub(super) fn token_removals_for_user(&self, user: &str) -> Vec<Record> {
         let user = Principal::user(user).to_string();
         let tokens = self.image.delegation_tokens().values();
-        tokens.filter(|token| token.owner == user || token.requester == user).map(|token| removal(token)).collect()
+        tokens
+            .filter(|token| token.owner == user || token.requester == user)
+            .map(|token| removal_record(token))
+            .collect()
     }
 
-    /// As many as fit into an entry.
+    /// Removes as many expired tokens as fit into one entry.
     pub(super) fn remove_expired_delegation_tokens(&mut self) {
-        let known = self.image.delegation_tokens().clone();
-        for token in known.values() {
-            if token.is_expired(self.now_ms) && self.add(vec![removal(token)]).is_err() {
+        let tokens = self.image.delegation_tokens().clone();
+        for token in tokens.values() {
+            if token.is_expired(self.now_ms) && self.try_add(vec![removal_record(token)]).is_err() {
                 break;
             }
         }
     }
 }
 
-fn removal(token: &DelegationTokenRecord) -> Record {
+fn removal_record(token: &DelegationTokenRecord) -> Record {
     Record::RemoveDelegationToken(RemoveDelegationToken { token_id: token.token_id.clone() })
 }

@@ -1,67 +1,73 @@
-//! Who is in sync, and who leads: what follows for partitions when brokers come and go.
+//! Maintains the ISR, the eligible leader replicas (ELR) and the leader of each partition as brokers are fenced and
+//! unfenced.
 //!
-//! A leader is in the ISR, and the ISR is up. Replicas that leave an ISR smaller than `min.insync.replicas` stay
-//! eligible (KIP-966): nothing is acknowledged meanwhile that they lack. When nobody is left in the ISR, the first of
-//! them that is up leads. Nobody else ever does, since records might be lost by it. A broker that is drained or about to go leads
-//! only where nobody else can.
+//! The leader is always in the ISR, and ISR members are always unfenced. A replica that leaves the ISR joins the ELR if
+//! the remaining ISR is smaller than `min.insync.replicas` (KIP-966): the high watermark cannot advance in that state,
+//! so the replica still has every committed record. If the ISR is empty, the first unfenced ELR member becomes the
+//! leader. No other replica is elected automatically, because that could lose records. A broker that is drained,
+//! shutting down or low on disk space is elected only if there is no other candidate.
 //!
-//! A reassignment ends with whatever change of the ISR lets it; see [`Members`].
+//! A reassignment completes as part of the ISR change that satisfies it; see [`ReplicaAssignment`].
 
 use std::collections::BTreeSet;
 
 use chronik_protocol::types::{BrokerId, PartitionId, TopicId};
 
-use super::Draft;
-use super::reassignments::Members;
+use super::EntryBuilder;
+use super::reassignments::ReplicaAssignment;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::AlterPartitionError;
 use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
 
-/// `min.insync.replicas` where the metadata say nothing. Whatever a leader was started with is no less.
-const LEAST_IN_SYNC: usize = 1;
-/// Bytes of an entry that changes partitions because brokers came or went: some 10,000 changes.
-const SETTLED_BYTES: usize = 512 * 1024;
+/// The value of `min.insync.replicas` assumed if the metadata does not set it. A leader's static config cannot be
+/// lower.
+const DEFAULT_MIN_ISR: usize = 1;
+/// The maximum size of an entry that changes partitions after brokers are fenced or unfenced, about 10,000 changes.
+const MAX_BATCH_BYTES: usize = 512 * 1024;
 
-/// What a value of `min.insync.replicas` says; `None` where it is not set.
-fn min_of(configs: &Configs) -> Option<usize> {
+/// Returns `min.insync.replicas` from `configs`, or `None` if it is unset or not a number.
+fn configured_min_isr(configs: &Configs) -> Option<usize> {
     configs.get(MIN_INSYNC_REPLICAS)?.trim().parse().ok()
 }
 
-/// Whether records can be acknowledged with so many in sync.
-fn is_enough(replication_factor: usize, in_sync: usize, min_insync_replicas: usize) -> bool {
-    in_sync >= min_insync_replicas.min(replication_factor)
+/// Returns whether the ISR is large enough to commit records. `min_insync_replicas` is capped at the replication
+/// factor.
+fn meets_min_isr(replication_factor: usize, isr_size: usize, min_insync_replicas: usize) -> bool {
+    isr_size >= min_insync_replicas.min(replication_factor)
 }
 
-/// The ISR without brokers that are down, or in place of an empty one the first eligible replica that is up. `None`
-/// where that is how it is.
-fn settled_isr(partition: &Partition, up: &BTreeSet<BrokerId>) -> Option<Vec<BrokerId>> {
+/// Returns the ISR without fenced brokers or, if that would be empty, the first unfenced ELR member. Returns `None` if
+/// the ISR does not change.
+fn updated_isr(partition: &Partition, unfenced: &BTreeSet<BrokerId>) -> Option<Vec<BrokerId>> {
     let isr = partition.isr();
-    if !isr.is_empty() && isr.iter().all(|id| up.contains(id)) {
+    if !isr.is_empty() && isr.iter().all(|id| unfenced.contains(id)) {
         return None;
     }
-    let mut left: Vec<_> = isr.iter().copied().filter(|id| up.contains(id)).collect();
-    if left.is_empty() {
-        let may_lead = |id: &&BrokerId| up.contains(id) && partition.elr().contains(id);
-        left.extend(partition.replicas().iter().find(may_lead));
+    let mut new_isr: Vec<_> = isr.iter().copied().filter(|id| unfenced.contains(id)).collect();
+    if new_isr.is_empty() {
+        let may_lead = |id: &&BrokerId| unfenced.contains(id) && partition.elr().contains(id);
+        new_isr.extend(partition.replicas().iter().find(may_lead));
     }
-    (left != isr).then_some(left)
+    (new_isr != isr).then_some(new_isr)
 }
 
-impl Draft<'_> {
-    /// The leader among brokers that may lead: the first that does not give way, else the first; -1 = there is none.
-    pub(super) fn elect(&self, mut fit: impl Iterator<Item = BrokerId> + Clone) -> BrokerId {
-        fit.clone().find(|id| !self.gives_way(*id)).or_else(|| fit.next()).unwrap_or(-1)
+impl EntryBuilder<'_> {
+    /// Returns the first candidate that is not drained, shutting down or low on disk space, or else the first
+    /// candidate. Returns -1 if there are no candidates.
+    pub(super) fn elect_leader(&self, mut candidates: impl Iterator<Item = BrokerId> + Clone) -> BrokerId {
+        candidates.clone().find(|id| !self.should_avoid_leading(*id)).or_else(|| candidates.next()).unwrap_or(-1)
     }
 
-    /// Whether a broker leads only where nobody else can: it is drained, about to go, or short of disk space.
-    fn gives_way(&self, broker: BrokerId) -> bool {
+    /// Returns whether a broker should lead only as a last resort, because it is drained, shutting down or low on disk
+    /// space.
+    fn should_avoid_leading(&self, broker: BrokerId) -> bool {
         self.handing_over.contains(&broker) || self.image.is_drained(broker)
     }
 
-    /// The partition with another ISR: who leads it then, and who is eligible.
-    pub(super) fn with_isr(
+    /// Returns the record that sets a partition's ISR and updates its leader and ELR accordingly.
+    pub(super) fn isr_change_record(
         &self,
         topic: &Topic,
         index: PartitionId,
@@ -69,33 +75,40 @@ impl Draft<'_> {
         isr: Vec<BrokerId>,
         min_insync_replicas: usize,
     ) -> Record {
-        self.with_members(topic, index, partition, Members { isr, ..Members::of(partition) }, min_insync_replicas)
+        self.assignment_change_record(
+            topic,
+            index,
+            partition,
+            ReplicaAssignment { isr, ..ReplicaAssignment::from_partition(partition) },
+            min_insync_replicas,
+        )
     }
 
-    /// As [`Draft::with_isr`], with other replicas too.
-    pub(super) fn with_members(
+    /// Returns the record that sets a partition's replicas and ISR and updates its leader and ELR accordingly.
+    /// Completes the reassignment if possible.
+    pub(super) fn assignment_change_record(
         &self,
         topic: &Topic,
         index: PartitionId,
         partition: &Partition,
-        members: Members,
+        assignment: ReplicaAssignment,
         min_insync_replicas: usize,
     ) -> Record {
-        let members = members.settled();
-        let replication_factor = members.replication_factor();
-        let Members { replicas, isr, adding, removing } = members;
-        let elr: Vec<_> = if is_enough(replication_factor, isr.len(), min_insync_replicas) {
+        let assignment = assignment.maybe_complete();
+        let replication_factor = assignment.replication_factor();
+        let ReplicaAssignment { replicas, isr, adding, removing } = assignment;
+        let elr: Vec<_> = if meets_min_isr(replication_factor, isr.len(), min_insync_replicas) {
             Vec::new()
         } else {
-            replicas.iter().copied().filter(|id| !isr.contains(id) && partition.is_complete_on(*id)).collect()
+            replicas.iter().copied().filter(|id| !isr.contains(id) && partition.is_in_isr_or_elr(*id)).collect()
         };
         let in_order = [partition.leader].into_iter().chain(replicas.iter().copied());
-        let leader = self.elect(in_order.filter(|id| isr.contains(id)));
-        let is_elected = leader != partition.leader;
-        // Who goes loses its log, and may be given the partition again: what it fetched before, or fetches until it knows, must not count
-        // then.
+        let leader = self.elect_leader(in_order.filter(|id| isr.contains(id)));
+        let leader_changed = leader != partition.leader;
+        // A change of the replica set also bumps the leader epoch. A removed replica deletes its log and may later be
+        // added again, and its earlier or in-flight fetches must not count as progress then.
         let before = partition.replicas();
-        let has_others =
+        let replicas_changed =
             before.iter().any(|id| !replicas.contains(id)) || replicas.iter().any(|id| !before.contains(id));
         let changed = |before: &[BrokerId], ids: Vec<BrokerId>| (ids != before).then_some(BrokerList { ids });
         Record::PartitionChange(PartitionChange {
@@ -106,34 +119,39 @@ impl Draft<'_> {
             elr: changed(partition.elr(), elr),
             adding: changed(partition.adding(), adding),
             removing: changed(partition.removing(), removing),
-            leader: is_elected.then_some(leader),
-            leader_epoch: (is_elected || has_others).then(|| partition.leader_epoch.saturating_add(1)),
+            leader: leader_changed.then_some(leader),
+            leader_epoch: (leader_changed || replicas_changed).then(|| partition.leader_epoch.saturating_add(1)),
             partition_epoch: Some(partition.partition_epoch + 1),
             ..PartitionChange::default()
         })
     }
 
-    /// The changes after which only brokers that are up and not `leaving` are in sync, and one of them leads where any
-    /// may, one that is not drained if there is one. So many at a time that nobody waits long behind them: the image that
-    /// they lead to tells what is left.
-    pub(super) fn settle_partitions(&self, leaving: &[BrokerId]) -> Vec<Record> {
-        let stays = |broker: &&Broker| !broker.fenced && !leaving.contains(&broker.id);
-        let up = self.image.brokers().filter(stays).map(|broker| broker.id).collect();
+    /// Returns the next batch of partition changes that remove fenced brokers and `to_fence` from ISRs, elect leaders,
+    /// move leadership off drained or stopping brokers, and complete reassignments.
+    ///
+    /// The batch size is limited so that other requests are not delayed. Call this again until it returns no records.
+    pub(super) fn reconcile_partitions(&self, to_fence: &[BrokerId]) -> Vec<Record> {
+        let stays_unfenced = |broker: &&Broker| !broker.fenced && !to_fence.contains(&broker.id);
+        let unfenced = self.image.brokers().filter(stays_unfenced).map(|broker| broker.id).collect();
         let ids = self.image.brokers().map(|broker| broker.id);
-        let giving_way: BTreeSet<_> = ids.filter(|id| self.gives_way(*id)).collect();
-        let has_heir = |partition: &Partition| {
-            giving_way.contains(&partition.leader) && partition.isr().iter().any(|id| !giving_way.contains(id))
+        let avoided: BTreeSet<_> = ids.filter(|id| self.should_avoid_leading(*id)).collect();
+        let can_move_leader = |partition: &Partition| {
+            avoided.contains(&partition.leader) && partition.isr().iter().any(|id| !avoided.contains(id))
         };
-        let max_bytes = SETTLED_BYTES.min(self.limits.max_entry_bytes);
+        let max_bytes = MAX_BATCH_BYTES.min(self.limits.max_entry_bytes);
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
-                let isr = settled_isr(partition, &up);
-                let is_due = || has_heir(partition) || partition.is_reassigned() && Members::of(partition).are_there();
-                let Some(isr) = isr.or_else(|| is_due().then(|| partition.isr().to_vec())) else {
+                let isr = updated_isr(partition, &unfenced);
+                let needs_change = || {
+                    can_move_leader(partition)
+                        || partition.is_reassigning() && ReplicaAssignment::from_partition(partition).can_complete()
+                };
+                let Some(isr) = isr.or_else(|| needs_change().then(|| partition.isr().to_vec())) else {
                     continue;
                 };
-                let record = self.with_isr(topic, index, partition, isr, self.min_insync_replicas_of(topic.name()));
+                let record =
+                    self.isr_change_record(topic, index, partition, isr, self.min_insync_replicas_of(topic.name()));
                 bytes += record.encoded_len() + RECORD_OVERHEAD;
                 if bytes > max_bytes && !records.is_empty() {
                     return records;
@@ -144,21 +162,23 @@ impl Draft<'_> {
         records
     }
 
-    /// A node has lost its disk: none of its replicas may lead before it has caught up, where there are others. So many at a time that
-    /// nobody waits long behind them; none once there are no more. One that `has_records`, and has lost its metadata alone, keeps its
-    /// place where no other replica is up that has everything.
-    pub(super) fn without_replicas_of(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
+    /// Returns the next batch of changes that remove a node that lost its disk from the ISR and ELR of every partition
+    /// that has another replica. Returns no records when the removal is complete.
+    ///
+    /// If `has_records` is true, the node lost only its metadata. It then stays in the ISR or ELR unless another
+    /// unfenced replica has all committed records.
+    pub(super) fn isr_removal_records(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
-                let has_all = |id| partition.is_complete_on(id) && self.serves(id);
-                let is_as_good = |id: &BrokerId| *id != node_id && (!has_records || has_all(*id));
-                if !partition.replicas().iter().any(is_as_good) || !partition.is_complete_on(node_id) {
+                let is_complete_and_live = |id| partition.is_in_isr_or_elr(id) && self.is_serving(id);
+                let is_alternative = |id: &BrokerId| *id != node_id && (!has_records || is_complete_and_live(*id));
+                if !partition.replicas().iter().any(is_alternative) || !partition.is_in_isr_or_elr(node_id) {
                     continue;
                 }
-                let record = self.without_replica(topic.id, index, partition, node_id);
+                let record = self.isr_removal_record(topic.id, index, partition, node_id);
                 bytes += record.encoded_len() + RECORD_OVERHEAD;
-                if bytes > SETTLED_BYTES.min(self.limits.max_entry_bytes) && !records.is_empty() {
+                if bytes > MAX_BATCH_BYTES.min(self.limits.max_entry_bytes) && !records.is_empty() {
                     return records;
                 }
                 records.push(record);
@@ -167,83 +187,88 @@ impl Draft<'_> {
         records
     }
 
-    /// What a replica has does not count before it has caught up: it is neither in sync nor eligible, and leads no longer.
-    pub(super) fn without_replica(
+    /// Returns the record that removes broker `id` from a partition's ISR and ELR, and elects a new leader if `id` was
+    /// the leader.
+    pub(super) fn isr_removal_record(
         &self,
         topic_id: TopicId,
         index: PartitionId,
         partition: &Partition,
         id: BrokerId,
     ) -> Record {
-        let left = |ids: &[BrokerId]| ids.iter().copied().filter(|other| *other != id).collect::<Vec<_>>();
-        let isr = left(partition.isr());
-        let is_led = partition.leader == id;
+        let without_broker = |ids: &[BrokerId]| ids.iter().copied().filter(|other| *other != id).collect::<Vec<_>>();
+        let isr = without_broker(partition.isr());
+        let is_leader = partition.leader == id;
         let in_order = partition.replicas().iter().copied();
         Record::PartitionChange(PartitionChange {
             topic_id: topic_id.into(),
             partition: index,
-            leader: is_led.then(|| self.elect(in_order.filter(|id| isr.contains(id)))),
+            leader: is_leader.then(|| self.elect_leader(in_order.filter(|id| isr.contains(id)))),
             isr: Some(BrokerList { ids: isr }),
-            elr: Some(BrokerList { ids: left(partition.elr()) }),
-            leader_epoch: is_led.then(|| partition.leader_epoch.saturating_add(1)),
+            elr: Some(BrokerList { ids: without_broker(partition.elr()) }),
+            leader_epoch: is_leader.then(|| partition.leader_epoch.saturating_add(1)),
             partition_epoch: Some(partition.partition_epoch + 1),
             ..PartitionChange::default()
         })
     }
 
     pub(super) fn min_insync_replicas_of(&self, topic: &str) -> usize {
-        let set = min_of(self.image.topic_configs(topic)).or_else(|| min_of(self.image.broker_configs(None)));
-        set.unwrap_or(LEAST_IN_SYNC)
+        let set = configured_min_isr(self.image.topic_configs(topic))
+            .or_else(|| configured_min_isr(self.image.broker_configs(None)));
+        set.unwrap_or(DEFAULT_MIN_ISR)
     }
 
-    /// What must come with new configs of a resource. Where fewer in sync are enough from here on, more is acknowledged
-    /// than those have that were eligible.
-    pub(super) fn end_eligibility(&self, resource: &ConfigResource, configs: &Configs) -> Vec<Record> {
-        if min_of(self.image.configs(resource)) == min_of(configs) {
+    /// Returns the records that clear the ELR of each partition whose ISR satisfies the new `min.insync.replicas` in
+    /// `configs`. Such a partition can commit records again, which its ELR members would not have.
+    pub(super) fn clear_elr_records(&self, resource: &ConfigResource, configs: &Configs) -> Vec<Record> {
+        if configured_min_isr(self.image.configs(resource)) == configured_min_isr(configs) {
             return Vec::new();
         }
-        let (topic, of_all) = match resource {
+        let (topic, all_topics) = match resource {
             ConfigResource::Topic(name) => (self.image.topic(name), None),
             ConfigResource::Broker(None) => (None, Some(self.image.topics())),
             _ => return Vec::new(),
         };
         let mut records = Vec::new();
-        for topic in topic.into_iter().chain(of_all.into_iter().flatten()) {
+        for topic in topic.into_iter().chain(all_topics.into_iter().flatten()) {
             let min = match resource {
-                ConfigResource::Broker(None) => min_of(self.image.topic_configs(topic.name())).or(min_of(configs)),
-                _ => min_of(configs).or_else(|| min_of(self.image.broker_configs(None))),
+                ConfigResource::Broker(None) => {
+                    configured_min_isr(self.image.topic_configs(topic.name())).or(configured_min_isr(configs))
+                }
+                _ => configured_min_isr(configs).or_else(|| configured_min_isr(self.image.broker_configs(None))),
             };
-            let min = min.unwrap_or(LEAST_IN_SYNC);
+            let min = min.unwrap_or(DEFAULT_MIN_ISR);
             for (index, partition) in (0..).zip(topic.partitions()) {
-                if !partition.elr().is_empty() && is_enough(partition.replication_factor(), partition.isr().len(), min)
+                if !partition.elr().is_empty()
+                    && meets_min_isr(partition.replication_factor(), partition.isr().len(), min)
                 {
-                    records.push(self.with_isr(topic, index, partition, partition.isr().to_vec(), min));
+                    records.push(self.isr_change_record(topic, index, partition, partition.isr().to_vec(), min));
                 }
             }
         }
         records
     }
 
-    /// The leader of a partition asks for another ISR (KIP-497). What it decided under epochs that are over changes
-    /// nothing. Nor does it take in who is `leaving`: they would have to be taken out again before they are fenced.
+    /// Applies an ISR change requested by a partition leader (KIP-497). Rejects requests with a stale epoch, and ISRs
+    /// that include a broker in `to_fence`, which would have to be removed again before it could be fenced.
     pub(super) fn alter_partition(
         &mut self,
         request: AlterPartition,
-        leaving: &[BrokerId],
+        to_fence: &[BrokerId],
     ) -> Result<(), AlterPartitionError> {
         let AlterPartition { broker_id, broker_epoch, topic_id, partition: index, isr, .. } = request;
         if self.image.broker(broker_id).map(|broker| broker.epoch) != Some(broker_epoch) {
-            return Err(AlterPartitionError::StaleBrokerEpoch { broker: broker_id, asked: broker_epoch });
+            return Err(AlterPartitionError::StaleBrokerEpoch { broker: broker_id, requested: broker_epoch });
         }
         let topic = self.image.topic_by_id(topic_id).ok_or(AlterPartitionError::UnknownTopic(topic_id))?;
         let partition = topic.partition(index).ok_or(AlterPartitionError::UnknownPartition(index))?;
         if request.leader_epoch != partition.leader_epoch {
-            let (current, asked) = (partition.leader_epoch, request.leader_epoch);
-            return Err(AlterPartitionError::LeaderEpoch { current, asked });
+            let (current, requested) = (partition.leader_epoch, request.leader_epoch);
+            return Err(AlterPartitionError::LeaderEpoch { current, requested });
         }
         if request.partition_epoch != partition.partition_epoch {
-            let (current, asked) = (partition.partition_epoch, request.partition_epoch);
-            return Err(AlterPartitionError::PartitionEpoch { current, asked });
+            let (current, requested) = (partition.partition_epoch, request.partition_epoch);
+            return Err(AlterPartitionError::PartitionEpoch { current, requested });
         }
         let members: BTreeSet<_> = isr.iter().map(|(id, _)| *id).collect();
         let is_replica = |id: &BrokerId| partition.replicas().contains(id);
@@ -252,18 +277,19 @@ impl Draft<'_> {
             || members.len() != isr.len()
             || !members.iter().all(is_replica)
         {
-            return Err(AlterPartitionError::Members);
+            return Err(AlterPartitionError::InvalidIsr);
         }
-        // KIP-903: who has been away since may lack what it had.
-        let is_fit = |(id, epoch): &&(BrokerId, i64)| {
-            let is_same = |broker: &Broker| !broker.fenced && [-1, broker.epoch].contains(epoch);
-            !leaving.contains(id) && self.image.broker(*id).is_some_and(is_same)
+        // A broker that has restarted since its last fetch may have lost records, so its broker epoch must match
+        // (KIP-903).
+        let is_eligible = |(id, epoch): &&(BrokerId, i64)| {
+            let is_current = |broker: &Broker| !broker.fenced && [-1, broker.epoch].contains(epoch);
+            !to_fence.contains(id) && self.image.broker(*id).is_some_and(is_current)
         };
-        if let Some((id, _)) = isr.iter().find(|member| !is_fit(member)) {
+        if let Some((id, _)) = isr.iter().find(|member| !is_eligible(member)) {
             return Err(AlterPartitionError::Ineligible(*id));
         }
         let isr = isr.into_iter().map(|(id, _)| id).collect();
-        let record = self.with_isr(topic, index, partition, isr, self.min_insync_replicas_of(topic.name()));
-        Ok(self.add(vec![record])?)
+        let record = self.isr_change_record(topic, index, partition, isr, self.min_insync_replicas_of(topic.name()));
+        Ok(self.try_add(vec![record])?)
     }
 }

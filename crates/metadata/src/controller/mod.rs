@@ -1,4 +1,5 @@
-//! Decisions: a request and the tip image in, records and a response out. One file per concern.
+//! The controller state machine: validates requests against the metadata image and produces the records to append and
+//! the response. Each submodule handles one kind of request or one timer-driven task.
 
 mod acls;
 mod brokers;
@@ -26,41 +27,45 @@ use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::{HeartbeatError, JoinQuorumError, LimitError};
-use crate::ids::Ids;
+use crate::ids::TopicIdGenerator;
 use crate::image::Image;
 use crate::record::Record;
 use crate::request::{
-    Activate, AsCoordinator, BrokerHeartbeat, ConfigResource, HeartbeatResponse, Limits, Request, Response,
+    Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, HeartbeatResponse, Limits, Request, Response,
 };
 use replacements::{Replacements, replacement_timeout_ms};
-use sessions::{Due, Sessions};
+use sessions::{BrokerSessions, BrokerTransitions};
 
-/// Names that no client may give to a topic: of the metadata log, the audit log, and the logs in which Kafka's coordinators keep their state.
+/// Topic names that clients cannot create: the metadata log, the audit log, and Apache Kafka's internal topics.
 pub const RESERVED_TOPICS: &[&str] =
     &["__meta", AUDIT_TOPIC, "__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// The topic in which brokers write down who changed what, and who was refused. It is never deleted.
+/// The topic to which brokers write audit events, such as configuration changes and denied requests. It cannot be
+/// deleted.
 pub const AUDIT_TOPIC: &str = "__audit";
-/// By which brokers make it, and no client can.
+/// The fixed topic ID of [`AUDIT_TOPIC`]. Only a create request with this ID may use that name, and clients cannot
+/// specify topic IDs.
 pub const AUDIT_TOPIC_ID: TopicId = TopicId::from_u128(0xa0d17);
 
-/// By how much leader epochs are raised where metadata was lost. Clients have seen some that it does not know, and take none below
-/// those: one for each restart after a crash since, and each change of leader.
-pub const LOST_EPOCHS: LeaderEpoch = 1_000;
+/// The amount by which leader epochs are increased after metadata was lost. Clients reject epochs below the highest one
+/// they have seen, so the increase must exceed the number of lost leader changes and crash restarts.
+pub const RECOVERY_EPOCH_BUMP: LeaderEpoch = 1_000;
 
-/// What a controller goes by.
+/// The limits and timeouts that a [`Controller`] applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct ControllerConfig {
+    /// Upper bounds on the size of the metadata.
     pub limits: Limits,
-    /// `broker.session.timeout.ms`: a broker that is silent for so long is fenced.
+    /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub broker_session_timeout_ms: u64,
-    /// `broker.replacement.timeout.ms` where the metadata says nothing else: a broker that is away for so long is replaced. `None` = never.
+    /// `broker.replacement.timeout.ms`: the time a broker may be offline before its replicas are reassigned. `None`
+    /// disables replacement. A cluster-wide dynamic config overrides this value.
     pub broker_replacement_timeout_ms: Option<u64>,
 }
 
-impl Default for Rules {
+impl Default for ControllerConfig {
     fn default() -> Self {
-        Rules {
+        ControllerConfig {
             limits: Limits::default(),
             broker_session_timeout_ms: 9_000,
             broker_replacement_timeout_ms: Some(900_000),
@@ -68,80 +73,93 @@ impl Default for Rules {
     }
 }
 
-/// The outcome of a request.
+/// The result of handling one request: the records to append to the metadata log and the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// One entry, at most [`Limits::max_entry_bytes`] long. Empty: nothing changes.
+    /// The records of one log entry, at most [`Limits::max_entry_bytes`] when encoded. Empty if the request changes
+    /// nothing.
     pub records: Vec<Record>,
-    /// To be released once everything decided so far is committed, and not before, even when `records` is empty: it
-    /// rests on the tip.
+    /// The response. The caller must delay it until all entries produced so far are committed, even if `records` is
+    /// empty, because it may depend on uncommitted state.
     pub response: Response,
 }
 
-/// What follows from the time.
+/// The result of [`Controller::tick`]: the records produced by timers and background work.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tick {
-    /// One entry. Empty: nothing changes.
+pub struct TickResult {
+    /// The records of one log entry. Empty if nothing needs to change.
     pub records: Vec<Record>,
-    /// When the time is to be told again, at the latest; `None` = not before a broker is heard of.
+    /// The monotonic time in milliseconds by which the next tick is due. `None` if no tick is needed until the next
+    /// heartbeat.
     pub next_ms: Option<u64>,
 }
 
-/// The deciding half of the controller, for one controller epoch. Owns the tip: the image with all records decided so
-/// far, committed or not.
+/// The state machine of the active controller for one controller epoch.
+///
+/// It turns requests and timer ticks into metadata records and performs no I/O. It keeps the pending image: the
+/// committed metadata plus all entries that it has produced but that may not be committed yet.
 pub struct Controller {
-    tip: Image,
+    pending_image: Image,
     epoch: LeaderEpoch,
-    /// This controller's own node.
-    own: Activate,
-    ids: Ids,
-    rules: Rules,
-    sessions: Sessions,
+    /// The request that activated this controller, which identifies the local node.
+    activation: Activate,
+    topic_ids: TopicIdGenerator,
+    config: ControllerConfig,
+    sessions: BrokerSessions,
     replacements: Replacements,
-    /// The brokers that were leaving when the time was told last.
-    leaving: Vec<BrokerId>,
-    /// Those in place of which others were to lead by then, where they can.
+    /// The brokers that were due to be fenced at the last tick.
+    to_fence: Vec<BrokerId>,
+    /// The brokers that had to hand over their partition leaderships at the last tick, because they are shutting down
+    /// or low on disk space.
     handing_over: Vec<BrokerId>,
-    /// Whether there may be partitions with others in sync than the brokers that are up, or led by another one than could.
-    unsettled: bool,
+    /// Whether some partition may need an ISR change or a new leader, so that the next tick must scan all partitions.
+    needs_partition_scan: bool,
 }
 
 impl Controller {
-    /// A controller under `epoch` that starts from a committed image. Topic ids come from `seed`.
-    pub fn new(seed: u64, epoch: LeaderEpoch, image: Image, rules: Rules) -> Self {
-        let sessions = Sessions::new(rules.broker_session_timeout_ms);
+    /// Creates a controller for `epoch` from a committed image. `seed` seeds the generator of topic IDs.
+    pub fn new(seed: u64, epoch: LeaderEpoch, image: Image, config: ControllerConfig) -> Self {
+        let sessions = BrokerSessions::new(config.broker_session_timeout_ms);
         Controller {
-            own: Activate::default(),
-            tip: image,
+            activation: Activate::default(),
+            pending_image: image,
             epoch,
-            ids: Ids::new(seed),
-            rules,
+            topic_ids: TopicIdGenerator::new(seed),
+            config,
             sessions,
             replacements: Replacements::default(),
-            leaving: Vec::new(),
+            to_fence: Vec::new(),
             handing_over: Vec::new(),
-            // An earlier controller may have stopped halfway.
-            unsettled: true,
+            // The previous controller may have stopped in the middle of a change that takes several entries.
+            needs_partition_scan: true,
         }
     }
 
-    pub fn tip(&self) -> &Image {
-        &self.tip
+    /// Returns the image with all entries produced so far, including those that are not committed yet.
+    pub fn pending_image(&self) -> &Image {
+        &self.pending_image
     }
 
-    /// Whether something may follow from the last requests by itself: then the time is to be told soon.
-    pub fn is_unsettled(&self) -> bool {
-        self.unsettled
+    /// Returns whether recent requests may require ISR or leader changes. If so, the caller should call
+    /// [`Controller::tick`] soon.
+    pub fn has_pending_work(&self) -> bool {
+        self.needs_partition_scan
     }
 
-    /// Drops the tip, since what was decided on it did not commit.
+    /// Replaces the pending image with `image`. Call this when entries that the controller produced failed to commit.
     pub fn reset(&mut self, image: Image) {
-        self.tip = image;
-        self.unsettled = true;
+        self.pending_image = image;
+        self.needs_partition_scan = true;
     }
 
-    /// A broker lives. Answered from the `committed` image; what follows is decided when the time is told next, which
-    /// is due now. `now_ms` is a clock that never goes back, in milliseconds.
+    /// Records a broker heartbeat and builds the response from the `committed` image.
+    ///
+    /// The caller should call [`Controller::tick`] immediately afterwards, because fencing and unfencing happen there.
+    /// `now_ms` is monotonic time in milliseconds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`HeartbeatError`] if the broker is not registered in `committed` or its broker epoch does not match.
     pub fn heartbeat(
         &mut self,
         now_ms: u64,
@@ -151,208 +169,233 @@ impl Controller {
         self.sessions.heartbeat(now_ms, committed, heartbeat)
     }
 
-    /// Brokers that are known not to answer now, whatever their heartbeats said: they count as gone when the time is told next.
-    pub fn note_silent(&mut self, brokers: BTreeSet<BrokerId>) {
-        self.sessions.silent = brokers;
+    /// Sets the brokers that the Raft leader currently cannot reach. The next tick treats them as offline without
+    /// waiting for their sessions to expire.
+    pub fn set_unreachable_brokers(&mut self, brokers: BTreeSet<BrokerId>) {
+        self.sessions.unreachable = brokers;
     }
 
-    /// What a broker said last, if this controller has heard of it.
+    /// Returns the last heartbeat that this controller received from a broker, if any.
     pub fn last_heartbeat(&self, broker_id: BrokerId) -> Option<&BrokerHeartbeat> {
-        self.sessions.said(broker_id)
+        self.sessions.last_heartbeat(broker_id)
     }
 
-    /// Tells the time, by the clock of [`Controller::heartbeat`], and moves the tip past what follows from it.
+    /// Runs timer-driven work and applies the resulting entry to the pending image. `now_ms` uses the same monotonic
+    /// clock as [`Controller::heartbeat`].
     ///
-    /// A broker that leaves is taken out of all ISRs before it is fenced, and one that comes is unfenced before it
-    /// leads. That may take many entries; after each of them the metadata is in order, and tells what is left to do, to
-    /// the next controller as well. Where a broker goes by itself, others have led in its place for a while before that.
-    pub fn tick(&mut self, now_ms: u64) -> Tick {
-        let Due { arriving, leaving, handing_over } = self.sessions.due(now_ms, &self.tip);
-        self.unsettled |= !arriving.is_empty() || !leaving.is_empty() || handing_over != self.handing_over;
+    /// A broker is removed from all ISRs before it is fenced, and is unfenced before it becomes a leader. This can take
+    /// many entries. The metadata is consistent after each one, so a new controller can resume the work. In a
+    /// controlled shutdown, leadership moves a short time before the broker is fenced.
+    pub fn tick(&mut self, now_ms: u64) -> TickResult {
+        let BrokerTransitions { to_unfence, to_fence, handing_over } =
+            self.sessions.transitions(now_ms, &self.pending_image);
+        self.needs_partition_scan |=
+            !to_unfence.is_empty() || !to_fence.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
-        let mut draft = Draft::new(std::mem::take(&mut self.tip), self.epoch, &self.rules, &self.handing_over, 0);
-        let mut records = draft.fence(&arriving, false);
+        let mut builder =
+            EntryBuilder::new(std::mem::take(&mut self.pending_image), self.epoch, &self.config, &self.handing_over, 0);
+        let mut records = builder.fencing_records(&to_unfence, false);
         if records.is_empty() {
-            records = draft.settle_quorum();
+            records = builder.demotion_records();
         }
-        if records.is_empty() && self.unsettled {
-            records = draft.settle_partitions(&leaving);
-            self.unsettled = !records.is_empty();
-        }
-        if records.is_empty() {
-            records = draft.fence(&leaving, true);
+        if records.is_empty() && self.needs_partition_scan {
+            records = builder.reconcile_partitions(&to_fence);
+            self.needs_partition_scan = !records.is_empty();
         }
         if records.is_empty() {
-            let after_ms = replacement_timeout_ms(&draft.image, &self.rules);
-            let lost = after_ms.map(|after_ms| self.sessions.lost(now_ms, &draft.image, after_ms)).unwrap_or_default();
-            if self.replacements.are_due(now_ms, &lost, &draft.image) {
-                records = draft.replace(now_ms, &lost, &mut self.replacements);
+            records = builder.fencing_records(&to_fence, true);
+        }
+        if records.is_empty() {
+            let timeout_ms = replacement_timeout_ms(&builder.image, &self.config);
+            let lost = timeout_ms
+                .map(|timeout_ms| self.sessions.lost_brokers(now_ms, &builder.image, timeout_ms))
+                .unwrap_or_default();
+            if self.replacements.try_start_scan(now_ms, &lost, &builder.image) {
+                records = builder.replacement_records(now_ms, &lost, &mut self.replacements);
             }
         }
         if !records.is_empty() {
-            draft.decide(records);
+            builder.add_unchecked(records);
         }
-        let Draft { image, records, .. } = draft;
-        self.tip = image;
-        self.leaving = leaving;
-        let next_ms = if records.is_empty() { self.sessions.next_ms(now_ms, &self.tip) } else { Some(now_ms) };
-        Tick { records, next_ms }
+        let EntryBuilder { image, records, .. } = builder;
+        self.pending_image = image;
+        self.to_fence = to_fence;
+        let next_ms =
+            if records.is_empty() { self.sessions.next_ms(now_ms, &self.pending_image) } else { Some(now_ms) };
+        TickResult { records, next_ms }
     }
 
-    /// Why a broker is fenced: for how many milliseconds it has been silent, by the clock of [`Controller::heartbeat`]. `None` where it
-    /// goes by itself, or another process has taken its place.
+    /// Returns the milliseconds since a broker's last heartbeat, to explain why it was fenced. `now_ms` is monotonic
+    /// time. Returns `None` if there is another reason: the broker requested fencing or shutdown, its disk is full or
+    /// failed, or a new process has replaced it.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         self.sessions.silence_ms(broker_id, now_ms)
     }
 
-    /// Decides one request and moves the tip past its records. `now_ms` is the wall clock, in milliseconds.
+    /// Handles one request and applies the resulting records to the pending image. `now_ms` is wall-clock time in
+    /// milliseconds since the Unix epoch.
     pub fn handle(&mut self, now_ms: i64, request: Request) -> Decision {
         let request = match request {
-            Request::AsCoordinator(decided) => {
-                let AsCoordinator { broker_id, since, .. } = decided;
-                let counts = |group_id: &str| self.tip.has_coordinated(broker_id, group_id, since);
-                if !decided.group_ids().into_iter().all(counts) {
-                    return Decision { records: Vec::new(), response: decided.refused() };
+            Request::CoordinatorWrite(write) => {
+                let CoordinatorWrite { broker_id, since_offset: since, .. } = write;
+                let is_coordinator =
+                    |group_id: &str| self.pending_image.is_coordinator_since(broker_id, group_id, since);
+                if !write.group_ids().into_iter().all(is_coordinator) {
+                    return Decision { records: Vec::new(), response: write.not_coordinator_response() };
                 }
-                *decided.request
+                *write.request
             }
             request => request,
         };
         if let Request::RegisterBroker(register) = &request
-            && !brokers::has_been_replaced(&self.tip, register)
-            && self.tip.broker(register.broker_id).is_some_and(|known| known.incarnation_id != register.incarnation_id)
-            && self.tip.quorum().any(|member| {
+            && !brokers::is_stale_registration(&self.pending_image, register)
+            && self
+                .pending_image
+                .broker(register.broker_id)
+                .is_some_and(|registered| registered.incarnation_id != register.incarnation_id)
+            && self.pending_image.quorum().any(|member| {
                 member.node_id == register.broker_id && member.directory_id.uuid() == register.directory_id
             })
         {
-            // It is registered once the one before is fenced, which need not wait for the end of a session.
-            self.sessions.end(register.broker_id);
+            // A new process owns the data directory, so the old process has exited. Ending its session lets the
+            // controller fence it and accept the registration without waiting for the session timeout.
+            self.sessions.mark_exited(register.broker_id);
         }
-        let tip_to_keep = request.only_validates().then(|| self.tip.clone());
-        // Moved, not copied: what only the tip has is changed in its place.
-        let image = std::mem::take(&mut self.tip);
-        self.unsettled |= match &request {
-            // It may be one that partitions wait for.
+        let image_to_restore = request.is_validate_only().then(|| self.pending_image.clone());
+        // Moving the image instead of cloning it lets unshared parts be modified in place.
+        let image = std::mem::take(&mut self.pending_image);
+        self.needs_partition_scan |= match &request {
+            // Offline partitions may be waiting for this broker.
             Request::RegisterBroker(_) => true,
-            // Others may have to vote.
+            // The set of voters may have to change.
             Request::UnregisterBroker(_) => true,
-            // It may be one that others are to lead instead of.
+            // The change may drain a broker, whose leaderships must then move.
             Request::SetConfigs(r) => {
-                r.resources.iter().any(|one| matches!(one.resource, ConfigResource::Broker(Some(_))))
+                r.resources.iter().any(|changes| matches!(changes.resource, ConfigResource::Broker(Some(_))))
             }
             Request::CreateTopics(_) | Request::CreatePartitions(_) => !self.handing_over.is_empty(),
-            // What a reassignment waited for may not be in sync any more.
+            // An unclean election shrinks the ISR, which changes the condition for completing a reassignment.
             Request::ElectLeaders(r) => r.unclean,
             Request::RaiseLeaderEpochs(r) => r.has_crashed,
             _ => false,
         };
-        let mut draft = Draft::new(image, self.epoch, &self.rules, &self.handing_over, now_ms);
+        let mut builder = EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, now_ms);
         if let Request::Activate(activate) = &request {
-            self.own = activate.clone();
+            self.activation = activate.clone();
         }
         let response = match request {
-            Request::Activate(r) => Response::Activate(draft.activate(r)),
-            Request::CreateTopics(r) => Response::CreateTopics(draft.create_topics(&mut self.ids, r)),
-            Request::DeleteTopics(r) => Response::DeleteTopics(draft.delete_topics(r)),
-            Request::CreatePartitions(r) => Response::CreatePartitions(draft.create_partitions(r)),
-            Request::SetConfigs(r) => Response::SetConfigs(draft.set_configs(r)),
-            Request::RegisterBroker(r) => Response::RegisterBroker(draft.register_broker(r, self.own.incarnation_id)),
-            Request::UnregisterBroker(r) => Response::UnregisterBroker(draft.unregister_broker(r)),
-            Request::AllocateProducerIds(r) => Response::AllocateProducerIds(draft.allocate_producer_ids(r)),
-            Request::RaiseLeaderEpochs(r) => {
-                let lives = |image: &Image, id| self.sessions.lives(image, id);
-                Response::RaiseLeaderEpochs(draft.raise_leader_epochs(&r, lives))
+            Request::Activate(r) => Response::Activate(builder.activate(r)),
+            Request::CreateTopics(r) => Response::CreateTopics(builder.create_topics(&mut self.topic_ids, r)),
+            Request::DeleteTopics(r) => Response::DeleteTopics(builder.delete_topics(r)),
+            Request::CreatePartitions(r) => Response::CreatePartitions(builder.create_partitions(r)),
+            Request::SetConfigs(r) => Response::SetConfigs(builder.set_configs(r)),
+            Request::RegisterBroker(r) => {
+                Response::RegisterBroker(builder.register_broker(r, self.activation.incarnation_id))
             }
-            Request::StoreGroup(r) => Response::StoreGroup(draft.store_group(r)),
-            Request::StoreConsumerGroup(r) => Response::StoreConsumerGroup(draft.store_consumer_group(r)),
-            Request::CommitOffsets(r) => Response::CommitOffsets(draft.commit_offsets(r)),
-            Request::RemoveGroups(r) => Response::RemoveGroups(draft.remove_groups(r)),
-            Request::DeleteOffsets(r) => Response::DeleteOffsets(draft.delete_offsets(r)),
-            Request::AlterQuotas(r) => Response::AlterQuotas(draft.alter_quotas(r)),
-            Request::AlterScramCredentials(r) => Response::AlterScramCredentials(draft.alter_scram_credentials(r)),
-            Request::CreateDelegationToken(r) => Response::CreateDelegationToken(draft.create_delegation_token(r)),
-            Request::ChangeDelegationToken(r) => Response::ChangeDelegationToken(draft.change_delegation_token(&r)),
+            Request::UnregisterBroker(r) => Response::UnregisterBroker(builder.unregister_broker(r)),
+            Request::AllocateProducerIds(r) => Response::AllocateProducerIds(builder.allocate_producer_ids(r)),
+            Request::RaiseLeaderEpochs(r) => {
+                let is_alive = |image: &Image, id| self.sessions.is_alive(image, id);
+                Response::RaiseLeaderEpochs(builder.raise_leader_epochs(&r, is_alive))
+            }
+            Request::StoreGroup(r) => Response::StoreGroup(builder.store_group(r)),
+            Request::StoreConsumerGroup(r) => Response::StoreConsumerGroup(builder.store_consumer_group(r)),
+            Request::CommitOffsets(r) => Response::CommitOffsets(builder.commit_offsets(r)),
+            Request::RemoveGroups(r) => Response::RemoveGroups(builder.remove_groups(r)),
+            Request::DeleteOffsets(r) => Response::DeleteOffsets(builder.delete_offsets(r)),
+            Request::AlterQuotas(r) => Response::AlterQuotas(builder.alter_quotas(r)),
+            Request::AlterScramCredentials(r) => Response::AlterScramCredentials(builder.alter_scram_credentials(r)),
+            Request::CreateDelegationToken(r) => Response::CreateDelegationToken(builder.create_delegation_token(r)),
+            Request::ChangeDelegationToken(r) => Response::ChangeDelegationToken(builder.change_delegation_token(&r)),
             Request::RemoveExpiredDelegationTokens => {
-                draft.remove_expired_delegation_tokens();
+                builder.remove_expired_delegation_tokens();
                 Response::RemoveExpiredDelegationTokens
             }
-            Request::CreateAcls(r) => Response::CreateAcls(draft.create_acls(r)),
-            Request::DeleteAcls(r) => Response::DeleteAcls(draft.delete_acls(r)),
-            Request::UpdateFeatures(r) => Response::UpdateFeatures(draft.update_features(r)),
-            Request::ChangeLogStart(r) => Response::ChangeLogStart(draft.change_log_start(r)),
-            Request::AsCoordinator(r) => r.refused(),
+            Request::CreateAcls(r) => Response::CreateAcls(builder.create_acls(r)),
+            Request::DeleteAcls(r) => Response::DeleteAcls(builder.delete_acls(r)),
+            Request::UpdateFeatures(r) => Response::UpdateFeatures(builder.update_features(r)),
+            Request::ChangeLogStart(r) => Response::ChangeLogStart(builder.change_log_start(r)),
+            Request::CoordinatorWrite(r) => r.not_coordinator_response(),
             Request::JoinQuorum(r) => {
-                let joined = draft.join_quorum(r, &self.own);
-                // Or it would serve again, by its last heartbeat, once it is no member that could be silent.
+                let joined = builder.join_quorum(r, &self.activation);
+                // Without this, the old process could be unfenced based on its last heartbeat, because a removed quorum
+                // member is not reported as unreachable.
                 if let Err(JoinQuorumError::Replacing(node_id)) = joined {
-                    self.sessions.end(node_id);
+                    self.sessions.mark_exited(node_id);
                 }
                 Response::JoinQuorum(joined)
             }
-            Request::ElectLeaders(r) => Response::ElectLeaders(draft.elect_leaders(&r)),
+            Request::ElectLeaders(r) => Response::ElectLeaders(builder.elect_leaders(&r)),
             Request::AlterPartitionReassignments(r) => {
-                Response::AlterPartitionReassignments(draft.alter_partition_reassignments(r))
+                Response::AlterPartitionReassignments(builder.alter_partition_reassignments(r))
             }
-            Request::AlterPartition(r) => Response::AlterPartition(draft.alter_partition(r, &self.leaving)),
+            Request::AlterPartition(r) => Response::AlterPartition(builder.alter_partition(r, &self.to_fence)),
         };
-        let Draft { image, records, .. } = draft;
-        match tip_to_keep {
-            Some(tip) => {
-                self.tip = tip;
+        let EntryBuilder { image, records, .. } = builder;
+        match image_to_restore {
+            Some(pending_image) => {
+                self.pending_image = pending_image;
                 Decision { records: Vec::new(), response }
             }
             None => {
-                self.tip = image;
+                self.pending_image = image;
                 Decision { records, response }
             }
         }
     }
 }
 
-/// A decision in the making: the tip with what was decided so far in this request.
-struct Draft<'a> {
+/// A metadata log entry under construction: its records so far and the image with those records applied.
+struct EntryBuilder<'a> {
     image: Image,
-    /// Of the entry that it becomes.
+    /// The log offset that the entry will have.
     offset: Offset,
     epoch: LeaderEpoch,
     limits: &'a Limits,
-    /// See [`Controller::handing_over`].
+    /// The brokers that should not be elected leader because they are shutting down or low on disk space.
     handing_over: &'a [BrokerId],
     now_ms: i64,
     records: Vec<Record>,
     bytes: usize,
 }
 
-impl<'a> Draft<'a> {
-    fn new(image: Image, epoch: LeaderEpoch, rules: &'a Rules, handing_over: &'a [BrokerId], now_ms: i64) -> Self {
-        let (offset, limits) = (image.offset() + 1, &rules.limits);
-        Draft { image, offset, epoch, limits, handing_over, now_ms, records: Vec::new(), bytes: 0 }
+impl<'a> EntryBuilder<'a> {
+    fn new(
+        image: Image,
+        epoch: LeaderEpoch,
+        config: &'a ControllerConfig,
+        handing_over: &'a [BrokerId],
+        now_ms: i64,
+    ) -> Self {
+        let (offset, limits) = (image.offset() + 1, &config.limits);
+        EntryBuilder { image, offset, epoch, limits, handing_over, now_ms, records: Vec::new(), bytes: 0 }
     }
 
-    /// Adds records all together, or none of them when the entry would grow too large.
-    fn add(&mut self, records: Vec<Record>) -> Result<(), LimitError> {
+    /// Adds and applies all of `records`, or none of them if the entry would exceed [`Limits::max_entry_bytes`].
+    fn try_add(&mut self, records: Vec<Record>) -> Result<(), LimitError> {
         let bytes = self.bytes + records.iter().map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
         if bytes > self.limits.max_entry_bytes {
             return Err(LimitError::EntryBytes(self.limits.max_entry_bytes));
         }
         self.bytes = bytes;
         if records.is_empty() {
-            // Not even the offset moves: a decision without records is no entry.
+            // An empty record list produces no log entry, so the offset of the image must not advance.
             return Ok(());
         }
-        self.decide(records);
+        self.add_unchecked(records);
         Ok(())
     }
 
-    /// Adds records that are bounded by what they are.
-    fn decide(&mut self, records: Vec<Record>) {
+    /// Adds and applies `records` without checking the entry size limit. The caller must ensure that their size is
+    /// bounded.
+    fn add_unchecked(&mut self, records: Vec<Record>) {
         self.image.apply(self.offset, self.epoch, &records);
         self.records.extend(records);
     }
 
-    fn check_partition_limits(&self, of_topic: usize, added: usize) -> Result<(), LimitError> {
+    fn check_partition_limits(&self, topic_partitions: usize, added: usize) -> Result<(), LimitError> {
         let limits = self.limits;
-        if of_topic > limits.max_partitions_per_topic as usize {
+        if topic_partitions > limits.max_partitions_per_topic as usize {
             return Err(LimitError::PartitionsPerTopic(limits.max_partitions_per_topic));
         }
         if self.image.partition_count() + added as u64 > limits.max_partitions {

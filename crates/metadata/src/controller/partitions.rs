@@ -1,27 +1,28 @@
-//! Adding partitions, checking assignments by hand, moving log start offsets.
+//! Adds partitions, validates manual replica assignments, advances log start offsets and bumps leader epochs after a
+//! crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::error::{AssignmentError, ChangeLogStartError, CreatePartitionsError, LimitError};
 use crate::image::Image;
 use crate::placement;
 use crate::record::{Id, PartitionChange, PartitionRecord, Record};
 use crate::request::{ChangeLogStart, CreatePartitions, CreatePartitionsResult, NewPartitions, RaiseLeaderEpochs};
 
-impl Draft<'_> {
-    /// One result per distinct name, in the order of first mention.
+impl EntryBuilder<'_> {
+    /// Adds partitions to topics and returns one result per distinct topic name, in order of first occurrence.
     pub(super) fn create_partitions(&mut self, request: CreatePartitions) -> Vec<CreatePartitionsResult> {
-        let mut mentions = BTreeMap::<String, usize>::new();
+        let mut occurrences = BTreeMap::<String, usize>::new();
         for topic in &request.topics {
-            *mentions.entry(topic.name.clone()).or_default() += 1;
+            *occurrences.entry(topic.name.clone()).or_default() += 1;
         }
-        let mut results = Vec::with_capacity(mentions.len());
+        let mut results = Vec::with_capacity(occurrences.len());
         for topic in request.topics {
             let name = topic.name.clone();
-            let result = match mentions.remove(&name) {
+            let result = match occurrences.remove(&name) {
                 None => continue,
                 Some(1) => self.grow_topic(topic),
                 Some(_) => Err(CreatePartitionsError::Duplicate(name.clone())),
@@ -37,16 +38,20 @@ impl Draft<'_> {
         };
         let id = Id::from(topic.id);
         let current = topic.partitions().len() as i32;
-        let replication_factor = topic.partition(0).map_or(1, |partition| partition.target().count());
+        let replication_factor = topic.partition(0).map_or(1, |partition| partition.target_replicas().count());
         if request.count <= current {
-            return Err(CreatePartitionsError::NotMore { current, asked: request.count });
+            return Err(CreatePartitionsError::NotIncreased { current, requested: request.count });
         }
         let added = request.count - current;
         self.check_partition_limits(request.count as usize, added as usize)?;
         let replicas = match request.assignments {
             None => placement::place(&self.image, added as usize, replication_factor)?,
             Some(assignments) if assignments.len() != added as usize => {
-                return Err(AssignmentError::Count { assignments: assignments.len(), partitions: added }.into());
+                return Err(AssignmentError::PartitionCountMismatch {
+                    assignments: assignments.len(),
+                    partitions: added,
+                }
+                .into());
             }
             Some(assignments) => {
                 for (index, replicas) in (current..).zip(&assignments) {
@@ -57,10 +62,11 @@ impl Draft<'_> {
         };
         let records =
             (current..).zip(replicas).map(|(index, replicas)| self.new_partition(id, index, replicas, 0)).collect();
-        Ok(self.add(records)?)
+        Ok(self.try_add(records)?)
     }
 
-    /// A new partition: everyone who is up is in sync, and the first of them leads who is not drained.
+    /// Returns the record for a new partition. All unfenced replicas are in the ISR, and the first one that is not
+    /// drained or stopping is the leader.
     pub(super) fn new_partition(
         &self,
         topic_id: Id,
@@ -69,7 +75,7 @@ impl Draft<'_> {
         leader_epoch: LeaderEpoch,
     ) -> Record {
         let isr: Vec<_> = replicas.iter().copied().filter(|broker| self.is_unfenced(*broker)).collect();
-        let leader = self.elect(isr.iter().copied());
+        let leader = self.elect_leader(isr.iter().copied());
         Record::Partition(PartitionRecord {
             topic_id,
             partition,
@@ -87,8 +93,8 @@ impl Draft<'_> {
         self.image.broker(broker).is_some_and(|broker| !broker.fenced)
     }
 
-    /// The replicas given by hand for one partition: registered, distinct, as many as `expected`, at least one of them
-    /// up.
+    /// Validates the manual assignment of one partition: the brokers must be registered and distinct, there must be
+    /// `expected` of them, and at least one must be unfenced.
     pub(super) fn check_assignment(
         &self,
         partition: PartitionId,
@@ -97,7 +103,7 @@ impl Draft<'_> {
     ) -> Result<(), AssignmentError> {
         self.check_replicas(partition, replicas)?;
         if replicas.len() != expected {
-            return Err(AssignmentError::Uneven { partition, found: replicas.len(), expected });
+            return Err(AssignmentError::ReplicaCountMismatch { partition, found: replicas.len(), expected });
         }
         if !replicas.iter().any(|broker| self.is_unfenced(*broker)) {
             return Err(AssignmentError::AllFenced(partition));
@@ -105,7 +111,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// That the replicas given by hand for one partition are registered and distinct.
+    /// Checks that the manual assignment of one partition is not empty and that its brokers are registered and
+    /// distinct.
     pub(super) fn check_replicas(&self, partition: PartitionId, replicas: &[BrokerId]) -> Result<(), AssignmentError> {
         if replicas.is_empty() {
             return Err(AssignmentError::NoReplicas(partition));
@@ -113,7 +120,7 @@ impl Draft<'_> {
         let mut seen = BTreeSet::new();
         for broker in replicas.iter().copied() {
             if !seen.insert(broker) {
-                return Err(AssignmentError::Twice { partition, broker });
+                return Err(AssignmentError::DuplicateBroker { partition, broker });
             }
             if self.image.broker(broker).is_none() {
                 return Err(AssignmentError::UnknownBroker { partition, broker });
@@ -122,7 +129,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Answers the offset in force. The partition epoch stays: neither replicas nor leader change.
+    /// Advances a partition's log start offset and returns the resulting offset. The partition epoch is not bumped,
+    /// because the replicas and the leader do not change.
     pub(super) fn change_log_start(&mut self, request: ChangeLogStart) -> Result<Offset, ChangeLogStartError> {
         let topic =
             self.image.topic_by_id(request.topic_id).ok_or(ChangeLogStartError::UnknownTopic(request.topic_id))?;
@@ -132,14 +140,14 @@ impl Draft<'_> {
             return Err(ChangeLogStartError::Offset(request.offset));
         }
         let epoch = partition.leader_epoch;
-        if let Some(asked) = request.leader_epoch.filter(|asked| *asked != epoch) {
-            return Err(ChangeLogStartError::LeaderEpoch { current: epoch, asked });
+        if let Some(requested) = request.leader_epoch.filter(|requested| *requested != epoch) {
+            return Err(ChangeLogStartError::LeaderEpoch { current: epoch, requested });
         }
         let current = partition.log_start_offset;
         if request.offset <= current {
             return Ok(current);
         }
-        self.add(vec![Record::PartitionChange(PartitionChange {
+        self.try_add(vec![Record::PartitionChange(PartitionChange {
             topic_id: request.topic_id.into(),
             partition: request.partition,
             log_start_offset: Some(request.offset),
@@ -148,13 +156,16 @@ impl Draft<'_> {
         Ok(request.offset)
     }
 
-    /// Raises leader and partition epoch of the partitions that the broker leads, unless an earlier process of it has asked. Where it
-    /// does not lead it is eligible no longer, as long as somebody else may have all records (KIP-966). Where it may lack what others in
-    /// sync have, one of those leads. `lives` says who is known to.
+    /// Handles a broker's report that its logs may have lost records, and returns the number of partitions changed.
+    /// Ignores a request with a stale broker epoch.
+    ///
+    /// Bumps the leader epoch and partition epoch of the partitions that the broker leads. Removes the broker from the
+    /// ELR of other partitions if another replica may have all records (KIP-966). After a crash, removes the broker
+    /// from each ISR that has another live member according to `is_alive`.
     pub(super) fn raise_leader_epochs(
         &mut self,
         request: &RaiseLeaderEpochs,
-        lives: impl Fn(&Image, BrokerId) -> bool,
+        is_alive: impl Fn(&Image, BrokerId) -> bool,
     ) -> Result<u32, LimitError> {
         let current = self.image.broker(request.broker_id).map(|broker| broker.epoch);
         if request.broker_epoch.is_some() && request.broker_epoch != current {
@@ -164,26 +175,27 @@ impl Draft<'_> {
         for &(topic_id, index) in &request.partitions {
             let Some(topic) = self.image.topic_by_id(topic_id) else { continue };
             let Some(partition) = topic.partition(index) else { continue };
-            let is_above = request.above >= 0 && partition.leader_epoch > request.above;
-            let others: Vec<_> = partition.isr().iter().copied().filter(|id| *id != request.broker_id).collect();
-            let is_shared = !others.is_empty() && others.len() < partition.isr().len();
-            if request.has_crashed && (is_shared || request.was_synced) {
-                // To nobody who may be gone as well.
-                if is_shared && others.iter().any(|id| lives(&self.image, *id)) {
-                    records.push(match request.was_synced {
+            let is_above = request.above_epoch >= 0 && partition.leader_epoch > request.above_epoch;
+            let other_isr: Vec<_> = partition.isr().iter().copied().filter(|id| *id != request.broker_id).collect();
+            let is_in_isr_with_peers = !other_isr.is_empty() && other_isr.len() < partition.isr().len();
+            if request.has_crashed && (is_in_isr_with_peers || request.was_flushed) {
+                // The other ISR members may have crashed too, so the broker is removed only if one of them is known to
+                // be alive.
+                if is_in_isr_with_peers && other_isr.iter().any(|id| is_alive(&self.image, *id)) {
+                    records.push(match request.was_flushed {
                         true => {
                             let min_insync_replicas = self.min_insync_replicas_of(topic.name());
-                            self.with_isr(topic, index, partition, others, min_insync_replicas)
+                            self.isr_change_record(topic, index, partition, other_isr, min_insync_replicas)
                         }
-                        false => self.without_replica(topic_id, index, partition, request.broker_id),
+                        false => self.isr_removal_record(topic_id, index, partition, request.broker_id),
                     });
                 }
                 continue;
             }
             if partition.leader != request.broker_id {
-                let has_others = partition.elr().len() > 1 || !partition.isr().is_empty();
-                if partition.elr().contains(&request.broker_id) && has_others {
-                    records.push(self.without_replica(topic_id, index, partition, request.broker_id));
+                let has_other_candidates = partition.elr().len() > 1 || !partition.isr().is_empty();
+                if partition.elr().contains(&request.broker_id) && has_other_candidates {
+                    records.push(self.isr_removal_record(topic_id, index, partition, request.broker_id));
                 }
                 continue;
             }
@@ -193,14 +205,14 @@ impl Draft<'_> {
             records.push(Record::PartitionChange(PartitionChange {
                 topic_id: topic_id.into(),
                 partition: index,
-                leader_epoch: Some(partition.leader_epoch.max(request.above).saturating_add(1)),
+                leader_epoch: Some(partition.leader_epoch.max(request.above_epoch).saturating_add(1)),
                 partition_epoch: Some(partition.partition_epoch + 1),
                 ..PartitionChange::default()
             }));
         }
         let raised = records.len() as u32;
         if raised > 0 {
-            self.add(records)?;
+            self.try_add(records)?;
         }
         Ok(raised)
     }

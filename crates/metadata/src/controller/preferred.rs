@@ -1,37 +1,38 @@
-//! Elections that somebody asks for: of preferred leaders, the first replicas, among which the load is balanced; and of one that may lack
-//! records, where nobody else is left.
+//! Handles `ElectLeaders` requests: preferred leader elections, which restore the first replica as leader, and unclean
+//! elections for partitions without a leader.
 
 use chronik_protocol::types::BrokerId;
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::entry::RECORD_OVERHEAD;
 use crate::error::ElectLeaderError;
 use crate::image::{Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{ElectLeaders, ElectedLeader};
 
-impl Draft<'_> {
-    /// Of each partition what became of it. Those for which there is no room in one entry are left for the next request.
+impl EntryBuilder<'_> {
+    /// Runs the elections and returns one result per partition. Partitions that do not fit into one entry fail with
+    /// [`ElectLeaderError::TooMany`] and need another request.
     pub(super) fn elect_leaders(&mut self, request: &ElectLeaders) -> Vec<ElectedLeader> {
         let (mut records, mut bytes, mut results) = (Vec::new(), 0, Vec::new());
         let all = self
             .image
             .topics()
             .flat_map(|topic| (0..).zip(topic.partitions()).map(move |(index, partition)| (topic, index, partition)));
-        let is_asked = |topic: &Topic, index| match &request.partitions {
+        let is_requested = |topic: &Topic, index| match &request.partitions {
             None => true,
-            Some(asked) => asked.contains(&(topic.id, index)),
+            Some(requested) => requested.contains(&(topic.id, index)),
         };
-        for (topic, index, partition) in all.filter(|(topic, index, _)| is_asked(topic, *index)) {
+        for (topic, index, partition) in all.filter(|(topic, index, _)| is_requested(topic, *index)) {
             let elected = match request.unclean {
-                true => self.any_leader(partition),
+                true => self.unclean_leader(partition),
                 false => self.preferred_leader(partition),
             };
             let outcome = elected.and_then(|leader| {
                 let record = Record::PartitionChange(PartitionChange {
                     topic_id: topic.id.into(),
                     partition: index,
-                    // Who may lack records is in sync with itself alone.
+                    // An uncleanly elected leader may be missing records, so it becomes the only ISR member.
                     isr: request.unclean.then_some(BrokerList { ids: vec![leader] }),
                     elr: request.unclean.then_some(BrokerList { ids: Vec::new() }),
                     leader: Some(leader),
@@ -46,10 +47,10 @@ impl Draft<'_> {
                 records.push(record);
                 Ok(leader)
             });
-            results.push(ElectedLeader { topic_id: topic.id, partition: index, outcome });
+            results.push(ElectedLeader { topic_id: topic.id, partition: index, result: outcome });
         }
         if !records.is_empty() {
-            self.decide(records);
+            self.add_unchecked(records);
         }
         results
     }
@@ -58,22 +59,23 @@ impl Draft<'_> {
         match partition.replicas().first().copied() {
             Some(first) if first == partition.leader => Err(ElectLeaderError::NotNeeded),
             Some(first) if self.handing_over.contains(&first) => Err(ElectLeaderError::NotAvailable),
-            Some(first) if partition.isr().contains(&first) && self.serves(first) => Ok(first),
+            Some(first) if partition.isr().contains(&first) && self.is_serving(first) => Ok(first),
             _ => Err(ElectLeaderError::NotAvailable),
         }
     }
 
-    fn any_leader(&self, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
+    fn unclean_leader(&self, partition: &Partition) -> Result<BrokerId, ElectLeaderError> {
         if partition.leader >= 0 {
             return Err(ElectLeaderError::NotNeeded);
         }
-        // One that is eligible may just have come. Those that a reassignment brings may have next to nothing yet.
-        let up = partition.replicas().iter().copied().filter(|id| self.serves(*id));
-        let leader = up.min_by_key(|id| (!partition.is_complete_on(*id), partition.adding().contains(id)));
+        // An ELR member that has just been unfenced is the best choice. Replicas that a reassignment is adding come
+        // last, because they may be nearly empty.
+        let live = partition.replicas().iter().copied().filter(|id| self.is_serving(*id));
+        let leader = live.min_by_key(|id| (!partition.is_in_isr_or_elr(*id), partition.adding().contains(id)));
         leader.ok_or(ElectLeaderError::NotAvailable)
     }
 
-    pub(super) fn serves(&self, broker: BrokerId) -> bool {
+    pub(super) fn is_serving(&self, broker: BrokerId) -> bool {
         self.image.broker(broker).is_some_and(|broker| !broker.fenced)
     }
 }

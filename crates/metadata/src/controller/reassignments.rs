@@ -1,31 +1,31 @@
-//! Partitions move to other brokers, or get more or fewer replicas (KIP-455).
+//! Reassigns partitions to other brokers or changes their replication factor (KIP-455).
 //!
-//! Whoever is to hold a partition becomes one of its replicas at once, and fetches from the leader. Whoever is not to hold it any
-//! more goes when the others are in sync. Giving a reassignment up is another one, back to the replicas of before.
+//! New replicas are added immediately and start fetching from the leader. Old replicas are removed once the new ones
+//! are in the ISR. Canceling a reassignment is a reassignment back to the original replicas.
 
 use chronik_protocol::types::BrokerId;
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::error::ReassignmentError;
 use crate::image::Partition;
 use crate::request::{AlterPartitionReassignments, Reassignment};
 
-/// Who holds a partition, as it is to be decided.
+/// The proposed replicas, ISR and reassignment state of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Members {
+pub(super) struct ReplicaAssignment {
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
     pub adding: Vec<BrokerId>,
     pub removing: Vec<BrokerId>,
 }
 
-fn without(ids: &[BrokerId], gone: &[BrokerId]) -> Vec<BrokerId> {
-    ids.iter().copied().filter(|id| !gone.contains(id)).collect()
+fn without(ids: &[BrokerId], excluded: &[BrokerId]) -> Vec<BrokerId> {
+    ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
 }
 
-impl Members {
-    pub fn of(partition: &Partition) -> Self {
-        Members {
+impl ReplicaAssignment {
+    pub fn from_partition(partition: &Partition) -> Self {
+        ReplicaAssignment {
             replicas: partition.replicas().to_vec(),
             isr: partition.isr().to_vec(),
             adding: partition.adding().to_vec(),
@@ -33,35 +33,37 @@ impl Members {
         }
     }
 
-    /// As [`Partition::replication_factor`].
+    /// Returns the number of replicas that are not being added, like [`Partition::replication_factor`].
     pub fn replication_factor(&self) -> usize {
         without(&self.replicas, &self.adding).len()
     }
 
-    /// Whether those may go that are to go: all who are to come are in sync, and without the others as many are as would be without the
-    /// reassignment, or as there are to be replicas.
-    pub fn are_there(&self) -> bool {
-        let left = without(&self.isr, &self.removing).len();
-        let wanted = (self.replicas.len() - self.removing.len()).min(without(&self.isr, &self.adding).len());
-        left >= wanted.max(1) && self.adding.iter().all(|id| self.isr.contains(id))
+    /// Returns whether the reassignment can complete. All adding replicas must be in the ISR. The ISR without the
+    /// removing replicas must not be empty, and must be at least as large as the ISR without the adding replicas or as
+    /// the target replica set, whichever is smaller.
+    pub fn can_complete(&self) -> bool {
+        let remaining_isr = without(&self.isr, &self.removing).len();
+        let required_isr = (self.replicas.len() - self.removing.len()).min(without(&self.isr, &self.adding).len());
+        remaining_isr >= required_isr.max(1) && self.adding.iter().all(|id| self.isr.contains(id))
     }
 
-    /// The reassignment ends if it can.
-    pub fn settled(self) -> Self {
-        if !self.are_there() {
+    /// Completes the reassignment if possible, and otherwise returns the assignment unchanged.
+    pub fn maybe_complete(self) -> Self {
+        if !self.can_complete() {
             return self;
         }
-        let Members { replicas, isr, removing, .. } = self;
+        let ReplicaAssignment { replicas, isr, removing, .. } = self;
         let [replicas, isr] = [replicas, isr].map(|ids| without(&ids, &removing));
-        Members { replicas, isr, adding: Vec::new(), removing: Vec::new() }
+        ReplicaAssignment { replicas, isr, adding: Vec::new(), removing: Vec::new() }
     }
 
-    /// On the way to the replicas `target`. What another reassignment was to bring and this one is not goes at once.
-    pub fn towards(&self, target: &[BrokerId]) -> Self {
+    /// Returns the assignment that starts a reassignment to `target`. Replicas that an earlier reassignment was adding
+    /// and that are not in `target` are dropped immediately.
+    pub fn reassign_to(&self, target: &[BrokerId]) -> Self {
         let original = without(&self.replicas, &self.adding);
         let dropped = without(&self.adding, target);
         let removing = without(&original, target);
-        Members {
+        ReplicaAssignment {
             replicas: [target, &removing].concat(),
             isr: without(&self.isr, &dropped),
             adding: without(target, &original),
@@ -69,50 +71,51 @@ impl Members {
         }
     }
 
-    /// One of those has to stay that have all that was acknowledged.
-    pub fn keep_records_of(&self, partition: &Partition) -> Result<(), ReassignmentError> {
+    /// Checks that at least one replica with all committed records (an ISR member, or an ELR member if the ISR is
+    /// empty) remains.
+    pub fn check_no_data_loss(&self, partition: &Partition) -> Result<(), ReassignmentError> {
         let complete = if partition.isr().is_empty() { partition.elr() } else { partition.isr() };
         if !complete.is_empty() && complete.iter().all(|id| !self.replicas.contains(id)) {
-            return Err(ReassignmentError::OnlyAdded(complete.to_vec()));
+            return Err(ReassignmentError::WouldLoseData(complete.to_vec()));
         }
         Ok(())
     }
 }
 
-impl Draft<'_> {
-    /// One result for each partition, in order.
+impl EntryBuilder<'_> {
+    /// Starts or cancels reassignments and returns one result per partition, in request order.
     pub(super) fn alter_partition_reassignments(
         &mut self,
         request: AlterPartitionReassignments,
     ) -> Vec<Result<(), ReassignmentError>> {
         let may_resize = request.allow_replication_factor_change;
-        request.partitions.into_iter().map(|asked| self.reassign(asked, may_resize)).collect()
+        request.partitions.into_iter().map(|reassignment| self.reassign(reassignment, may_resize)).collect()
     }
 
-    fn reassign(&mut self, asked: Reassignment, may_resize: bool) -> Result<(), ReassignmentError> {
-        let index = asked.partition;
-        let topic = self.image.topic(&asked.topic).ok_or(ReassignmentError::UnknownTopic(asked.topic))?;
+    fn reassign(&mut self, reassignment: Reassignment, may_resize: bool) -> Result<(), ReassignmentError> {
+        let index = reassignment.partition;
+        let topic = self.image.topic(&reassignment.topic).ok_or(ReassignmentError::UnknownTopic(reassignment.topic))?;
         let partition = topic.partition(index).ok_or(ReassignmentError::UnknownPartition(index))?;
-        let before = Members::of(partition);
-        let target = match asked.replicas {
+        let before = ReplicaAssignment::from_partition(partition);
+        let target = match reassignment.replicas {
             Some(replicas) => {
                 self.check_replicas(index, &replicas)?;
-                let current = partition.target().count();
+                let current = partition.target_replicas().count();
                 if !may_resize && replicas.len() != current {
-                    return Err(ReassignmentError::ReplicationFactor { current, asked: replicas.len() });
+                    return Err(ReassignmentError::ReplicationFactor { current, requested: replicas.len() });
                 }
                 replicas
             }
-            None if !partition.is_reassigned() => return Err(ReassignmentError::NotInProgress),
+            None if !partition.is_reassigning() => return Err(ReassignmentError::NotInProgress),
             None => without(&before.replicas, &before.adding),
         };
-        let members = before.towards(&target);
-        members.keep_records_of(partition)?;
-        if members == before {
+        let assignment = before.reassign_to(&target);
+        assignment.check_no_data_loss(partition)?;
+        if assignment == before {
             return Ok(());
         }
         let min_insync_replicas = self.min_insync_replicas_of(topic.name());
-        let record = self.with_members(topic, index, partition, members, min_insync_replicas);
-        Ok(self.add(vec![record])?)
+        let record = self.assignment_change_record(topic, index, partition, assignment, min_insync_replicas);
+        Ok(self.try_add(vec![record])?)
     }
 }

@@ -1,25 +1,25 @@
-//! Setting and taking away passwords of users, with the checks that Kafka's controller makes (KIP-554).
+//! Sets and deletes SCRAM credentials, with the same validation as Kafka's controller (KIP-554).
 
 use std::collections::BTreeMap;
 
 use chronik_security::scram::{Credential, Hash};
 
-use super::Draft;
+use super::EntryBuilder;
 use crate::error::AlterScramError;
 use crate::image::{scram_hash, scram_record};
 use crate::record::{Record, RemoveScramCredential, SaltSecret, ScramCredentialRecord};
 use crate::request::{AlterScramCredentials, NewCredential, ScramChange};
 
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
-/// Many more than any system has of them, and fewer than would fill the memory.
+/// The maximum salt length. It is far above what clients use and only bounds memory.
 const MAX_SALT_BYTES: usize = 1024;
 
-impl Draft<'_> {
+impl EntryBuilder<'_> {
     pub(super) fn alter_scram_credentials(
         &mut self,
         request: AlterScramCredentials,
     ) -> BTreeMap<String, Result<(), AlterScramError>> {
-        if request.only_first && !self.image.salt_secret().is_empty() {
+        if request.bootstrap_only && !self.image.salt_secret().is_empty() {
             return request.changes.into_iter().map(|change| (change.user, Ok(()))).collect();
         }
         let mut by_user: BTreeMap<String, Vec<ScramChange>> = BTreeMap::new();
@@ -29,15 +29,16 @@ impl Draft<'_> {
         let results: BTreeMap<_, _> =
             by_user.into_iter().map(|(user, changes)| (user, self.alter_user(changes))).collect();
         if !self.image.scram_credentials().is_empty() {
-            self.keep_salt_secret(request.salt_secret);
+            self.init_salt_secret(request.salt_secret);
         }
         results
     }
 
-    /// With the first credential.
-    pub(super) fn keep_salt_secret(&mut self, secret: Vec<u8>) {
+    /// Stores `secret` as the cluster's salt secret unless one exists. Called when a credential or a delegation token
+    /// is created.
+    pub(super) fn init_salt_secret(&mut self, secret: Vec<u8>) {
         if self.image.salt_secret().is_empty() {
-            self.decide(vec![Record::SaltSecret(SaltSecret { secret })]);
+            self.add_unchecked(vec![Record::SaltSecret(SaltSecret { secret })]);
         }
     }
 
@@ -46,44 +47,45 @@ impl Draft<'_> {
         let mut mechanisms = Vec::with_capacity(changes.len());
         for ScramChange { user, mechanism, credential } in changes {
             if user.is_empty() {
-                return Err(AlterScramError::NoName);
+                return Err(AlterScramError::EmptyUser);
             }
             let hash = scram_hash(mechanism).ok_or(AlterScramError::UnknownMechanism)?;
             if mechanisms.contains(&hash) {
-                return Err(AlterScramError::Twice);
+                return Err(AlterScramError::DuplicateCredential);
             }
             mechanisms.push(hash);
-            let known = self.image.scram_credentials();
-            let is_known = known.contains_key(&(user.clone(), hash));
+            let credentials = self.image.scram_credentials();
+            let exists = credentials.contains_key(&(user.clone(), hash));
             records.push(match credential {
-                Some(_) if !is_known && known.len() as u64 >= self.limits.max_users => {
-                    return Err(AlterScramError::Users(self.limits.max_users));
+                Some(_) if !exists && credentials.len() as u64 >= self.limits.max_scram_credentials => {
+                    return Err(AlterScramError::TooManyCredentials(self.limits.max_scram_credentials));
                 }
-                Some(new) => Record::ScramCredential(scram_record(&user, hash, &checked(hash, new)?)),
-                None if is_known => Record::RemoveScramCredential(RemoveScramCredential { user, mechanism }),
+                Some(new) => Record::ScramCredential(scram_record(&user, hash, &validate_credential(hash, new)?)),
+                None if exists => Record::RemoveScramCredential(RemoveScramCredential { user, mechanism }),
                 None => return Err(AlterScramError::NotFound),
             });
         }
         if let Some(Record::RemoveScramCredential(RemoveScramCredential { user, .. })) = records.first() {
-            let had =
+            let existing =
                 Hash::ALL.iter().filter(|hash| self.image.scram_credentials().contains_key(&(user.clone(), **hash)));
             let only_removes = records.iter().all(|record| matches!(record, Record::RemoveScramCredential(_)));
-            if only_removes && had.count() == records.len() {
-                let removals = self.without_delegation_tokens_of(user);
+            if only_removes && existing.count() == records.len() {
+                let removals = self.token_removals_for_user(user);
                 records.extend(removals);
             }
         }
-        Ok(self.add(records)?)
+        Ok(self.try_add(records)?)
     }
 }
 
-/// Of no user; `None` where it is not one of this mechanism.
+/// Returns a credential record with an empty user name, for a delegation token. Returns `None` if the mechanism is
+/// unknown or the credential is invalid for it.
 pub(super) fn credential_record(mechanism: i32, new: NewCredential) -> Option<ScramCredentialRecord> {
     let hash = scram_hash(mechanism)?;
-    Some(scram_record("", hash, &checked(hash, new).ok()?))
+    Some(scram_record("", hash, &validate_credential(hash, new).ok()?))
 }
 
-fn checked(hash: Hash, new: NewCredential) -> Result<Credential, AlterScramError> {
+fn validate_credential(hash: Hash, new: NewCredential) -> Result<Credential, AlterScramError> {
     let NewCredential { salt, stored_key, server_key, iterations } = new;
     if iterations < *ITERATIONS.start() {
         return Err(AlterScramError::TooFewIterations);
@@ -91,8 +93,8 @@ fn checked(hash: Hash, new: NewCredential) -> Result<Credential, AlterScramError
     if iterations > *ITERATIONS.end() {
         return Err(AlterScramError::TooManyIterations);
     }
-    let is_whole = stored_key.len() == hash.size() && server_key.len() == hash.size();
-    if !is_whole || salt.is_empty() || salt.len() > MAX_SALT_BYTES {
+    let has_valid_keys = stored_key.len() == hash.size() && server_key.len() == hash.size();
+    if !has_valid_keys || salt.is_empty() || salt.len() > MAX_SALT_BYTES {
         return Err(AlterScramError::Malformed);
     }
     Ok(Credential { salt, stored_key, server_key, iterations: iterations.unsigned_abs() })

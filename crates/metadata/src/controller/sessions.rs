@@ -1,7 +1,7 @@
-//! Which brokers live, as far as their heartbeats tell (KIP-631).
+//! Tracks broker liveness from heartbeats and determines which brokers to fence or unfence (KIP-631).
 //!
-//! Known to this controller alone: the next one begins anew, and gives everybody a full session before it takes a
-//! silence for a death. So does one that was not there itself for a while.
+//! Sessions exist only in the memory of the active controller. A new controller, or one that was stalled, gives every
+//! unfenced broker a full session timeout before it treats missing heartbeats as a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,86 +11,91 @@ use crate::error::HeartbeatError;
 use crate::image::{Broker, Fingerprint, Image};
 use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse};
 
-/// Whether a broker lives in the process of this controller. While the one is there, so is the other: it needs no
-/// session, and may serve as soon as it is registered.
-pub(super) fn is_own(image: &Image, broker_id: BrokerId) -> bool {
+/// Returns whether a broker runs in the process of the active controller. That broker is alive whenever the controller
+/// is, so its session never expires and it can serve as soon as it registers.
+pub(super) fn is_local_broker(image: &Image, broker_id: BrokerId) -> bool {
     image.controller() == Some(broker_id)
 }
 
-/// How often the time is to be told while a session could end, in milliseconds.
-const LOOK_MS: u64 = 100;
-/// How long others lead in place of a broker that goes before it is fenced. Until then clients see it among the brokers, and find the new
-/// leaders: some that hear in one answer of a new leader and of a broker less lose the partition for up to a second.
-const HANDOVER_MS: u64 = 500;
-/// Offsets of which fingerprints are compared: members tell of the same one within a few heartbeats of each other.
+/// The maximum interval between ticks while any session could expire.
+const SESSION_CHECK_INTERVAL_MS: u64 = 100;
+/// The delay between moving leadership off a stopping broker and fencing it, during which clients still see the broker
+/// in metadata. Some clients lose a partition for up to a second if one metadata response both names a new leader and
+/// omits the old one.
+const HANDOVER_DELAY_MS: u64 = 500;
+/// The number of offsets for which image fingerprints are kept. Brokers report the same offset within a few heartbeats
+/// of each other.
 const MAX_FINGERPRINTS: usize = 64;
 
-struct Session {
-    /// The last heartbeat, or when this controller began to wait for one.
-    heard_ms: u64,
-    /// When the broker served or was registered last, or this controller began to watch it. After an unclean stop it first recovers its
-    /// logs.
-    served_ms: u64,
-    /// Under which it is registered; -1 before the first look.
+/// The controller's view of one broker's liveness. Times are monotonic milliseconds.
+struct BrokerSession {
+    /// The time of the last heartbeat, or the time at which this controller started waiting for one.
+    last_contact_ms: u64,
+    /// The last time the broker was unfenced or newly registered, or the time at which this controller started tracking
+    /// it. A registration counts because a broker may need a long log recovery before it can serve.
+    last_active_ms: u64,
+    /// The broker epoch seen at the last tick, or -1 before the first tick.
     broker_epoch: i64,
-    /// What the heartbeat said. Not there before the first one.
-    said: Option<BrokerHeartbeat>,
-    /// Since when the broker has said that it wants to shut down.
-    goes_since_ms: Option<u64>,
-    /// The offset by which the broker was fenced, for it to shut down.
-    left_at: Option<Offset>,
-    /// Its process is known to be gone.
-    has_ended: bool,
+    /// The last heartbeat, or `None` before the first one.
+    last_heartbeat: Option<BrokerHeartbeat>,
+    /// The time at which the broker first requested a controlled shutdown.
+    shutdown_requested_ms: Option<u64>,
+    /// The committed metadata offset at which the stopping broker was first seen fenced. All other serving brokers must
+    /// apply this offset before it may shut down.
+    shutdown_offset: Option<Offset>,
+    /// Whether the broker's process is known to have exited.
+    has_exited: bool,
 }
 
-impl Session {
-    fn new(heard_ms: u64) -> Self {
-        Session {
-            heard_ms,
-            served_ms: heard_ms,
+impl BrokerSession {
+    fn new(last_contact_ms: u64) -> Self {
+        BrokerSession {
+            last_contact_ms,
+            last_active_ms: last_contact_ms,
             broker_epoch: -1,
-            said: None,
-            goes_since_ms: None,
-            left_at: None,
-            has_ended: false,
+            last_heartbeat: None,
+            shutdown_requested_ms: None,
+            shutdown_offset: None,
+            has_exited: false,
         }
     }
 }
 
-pub(super) struct Sessions {
+pub(super) struct BrokerSessions {
     timeout_ms: u64,
-    /// When the time was told last.
-    told_ms: Option<u64>,
-    by_broker: BTreeMap<BrokerId, Session>,
-    /// Who does not answer now.
-    pub silent: BTreeSet<BrokerId>,
-    /// The last fingerprints of images, by offset and broker.
+    /// The monotonic time of the last tick.
+    last_tick_ms: Option<u64>,
+    by_broker: BTreeMap<BrokerId, BrokerSession>,
+    /// The brokers that the Raft leader currently cannot reach.
+    pub unreachable: BTreeSet<BrokerId>,
+    /// Recent metadata image fingerprints, by offset and reporting broker.
     fingerprints: BTreeMap<Offset, BTreeMap<BrokerId, Fingerprint>>,
 }
 
-/// The brokers for which it is time to change sides, by id.
+/// The brokers whose state must change, each list ordered by ID.
 #[derive(Default)]
-pub(super) struct Due {
-    /// Fenced, and fit to serve.
-    pub arriving: Vec<BrokerId>,
-    /// Not fenced, and silent for too long or about to go.
-    pub leaving: Vec<BrokerId>,
-    /// About to go as well, but not before clients know who leads instead; or short of disk space.
+pub(super) struct BrokerTransitions {
+    /// Fenced brokers that have caught up and are ready to serve.
+    pub to_unfence: Vec<BrokerId>,
+    /// Unfenced brokers that are offline, have requested fencing or shutdown, or have a full or failed disk.
+    pub to_fence: Vec<BrokerId>,
+    /// Brokers that stay unfenced but must hand over their leaderships: those that have just requested shutdown and
+    /// those that are low on disk space.
     pub handing_over: Vec<BrokerId>,
 }
 
-impl Sessions {
+impl BrokerSessions {
     pub fn new(timeout_ms: u64) -> Self {
-        Sessions {
+        BrokerSessions {
             timeout_ms,
-            told_ms: None,
+            last_tick_ms: None,
             by_broker: BTreeMap::new(),
-            silent: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
             fingerprints: BTreeMap::new(),
         }
     }
 
-    /// Answers from what is committed.
+    /// Records a heartbeat and builds the response from the `committed` image.
     pub fn heartbeat(
         &mut self,
         now_ms: u64,
@@ -100,149 +105,185 @@ impl Sessions {
         let BrokerHeartbeat { broker_id, broker_epoch, metadata_offset, want_shut_down, .. } = heartbeat;
         let broker = committed.broker(broker_id).ok_or(HeartbeatError::UnknownBroker(broker_id))?;
         if broker.epoch != broker_epoch {
-            let (broker, current, asked) = (broker_id, broker.epoch, broker_epoch);
-            return Err(HeartbeatError::StaleBrokerEpoch { broker, current, asked });
+            let (broker, current, requested) = (broker_id, broker.epoch, broker_epoch);
+            return Err(HeartbeatError::StaleBrokerEpoch { broker, current, requested });
         }
-        let session = self.by_broker.entry(broker_id).or_insert(Session::new(now_ms));
-        (session.heard_ms, session.has_ended) = (now_ms, false);
-        session.said = Some(heartbeat);
-        session.goes_since_ms = want_shut_down.then(|| session.goes_since_ms.unwrap_or(now_ms));
-        let has_left = want_shut_down && broker.fenced;
-        session.left_at = has_left.then(|| session.left_at.unwrap_or(committed.offset()));
-        let left_at = session.left_at;
-        let differs_from = heartbeat.fingerprint.and_then(|found| self.compare(committed, broker_id, found));
+        let session = self.by_broker.entry(broker_id).or_insert(BrokerSession::new(now_ms));
+        (session.last_contact_ms, session.has_exited) = (now_ms, false);
+        session.last_heartbeat = Some(heartbeat);
+        session.shutdown_requested_ms = want_shut_down.then(|| session.shutdown_requested_ms.unwrap_or(now_ms));
+        let is_fenced_for_shutdown = want_shut_down && broker.fenced;
+        session.shutdown_offset = is_fenced_for_shutdown.then(|| session.shutdown_offset.unwrap_or(committed.offset()));
+        let shutdown_offset = session.shutdown_offset;
+        let majority_fingerprint =
+            heartbeat.fingerprint.and_then(|fingerprint| self.check_fingerprint(committed, broker_id, fingerprint));
         Ok(HeartbeatResponse {
-            differs_from,
-            is_relieved: self.relieved(committed, DiskState::Full).contains(&broker_id),
+            majority_fingerprint,
+            is_fenced_for_disk: self.brokers_with_disk_state(committed, DiskState::Full).contains(&broker_id),
             is_caught_up: metadata_offset >= broker_epoch,
             is_fenced: broker.fenced,
-            should_shut_down: left_at.is_some_and(|offset| self.all_know(committed, offset)),
+            should_shut_down: shutdown_offset.is_some_and(|offset| self.all_have_applied(committed, offset)),
         })
     }
 
-    /// What most of the nodes that keep the metadata have in the place of this fingerprint, if that is something else.
-    fn compare(&mut self, committed: &Image, broker_id: BrokerId, found: Fingerprint) -> Option<Fingerprint> {
-        let of_offset = self.fingerprints.entry(found.offset).or_default();
-        of_offset.insert(broker_id, found);
-        let most = committed.quorum().count() / 2 + 1;
-        let agree = |other: &&Fingerprint| of_offset.values().filter(|one| one == other).count() >= most;
-        let differs_from = of_offset.values().find(agree).filter(|agreed| **agreed != found).copied();
+    /// Records a broker's image fingerprint. Returns the fingerprint that a majority of quorum members reported for the
+    /// same offset, if it differs.
+    fn check_fingerprint(
+        &mut self,
+        committed: &Image,
+        broker_id: BrokerId,
+        fingerprint: Fingerprint,
+    ) -> Option<Fingerprint> {
+        let at_offset = self.fingerprints.entry(fingerprint.offset).or_default();
+        at_offset.insert(broker_id, fingerprint);
+        let majority = committed.quorum().count() / 2 + 1;
+        let has_majority =
+            |other: &&Fingerprint| at_offset.values().filter(|reported| reported == other).count() >= majority;
+        let majority_fingerprint =
+            at_offset.values().find(has_majority).filter(|agreed| **agreed != fingerprint).copied();
         if self.fingerprints.len() > MAX_FINGERPRINTS {
             self.fingerprints.pop_first();
         }
-        differs_from
+        majority_fingerprint
     }
 
-    /// The brokers whose disks are in this state or worse, where more others serve whose disks are not. Disks that fill up together
-    /// leave a cluster from which records can be read, and topics deleted.
-    fn relieved(&self, image: &Image, state: DiskState) -> Vec<BrokerId> {
-        let is_worse = |broker: &&Broker| {
-            self.said(broker.id).is_some_and(|said| said.broker_epoch == broker.epoch && said.disk >= state)
+    /// Returns the brokers whose disk state is `state` or worse, but only if they are outnumbered by live, unfenced
+    /// brokers with a better disk state. If most disks fill up together, all brokers keep serving so that clients can
+    /// still fetch records and delete topics.
+    fn brokers_with_disk_state(&self, image: &Image, state: DiskState) -> Vec<BrokerId> {
+        let is_affected = |broker: &&Broker| {
+            self.last_heartbeat(broker.id)
+                .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.disk >= state)
         };
-        // Who cannot write is silent in the quorum, so only the others have to be known to live.
-        let (worse, better): (Vec<_>, Vec<_>) = image.brokers().partition(is_worse);
-        let serving = better.iter().filter(|broker| !broker.fenced && self.lives(image, broker.id));
-        let are_enough = serving.count() > worse.len();
-        worse.iter().filter(|_| are_enough).map(|broker| broker.id).collect()
+        // A broker that cannot write appears unreachable in the quorum, so only the healthy brokers are checked for
+        // liveness.
+        let (affected, healthy): (Vec<_>, Vec<_>) = image.brokers().partition(is_affected);
+        let serving = healthy.iter().filter(|broker| !broker.fenced && self.is_alive(image, broker.id));
+        let are_enough = serving.count() > affected.len();
+        affected.iter().filter(|_| are_enough).map(|broker| broker.id).collect()
     }
 
-    /// What the last heartbeat of a broker said.
-    pub fn said(&self, broker_id: BrokerId) -> Option<&BrokerHeartbeat> {
-        self.by_broker.get(&broker_id)?.said.as_ref()
+    /// Returns the last heartbeat received from a broker.
+    pub fn last_heartbeat(&self, broker_id: BrokerId) -> Option<&BrokerHeartbeat> {
+        self.by_broker.get(&broker_id)?.last_heartbeat.as_ref()
     }
 
-    /// Whether a broker is known to be there, and to have been since it was registered as it is.
-    pub fn lives(&self, tip: &Image, broker_id: BrokerId) -> bool {
-        let is_same =
-            |said: &BrokerHeartbeat| tip.broker(broker_id).is_some_and(|known| known.epoch == said.broker_epoch);
-        let has_ended = self.by_broker.get(&broker_id).is_some_and(|session| session.has_ended);
-        let is_heard = self.said(broker_id).is_some_and(is_same) && !has_ended && !self.silent.contains(&broker_id);
-        is_own(tip, broker_id) || is_heard
-    }
-
-    /// Whether all brokers that serve have an image of this offset: those that lead instead of another have begun to.
-    fn all_know(&self, committed: &Image, offset: Offset) -> bool {
-        let knows = |broker: &Broker| {
-            let said = self.by_broker.get(&broker.id).and_then(|session| session.said.as_ref());
-            said.is_some_and(|said| said.broker_epoch == broker.epoch && said.metadata_offset >= offset)
+    /// Returns whether a broker is known to be alive: it runs in the controller's process, or it has sent a heartbeat
+    /// with its current epoch and is neither unreachable nor known to have exited.
+    pub fn is_alive(&self, image: &Image, broker_id: BrokerId) -> bool {
+        let is_current = |heartbeat: &BrokerHeartbeat| {
+            image.broker(broker_id).is_some_and(|broker| broker.epoch == heartbeat.broker_epoch)
         };
-        committed.brokers().filter(|broker| !broker.fenced && !is_own(committed, broker.id)).all(knows)
+        let has_exited = self.by_broker.get(&broker_id).is_some_and(|session| session.has_exited);
+        let has_heartbeat = self.last_heartbeat(broker_id).is_some_and(is_current)
+            && !has_exited
+            && !self.unreachable.contains(&broker_id);
+        is_local_broker(image, broker_id) || has_heartbeat
     }
 
-    /// For how long nothing was heard of a broker that did not say that it goes, and whose process is not known to be gone.
+    /// Returns whether all unfenced remote brokers have applied the metadata up to `offset`, which means that the new
+    /// leaders have taken over.
+    fn all_have_applied(&self, committed: &Image, offset: Offset) -> bool {
+        let has_applied = |broker: &Broker| {
+            let heartbeat = self.by_broker.get(&broker.id).and_then(|session| session.last_heartbeat.as_ref());
+            heartbeat
+                .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.metadata_offset >= offset)
+        };
+        committed.brokers().filter(|broker| !broker.fenced && !is_local_broker(committed, broker.id)).all(has_applied)
+    }
+
+    /// Returns the milliseconds since a broker's last heartbeat. Returns `None` if the broker requested fencing or
+    /// shutdown, reported a full or failed disk, or is known to have exited.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         let session = self.by_broker.get(&broker_id)?;
-        let goes =
-            session.said.is_some_and(|said| said.want_fence || said.want_shut_down || said.disk >= DiskState::Full);
-        (!goes && !session.has_ended).then(|| now_ms.saturating_sub(session.heard_ms))
+        let wants_out = session.last_heartbeat.is_some_and(|heartbeat| {
+            heartbeat.want_fence || heartbeat.want_shut_down || heartbeat.disk >= DiskState::Full
+        });
+        (!wants_out && !session.has_exited).then(|| now_ms.saturating_sub(session.last_contact_ms))
     }
 
-    /// The process of a broker is gone: another one has its data directory.
-    pub fn end(&mut self, broker_id: BrokerId) {
-        self.by_broker.entry(broker_id).or_insert(Session::new(0)).has_ended = true;
+    /// Records that a broker's process has exited, which is known when a new process takes over its data directory or
+    /// node ID.
+    pub fn mark_exited(&mut self, broker_id: BrokerId) {
+        self.by_broker.entry(broker_id).or_insert(BrokerSession::new(0)).has_exited = true;
     }
 
-    /// Tells the time. The tip says who is registered.
-    pub fn due(&mut self, now_ms: u64, tip: &Image) -> Due {
-        // Heartbeats may have come and not been read while nobody told the time.
-        let was_away = self.told_ms.is_none_or(|told_ms| now_ms.saturating_sub(told_ms) > self.timeout_ms / 2);
-        self.told_ms = Some(now_ms);
-        self.by_broker.retain(|id, _| tip.broker(*id).is_some());
-        let (mut due, mut early) = (Due::default(), BTreeSet::new());
-        let stays = |id| self.by_broker.get(&id).is_none_or(|session| session.goes_since_ms.is_none());
-        let has_heirs = tip.brokers().any(|broker| !broker.fenced && stays(broker.id));
-        let [low, full] = [DiskState::Low, DiskState::Full].map(|state| self.relieved(tip, state));
-        for broker in tip.brokers() {
+    /// Updates the sessions of the brokers registered in `image` and returns the state changes that are due at
+    /// `now_ms`.
+    pub fn transitions(&mut self, now_ms: u64, image: &Image) -> BrokerTransitions {
+        // After a long gap between ticks, heartbeats may be queued but unread, so the gap must not count against the
+        // brokers.
+        let was_stalled =
+            self.last_tick_ms.is_none_or(|last_tick_ms| now_ms.saturating_sub(last_tick_ms) > self.timeout_ms / 2);
+        self.last_tick_ms = Some(now_ms);
+        self.by_broker.retain(|id, _| image.broker(*id).is_some());
+        let (mut transitions, mut unexpired) = (BrokerTransitions::default(), BTreeSet::new());
+        let is_staying = |id| self.by_broker.get(&id).is_none_or(|session| session.shutdown_requested_ms.is_none());
+        let has_successors = image.brokers().any(|broker| !broker.fenced && is_staying(broker.id));
+        let [low, full] = [DiskState::Low, DiskState::Full].map(|state| self.brokers_with_disk_state(image, state));
+        for broker in image.brokers() {
             let session = self.by_broker.entry(broker.id);
-            let session = session.or_insert(Session::new(now_ms));
-            if was_away && !broker.fenced {
-                session.heard_ms = now_ms;
+            let session = session.or_insert(BrokerSession::new(now_ms));
+            if was_stalled && !broker.fenced {
+                session.last_contact_ms = now_ms;
             }
-            if was_away || !broker.fenced || session.broker_epoch != broker.epoch {
-                (session.served_ms, session.broker_epoch) = (now_ms, broker.epoch);
+            if was_stalled || !broker.fenced || session.broker_epoch != broker.epoch {
+                (session.last_active_ms, session.broker_epoch) = (now_ms, broker.epoch);
             }
-            let said = session.said.as_ref().filter(|said| said.broker_epoch == broker.epoch);
-            let is_over = now_ms.saturating_sub(session.heard_ms) >= self.timeout_ms;
-            let is_gone = self.silent.contains(&broker.id) || session.has_ended;
-            let is_silent = (is_over || is_gone) && !is_own(tip, broker.id);
-            let goes = said.is_some_and(|said| said.want_fence || said.want_shut_down) || full.contains(&broker.id);
-            let has_just_said_so = session.goes_since_ms.is_some_and(|since_ms| now_ms < since_ms + HANDOVER_MS);
-            let is_fit = said.is_some_and(|said| said.metadata_offset >= broker.epoch);
-            if !is_over && !goes {
-                early.insert(broker.id);
+            let heartbeat = session.last_heartbeat.as_ref().filter(|heartbeat| heartbeat.broker_epoch == broker.epoch);
+            let is_expired = now_ms.saturating_sub(session.last_contact_ms) >= self.timeout_ms;
+            let is_down = self.unreachable.contains(&broker.id) || session.has_exited;
+            let is_offline = (is_expired || is_down) && !is_local_broker(image, broker.id);
+            let wants_out = heartbeat.is_some_and(|heartbeat| heartbeat.want_fence || heartbeat.want_shut_down)
+                || full.contains(&broker.id);
+            let is_in_handover =
+                session.shutdown_requested_ms.is_some_and(|since_ms| now_ms < since_ms + HANDOVER_DELAY_MS);
+            let is_caught_up = heartbeat.is_some_and(|heartbeat| heartbeat.metadata_offset >= broker.epoch);
+            if !is_expired && !wants_out {
+                unexpired.insert(broker.id);
             }
             match broker.fenced {
-                true if is_fit && !is_silent && !goes => due.arriving.push(broker.id),
-                false if goes && !is_silent && has_just_said_so && has_heirs => due.handing_over.push(broker.id),
-                false if is_silent || goes => due.leaving.push(broker.id),
-                false if low.contains(&broker.id) => due.handing_over.push(broker.id),
+                true if is_caught_up && !is_offline && !wants_out => transitions.to_unfence.push(broker.id),
+                false if wants_out && !is_offline && is_in_handover && has_successors => {
+                    transitions.handing_over.push(broker.id)
+                }
+                false if is_offline || wants_out => transitions.to_fence.push(broker.id),
+                false if low.contains(&broker.id) => transitions.handing_over.push(broker.id),
                 _ => {}
             }
         }
-        // After a power cut nodes come back before this controller has heard of others: what they hold is not left to those that may be gone
-        // for good. These are heard of soon, or their sessions end, and then all leave together.
-        let is_unknown =
-            |broker: &Broker| !broker.fenced && !due.leaving.contains(&broker.id) && !self.lives(tip, broker.id);
-        if tip.brokers().any(is_unknown) {
-            due.leaving.retain(|id| !early.contains(id));
+        // After a cluster-wide power loss, a restarted broker can appear before this controller knows whether the other
+        // brokers survived. Fencing it early could leave only dead brokers in its ISRs. Early fencing therefore waits
+        // until every other unfenced broker has sent a heartbeat or its session has expired.
+        let is_unknown = |broker: &Broker| {
+            !broker.fenced && !transitions.to_fence.contains(&broker.id) && !self.is_alive(image, broker.id)
+        };
+        if image.brokers().any(is_unknown) {
+            transitions.to_fence.retain(|id| !unexpired.contains(id));
         }
-        due
+        transitions
     }
 
-    /// The brokers that have been away for so long while this controller watched. Who is drained is away on purpose.
-    pub fn lost(&self, now_ms: u64, tip: &Image, after_ms: u64) -> BTreeSet<BrokerId> {
+    /// Returns the fenced brokers that this controller has observed to be offline for at least `timeout_ms`. Drained
+    /// brokers are excluded, because they are offline on purpose.
+    pub fn lost_brokers(&self, now_ms: u64, image: &Image, timeout_ms: u64) -> BTreeSet<BrokerId> {
         let is_lost = |broker: &&Broker| {
             let session = self.by_broker.get(&broker.id).filter(|_| broker.fenced && !broker.is_drained);
-            session.is_some_and(|session| now_ms.saturating_sub(session.served_ms.max(session.heard_ms)) >= after_ms)
+            session.is_some_and(|session| {
+                now_ms.saturating_sub(session.last_active_ms.max(session.last_contact_ms)) >= timeout_ms
+            })
         };
-        tip.brokers().filter(is_lost).map(|broker| broker.id).collect()
+        image.brokers().filter(is_lost).map(|broker| broker.id).collect()
     }
 
-    /// When the time is to be told again. Nobody has to while there is no session that could end.
-    pub fn next_ms(&self, now_ms: u64, tip: &Image) -> Option<u64> {
-        let at_risk = tip.brokers().filter(|broker| !broker.fenced && !is_own(tip, broker.id));
-        let ends = at_risk.filter_map(|broker| Some(self.by_broker.get(&broker.id)?.heard_ms + self.timeout_ms));
-        // So often that an absence of this controller itself is noticed, and soon whoever is silent.
-        ends.min().map(|end_ms| end_ms.min(now_ms + (self.timeout_ms / 4).min(LOOK_MS)))
+    /// Returns the time by which the next tick is due, or `None` if no session can expire.
+    pub fn next_ms(&self, now_ms: u64, image: &Image) -> Option<u64> {
+        let at_risk = image.brokers().filter(|broker| !broker.fenced && !is_local_broker(image, broker.id));
+        let deadlines =
+            at_risk.filter_map(|broker| Some(self.by_broker.get(&broker.id)?.last_contact_ms + self.timeout_ms));
+        // Ticks must be frequent enough to detect both a stall of this controller and an unreachable broker quickly.
+        deadlines
+            .min()
+            .map(|deadline_ms| deadline_ms.min(now_ms + (self.timeout_ms / 4).min(SESSION_CHECK_INTERVAL_MS)))
     }
 }

@@ -1,12 +1,12 @@
-//! Creating and deleting topics.
+//! Creates and deletes topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::types::{BrokerId, TopicId, TopicName};
 
-use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, Draft, LOST_EPOCHS, RESERVED_TOPICS};
+use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, EntryBuilder, RECOVERY_EPOCH_BUMP, RESERVED_TOPICS};
 use crate::error::{AssignmentError, CreateTopicError, DeleteTopicError, LimitError};
-use crate::ids::Ids;
+use crate::ids::TopicIdGenerator;
 use crate::image::{Image, RESOURCE_TOPIC};
 use crate::placement;
 use crate::record::{Config, Id, Record, RemoveTopic, TopicRecord};
@@ -15,33 +15,37 @@ use crate::request::{
     TopicDefaults, TopicRef,
 };
 
-impl Draft<'_> {
-    /// One result per distinct name, in the order of first mention.
-    pub(super) fn create_topics(&mut self, ids: &mut Ids, request: CreateTopics) -> Vec<CreateTopicResult> {
-        let mut mentions = BTreeMap::<String, usize>::new();
+impl EntryBuilder<'_> {
+    /// Creates topics and returns one result per distinct name, in order of first occurrence.
+    pub(super) fn create_topics(
+        &mut self,
+        topic_ids: &mut TopicIdGenerator,
+        request: CreateTopics,
+    ) -> Vec<CreateTopicResult> {
+        let mut occurrences = BTreeMap::<String, usize>::new();
         for topic in &request.topics {
-            *mentions.entry(topic.name.clone()).or_default() += 1;
+            *occurrences.entry(topic.name.clone()).or_default() += 1;
         }
-        let mut results = Vec::with_capacity(mentions.len());
+        let mut results = Vec::with_capacity(occurrences.len());
         for topic in request.topics {
             let name = topic.name.clone();
-            let result = match mentions.remove(&name) {
+            let result = match occurrences.remove(&name) {
                 None => continue,
-                Some(1) => self.create_topic(ids, topic, request.defaults),
+                Some(1) => self.create_topic(topic_ids, topic, request.defaults),
                 Some(_) => Err(CreateTopicError::Duplicate(name.clone())),
             };
-            // An id that was only tried out is nobody's.
-            let hide = |created| {
+            // A validate-only request creates no topic, so its response must not contain a topic ID.
+            let hide_id = |created| {
                 if request.validate_only { CreatedTopic { topic_id: TopicId::nil(), ..created } } else { created }
             };
-            results.push(CreateTopicResult { name, result: result.map(hide) });
+            results.push(CreateTopicResult { name, result: result.map(hide_id) });
         }
         results
     }
 
     fn create_topic(
         &mut self,
-        ids: &mut Ids,
+        topic_ids: &mut TopicIdGenerator,
         topic: NewTopic,
         defaults: TopicDefaults,
     ) -> Result<CreatedTopic, CreateTopicError> {
@@ -51,11 +55,11 @@ impl Draft<'_> {
         self.check_new_configs(&topic.configs)?;
         let topic_id = match topic.topic_id {
             Some(id) => match self.image.topic_by_id(id) {
-                Some(holder) => return Err(CreateTopicError::Exists(holder.name().to_owned())),
+                Some(existing) => return Err(CreateTopicError::Exists(existing.name().to_owned())),
                 None if self.image.was_deleted(id) => return Err(CreateTopicError::Deleted(topic.name)),
                 None => id,
             },
-            None => ids.topic_id(|id| self.image.topic_by_id(id).is_some()),
+            None => topic_ids.next_id(|id| self.image.topic_by_id(id).is_some()),
         };
         let created = CreatedTopic {
             topic_id,
@@ -69,15 +73,16 @@ impl Draft<'_> {
             name: name.as_str().to_owned(),
             created_ms: self.now_ms,
         }));
-        // Clients that knew the topic take no leader epoch below the last one they saw.
-        let leader_epoch = if topic.topic_id.is_some() { LOST_EPOCHS } else { 0 };
+        // A topic that is recreated with a given ID needs a high leader epoch, because its clients reject epochs below
+        // the last one they saw.
+        let leader_epoch = if topic.topic_id.is_some() { RECOVERY_EPOCH_BUMP } else { 0 };
         let partition = |(index, replicas)| self.new_partition(id, index, replicas, leader_epoch);
         records.extend((0..).zip(replicas).map(partition));
         records.extend(topic.configs.into_iter().map(|(key, value)| {
             let (resource_name, value) = (name.as_str().to_owned(), Some(value));
             Record::Config(Config { resource_type: RESOURCE_TOPIC, resource_name, key, value })
         }));
-        self.add(records)?;
+        self.try_add(records)?;
         Ok(created)
     }
 
@@ -86,14 +91,15 @@ impl Draft<'_> {
         if self.image.topic(name.as_str()).is_some() {
             return Err(CreateTopicError::Exists(name.as_str().to_owned()));
         }
-        // No topic of a client stands in its way.
+        // The audit topic is exempt from name collisions and the topic limit, so that client topics cannot block its
+        // creation.
         if topic.topic_id == Some(AUDIT_TOPIC_ID) && name.as_str() == AUDIT_TOPIC {
             return Ok(name);
         }
         if RESERVED_TOPICS.contains(&name.as_str()) {
             return Err(CreateTopicError::Internal(name.as_str().to_owned()));
         }
-        if let Some(existing) = colliding(&self.image, name.as_str()) {
+        if let Some(existing) = find_colliding_topic(&self.image, name.as_str()) {
             return Err(CreateTopicError::Collision { name: name.as_str().to_owned(), existing });
         }
         if self.image.topic_count() >= self.limits.max_topics {
@@ -102,7 +108,7 @@ impl Draft<'_> {
         Ok(name)
     }
 
-    /// The replicas of each partition, checked or chosen.
+    /// Returns the replicas of each partition: the validated manual assignment, or else an automatic placement.
     fn replicas_of_new_topic(
         &self,
         topic: &NewTopic,
@@ -110,17 +116,17 @@ impl Draft<'_> {
     ) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {
         if !topic.assignments.is_empty() {
             if topic.num_partitions != -1 || topic.replication_factor != -1 {
-                return Err(CreateTopicError::AssignmentAndNumbers);
+                return Err(CreateTopicError::AssignmentWithCounts);
             }
             return Ok(self.check_assignments(&topic.assignments)?);
         }
         let replication_factor = match topic.replication_factor {
             -1 => defaults.replication_factor,
-            given => given,
+            requested => requested,
         };
         let num_partitions = match topic.num_partitions {
             -1 => defaults.num_partitions,
-            given => given,
+            requested => requested,
         };
         if replication_factor < 1 {
             return Err(CreateTopicError::ReplicationFactor(replication_factor));
@@ -128,7 +134,7 @@ impl Draft<'_> {
         if num_partitions < 1 {
             return Err(CreateTopicError::Partitions(num_partitions));
         }
-        // Before placing, so that a huge number is refused and not worked on.
+        // The limits are checked before placement so that a huge partition count is rejected without doing any work.
         self.check_partition_limits(num_partitions as usize, num_partitions as usize)?;
         Ok(placement::place(&self.image, num_partitions as usize, replication_factor as usize)?)
     }
@@ -136,7 +142,7 @@ impl Draft<'_> {
     fn check_assignments(&self, assignments: &[(i32, Vec<BrokerId>)]) -> Result<Vec<Vec<BrokerId>>, AssignmentError> {
         let by_index: BTreeMap<_, _> = assignments.iter().map(|(index, replicas)| (*index, replicas)).collect();
         if by_index.len() != assignments.len() || !by_index.keys().copied().eq(0..assignments.len() as i32) {
-            return Err(AssignmentError::Gaps { first: 0, last: assignments.len() as i32 - 1 });
+            return Err(AssignmentError::NotConsecutive { first: 0, last: assignments.len() as i32 - 1 });
         }
         let expected = by_index.values().next().map_or(0, |replicas| replicas.len());
         for (index, replicas) in &by_index {
@@ -148,7 +154,7 @@ impl Draft<'_> {
     fn check_new_configs(&self, configs: &[(String, String)]) -> Result<(), CreateTopicError> {
         let mut keys = BTreeSet::new();
         if let Some((key, _)) = configs.iter().find(|(key, _)| !keys.insert(key)) {
-            return Err(CreateTopicError::ConfigTwice(key.clone()));
+            return Err(CreateTopicError::DuplicateConfig(key.clone()));
         }
         if configs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > self.limits.max_config_bytes {
             return Err(LimitError::ConfigBytes(self.limits.max_config_bytes).into());
@@ -156,17 +162,17 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// One result per distinct reference, in the order of first mention.
+    /// Deletes topics and returns one result per distinct name or ID, in order of first occurrence.
     pub(super) fn delete_topics(&mut self, request: DeleteTopics) -> Vec<DeleteTopicResult> {
-        let mut mentions = BTreeMap::<TopicId, usize>::new();
+        let mut occurrences = BTreeMap::<TopicId, usize>::new();
         for id in request.topics.iter().filter_map(|topic| self.resolve(topic)) {
-            *mentions.entry(id).or_default() += 1;
+            *occurrences.entry(id).or_default() += 1;
         }
         let mut seen = BTreeSet::new();
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
             if seen.insert(topic.clone()) {
-                let result = self.delete_topic(&topic, &mentions);
+                let result = self.delete_topic(&topic, &occurrences);
                 results.push(DeleteTopicResult { topic, result });
             }
         }
@@ -184,7 +190,7 @@ impl Draft<'_> {
     fn delete_topic(
         &mut self,
         topic: &TopicRef,
-        mentions: &BTreeMap<TopicId, usize>,
+        occurrences: &BTreeMap<TopicId, usize>,
     ) -> Result<DeletedTopic, DeleteTopicError> {
         let id = match (self.resolve(topic), topic) {
             (Some(AUDIT_TOPIC_ID), _) => return Err(DeleteTopicError::Internal(AUDIT_TOPIC.to_owned())),
@@ -195,19 +201,20 @@ impl Draft<'_> {
             (None, TopicRef::Name(name)) => return Err(DeleteTopicError::UnknownName(name.clone())),
             (None, TopicRef::Id(id)) => return Err(DeleteTopicError::UnknownId(*id)),
         };
-        if mentions.get(&id).is_some_and(|times| *times > 1) {
+        if occurrences.get(&id).is_some_and(|times| *times > 1) {
             return Err(DeleteTopicError::Duplicate);
         }
-        let known = self.image.topic_by_id(id).map(|topic| (topic.name().to_owned(), topic.partitions().len() as i32));
-        let (name, partitions) = known.unwrap_or_default();
-        self.add(vec![Record::RemoveTopic(RemoveTopic { topic_id: id.into() })])?;
+        let deleted =
+            self.image.topic_by_id(id).map(|topic| (topic.name().to_owned(), topic.partitions().len() as i32));
+        let (name, partitions) = deleted.unwrap_or_default();
+        self.try_add(vec![Record::RemoveTopic(RemoveTopic { topic_id: id.into() })])?;
         Ok(DeletedTopic { topic_id: id, name, partitions })
     }
 }
 
-/// A topic whose name equals `name` once `.` and `_` are taken for the same. Looks only below prefixes that some topic
-/// has, so it costs a few look-ups and no index.
-fn colliding(image: &Image, name: &str) -> Option<String> {
+/// Returns the name of a topic that equals `name` if `.` and `_` are treated as the same character. The search follows
+/// only prefixes of existing topics, so it takes a few lookups and needs no extra index.
+fn find_colliding_topic(image: &Image, name: &str) -> Option<String> {
     fn search(image: &Image, prefix: &mut String, parts: &[&str]) -> Option<String> {
         let first =
             image.topics_from(prefix).next().map(|topic| topic.name()).filter(|found| found.starts_with(&*prefix))?;

@@ -1,4 +1,4 @@
-//! ACLs as records have them, and back.
+//! Converts between ACL records and ACL bindings.
 
 use chronik_security::Principal;
 use chronik_security::acl::{
@@ -8,21 +8,22 @@ use chronik_security::acl::{
 use crate::error::AclError;
 use crate::record::AclRecord;
 
-/// Refused is only what cannot be an ACL at all: what the log has is read for ever.
+/// Converts a record to a binding. Rejects only records that cannot represent an ACL, because records already in the
+/// log must remain readable in later versions.
 impl TryFrom<&AclRecord> for AclBinding {
     type Error = AclError;
 
     fn try_from(r: &AclRecord) -> Result<Self, AclError> {
-        let of = |number: i32| i8::try_from(number).unwrap_or_default();
+        let to_code = |number: i32| i8::try_from(number).unwrap_or_default();
         let invalid =
             |field: &'static str| move |name: &str| AclError::Invalid { field: field.into(), value: name.into() };
         let pattern = ResourcePattern {
-            resource_type: ResourceType::of_acl(of(r.resource_type)).map_err(invalid("resourceType"))?,
-            pattern_type: PatternType::of_acl(of(r.pattern_type)).map_err(invalid("patternType"))?,
+            resource_type: ResourceType::from_acl_number(to_code(r.resource_type)).map_err(invalid("resourceType"))?,
+            pattern_type: PatternType::from_acl_number(to_code(r.pattern_type)).map_err(invalid("patternType"))?,
             name: r.resource_name.clone(),
         };
-        let operation = Operation::of_acl(of(r.operation)).map_err(invalid("operation"))?;
-        let permission = PermissionType::of_acl(of(r.permission)).map_err(invalid("permissionType"))?;
+        let operation = Operation::from_acl_number(to_code(r.operation)).map_err(invalid("operation"))?;
+        let permission = PermissionType::from_acl_number(to_code(r.permission)).map_err(invalid("permissionType"))?;
         let principal = Principal::parse(&r.principal).ok_or_else(|| match r.principal.contains(':') {
             true => AclError::EmptyPrincipal(r.principal.clone()),
             false => AclError::Principal(r.principal.clone()),

@@ -1,4 +1,4 @@
-//! The one function that changes an image, and its inverse: the records that make one.
+//! Applies metadata records to an image, and converts an image back into the records that reproduce it.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -9,15 +9,16 @@ use chronik_security::acl::AclBinding;
 use imbl::OrdMap;
 
 use super::partition::Partition;
-use super::{Broker, Configs, DRAIN, Image, RESOURCE_BROKER, RESOURCE_TOPIC, acl_record};
+use super::{Broker, Configs, DRAIN_CONFIG, Image, RESOURCE_BROKER, RESOURCE_TOPIC, acl_record};
 use crate::record::{
     AclRecord, ClusterCreated, Config, ControllerElected, FeatureLevel, FinalizedFeature, Id, PartitionChange,
     PartitionRecord, ProducerIds, Record, RegisterBroker, RemoveTopic, SaltSecret, TopicRecord, UnregisterBroker,
 };
 
 impl Image {
-    /// Applies the records of one entry at its place in the log. Total and deterministic: reads nothing but its arguments
-    /// and cannot fail. A record about something that is not there changes nothing.
+    /// Applies the records of the log entry at `offset`.
+    ///
+    /// This is deterministic and cannot fail. A record that refers to a nonexistent object is ignored.
     pub fn apply(&mut self, offset: Offset, epoch: LeaderEpoch, records: &[Record]) {
         self.offset = offset;
         self.epoch = epoch;
@@ -65,8 +66,8 @@ impl Image {
         }
     }
 
-    /// An empty image at the place in the log that a snapshot stands for.
-    pub(crate) fn at(offset: Offset, epoch: LeaderEpoch) -> Image {
+    /// Creates an empty image with the offset and epoch of a snapshot that is about to be loaded.
+    pub(crate) fn empty_at(offset: Offset, epoch: LeaderEpoch) -> Image {
         Image {
             offset,
             epoch,
@@ -86,7 +87,7 @@ impl Image {
             rack: r.rack.clone(),
             fenced: r.fenced,
             registered_ms: r.registered_ms,
-            moved_at: r.moved_at,
+            state_change_offset: r.state_change_offset,
             is_drained: has_drain(self.broker_configs(Some(r.broker_id))),
         };
         self.brokers.insert(r.broker_id, Arc::new(broker));
@@ -99,11 +100,11 @@ impl Image {
         }
     }
 
-    /// A record for an id or a name in use replaces what holds it, wholly.
+    /// Adds a topic, after removing any existing topic with the same ID or name.
     fn add_topic(&mut self, r: &TopicRecord) {
         self.topics_version = self.offset;
-        while let Err(holder) = self.topics.insert(r.topic_id.uuid(), &r.name, r.created_ms) {
-            self.remove_topic(holder);
+        while let Err(conflicting) = self.topics.insert(r.topic_id.uuid(), &r.name, r.created_ms) {
+            self.remove_topic(conflicting);
         }
     }
 
@@ -123,7 +124,7 @@ impl Image {
         let Ok(index) = usize::try_from(r.partition) else { return };
         let Some(partitions) = self.topics.partitions_mut(r.topic_id.uuid()) else { return };
         let partition = Partition {
-            holders: self.interner.share([&r.replicas, &r.isr, &r.elr, &r.adding, &r.removing]),
+            replica_lists: self.interner.intern([&r.replicas, &r.isr, &r.elr, &r.adding, &r.removing]),
             log_start_offset: r.log_start_offset,
             leader: r.leader,
             leader_epoch: r.leader_epoch,
@@ -151,9 +152,10 @@ impl Image {
         let Some(mut partition) = partitions.as_slice().get(index).cloned() else { return };
         let lists = [&r.replicas, &r.isr, &r.elr, &r.adding, &r.removing];
         if lists.iter().any(|list| list.is_some()) {
-            let known = partition.holders.lists();
-            let now = std::array::from_fn(|at| lists[at].as_ref().map_or(known[at], |list| &list.ids));
-            partition.holders = self.interner.share(now);
+            let current = partition.replica_lists.lists();
+            let updated =
+                std::array::from_fn(|position| lists[position].as_ref().map_or(current[position], |list| &list.ids));
+            partition.replica_lists = self.interner.intern(updated);
         }
         self.partitions_version = self.offset;
         if r.replicas.is_some() {
@@ -166,31 +168,32 @@ impl Image {
         self.loads.replace(partitions, index, partition);
     }
 
-    /// Configs of a topic that is not there are dropped, so that a later namesake cannot inherit them.
+    /// Sets or removes a config. Configs for an unknown topic are dropped, so that a later topic with the same name
+    /// cannot inherit them.
     fn set_config(&mut self, r: &Config) {
         if r.resource_type == RESOURCE_TOPIC && self.topic(&r.resource_name).is_none() {
             return;
         }
-        let of_type = self.configs.entry(r.resource_type).or_default();
+        let by_name = self.configs.entry(r.resource_type).or_default();
         match &r.value {
             Some(value) => {
-                let configs = of_type.entry(r.resource_name.as_str().into()).or_default();
+                let configs = by_name.entry(r.resource_name.as_str().into()).or_default();
                 Arc::make_mut(configs).insert(r.key.clone(), value.clone());
             }
             None => {
-                if let Some(configs) = of_type.get_mut(r.resource_name.as_str()) {
+                if let Some(configs) = by_name.get_mut(r.resource_name.as_str()) {
                     Arc::make_mut(configs).remove(&r.key);
                     if configs.is_empty() {
-                        of_type.remove(r.resource_name.as_str());
+                        by_name.remove(r.resource_name.as_str());
                     }
                 }
             }
         }
-        if of_type.is_empty() {
+        if by_name.is_empty() {
             self.configs.remove(&r.resource_type);
         }
-        if r.resource_type == RESOURCE_BROKER && r.key == DRAIN {
-            self.follow_drain(&r.resource_name);
+        if r.resource_type == RESOURCE_BROKER && r.key == DRAIN_CONFIG {
+            self.update_drain_flag(&r.resource_name);
         }
     }
 
@@ -200,7 +203,7 @@ impl Image {
         }
     }
 
-    fn follow_drain(&mut self, broker: &str) {
+    fn update_drain_flag(&mut self, broker: &str) {
         let Ok(id) = broker.parse() else { return };
         let is_drained = has_drain(self.broker_configs(Some(id)));
         if let Some(broker) = self.brokers.get_mut(&id) {
@@ -209,17 +212,17 @@ impl Image {
     }
 
     fn remove_configs(&mut self, resource_type: i32, name: &str) {
-        if let Some(of_type) = self.configs.get_mut(&resource_type) {
-            of_type.remove(name);
-            if of_type.is_empty() {
+        if let Some(by_name) = self.configs.get_mut(&resource_type) {
+            by_name.remove(name);
+            if by_name.is_empty() {
                 self.configs.remove(&resource_type);
             }
         }
     }
 
-    /// The records that make this state out of nothing, in the one canonical order: cluster, features, brokers by id, tombstones of topics, topics by
-    /// name each with its partitions, configs by resource and key, producer ids, groups by id each with its
-    /// offsets, quotas by entity and key, passwords by user, ACLs by what they are about.
+    /// Visits the records that reproduce this image, in canonical order: cluster, features, quorum members, brokers,
+    /// topic tombstones, topics with their partitions, configs, producer IDs, groups with their offsets, quotas, SCRAM
+    /// credentials, delegation tokens, the salt secret and ACLs.
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(&Record)) {
         if let Some(cluster_id) = &self.cluster_id {
             let cluster_id = cluster_id.as_ref().to_owned();
@@ -250,7 +253,7 @@ impl Image {
                 visit(&partition_record(topic_id, index as i32, partition));
             }
         }
-        self.configs.iter().for_each(|(resource_type, of_type)| config_records(*resource_type, of_type, &mut visit));
+        self.configs.iter().for_each(|(resource_type, by_name)| config_records(*resource_type, by_name, &mut visit));
         if self.next_producer_id != 0 {
             visit(&Record::ProducerIds(ProducerIds { broker_id: -1, next_producer_id: self.next_producer_id }));
         }
@@ -265,9 +268,9 @@ impl Image {
     }
 }
 
-/// Whether these configs of a broker have it drained.
+/// Returns whether these broker configs set `broker.drain=true`.
 pub(crate) fn has_drain(configs: &Configs) -> bool {
-    configs.get(DRAIN).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    configs.get(DRAIN_CONFIG).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 impl From<&Broker> for RegisterBroker {
@@ -280,7 +283,7 @@ impl From<&Broker> for RegisterBroker {
             rack: broker.rack.clone(),
             fenced: broker.fenced,
             registered_ms: broker.registered_ms,
-            moved_at: broker.moved_at,
+            state_change_offset: broker.state_change_offset,
         }
     }
 }
@@ -301,8 +304,8 @@ fn partition_record(topic_id: Id, index: i32, partition: &Partition) -> Record {
     })
 }
 
-fn config_records(resource_type: i32, of_type: &OrdMap<Arc<str>, Arc<Configs>>, visit: &mut impl FnMut(&Record)) {
-    for (name, configs) in of_type {
+fn config_records(resource_type: i32, by_name: &OrdMap<Arc<str>, Arc<Configs>>, visit: &mut impl FnMut(&Record)) {
+    for (name, configs) in by_name {
         for (key, value) in configs.iter() {
             let (resource_name, key, value) = (name.as_ref().to_owned(), key.clone(), Some(value.clone()));
             visit(&Record::Config(Config { resource_type, resource_name, key, value }));

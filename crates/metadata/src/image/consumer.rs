@@ -1,4 +1,4 @@
-//! A consumer group of an image (KIP-848): its epochs, its members and what each is to have.
+//! The stored state of a consumer group (KIP-848): its epochs, members and target assignments.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use prost::Message;
 
 use crate::record::{ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Record, RemoveConsumerMembers};
 
-/// What is stored of a consumer group besides its offsets.
+/// The stored state of a consumer group (KIP-848), excluding its committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerGroup {
     epochs: ConsumerGroupRecord,
@@ -16,16 +16,17 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    /// Returns the record with the group epoch and the target assignment epoch.
     pub fn epochs(&self) -> &ConsumerGroupRecord {
         &self.epochs
     }
 
-    /// All members, by id.
+    /// Returns all members in order of member ID.
     pub fn members(&self) -> impl ExactSizeIterator<Item = &ConsumerMember> {
         self.members.values().map(|member| &**member)
     }
 
-    /// What members are to have, by id.
+    /// Returns the target assignments in order of member ID.
     pub fn targets(&self) -> impl Iterator<Item = &ConsumerTarget> {
         self.targets.values().map(|target| &**target)
     }
@@ -49,18 +50,18 @@ impl ConsumerGroup {
         }
     }
 
-    /// The records that make it out of nothing.
+    /// Visits the records that reproduce this group.
     pub(super) fn for_each_record(&self, visit: &mut impl FnMut(&Record)) {
         visit(&Record::ConsumerGroup(self.epochs.clone()));
         self.members().for_each(|member| visit(&Record::ConsumerMember(member.clone())));
         self.targets().for_each(|target| visit(&Record::ConsumerTarget(target.clone())));
     }
 
-    /// Roughly what it takes: a record in memory is a small multiple of its bytes on the disk.
+    /// Estimates memory use in bytes, assuming that a record's heap data takes twice its encoded size.
     pub(super) fn memory_bytes(&self) -> usize {
-        const OF_ONE: usize = 64;
-        let members = self.members().map(|member| OF_ONE + size_of_val(member) + 2 * member.encoded_len());
-        let targets = self.targets().map(|target| OF_ONE + size_of_val(target) + 2 * target.encoded_len());
+        const ENTRY_OVERHEAD: usize = 64;
+        let members = self.members().map(|member| ENTRY_OVERHEAD + size_of_val(member) + 2 * member.encoded_len());
+        let targets = self.targets().map(|target| ENTRY_OVERHEAD + size_of_val(target) + 2 * target.encoded_len());
         size_of::<Self>() + self.epochs.group_id.len() + members.sum::<usize>() + targets.sum::<usize>()
     }
 }

@@ -1,4 +1,5 @@
-//! Which broker coordinates a group. Every broker finds the same one in the same image, without asking anybody.
+//! Maps each group to its coordinator. The mapping depends only on the metadata image, so all brokers compute the same
+//! result without communicating.
 
 use chronik_protocol::types::{BrokerId, Offset};
 
@@ -6,27 +7,32 @@ use super::{Broker, Image};
 use crate::hash::Fnv128;
 
 impl Image {
-    /// The broker that coordinates a group, whether or not there is such a group: of those that are not fenced the one with the highest
-    /// weight (rendezvous hashing), so that a broker that comes or goes moves its own groups alone. One that is drained comes after all
-    /// others. `None` = all are fenced.
+    /// Returns the coordinator for a group ID, or `None` if all brokers are fenced. The group does not have to exist.
+    ///
+    /// The coordinator is the unfenced broker with the highest rendezvous hash weight, so adding or removing a broker
+    /// moves only that broker's groups. A drained broker is chosen only if all unfenced brokers are drained.
     pub fn coordinator_of(&self, group_id: &str) -> Option<BrokerId> {
         let group = hash_of(group_id);
-        let up = self.brokers().filter(|broker| !broker.fenced);
-        up.max_by_key(|broker| (!broker.is_drained, weight(group, broker.id))).map(|broker| broker.id)
+        let unfenced = self.brokers().filter(|broker| !broker.fenced);
+        unfenced.max_by_key(|broker| (!broker.is_drained, weight(group, broker.id))).map(|broker| broker.id)
     }
 
-    /// Whether a broker coordinates a group, and nobody else may have since the entry at `since`. (One that was unregistered since then had
-    /// been fenced for long.)
-    pub fn has_coordinated(&self, broker_id: BrokerId, group_id: &str, since: Offset) -> bool {
+    /// Returns whether a broker is a group's coordinator and no other broker can have been since offset `since`.
+    /// Unregistered brokers are ignored, on the assumption that they were fenced long before their removal.
+    pub fn is_coordinator_since(&self, broker_id: BrokerId, group_id: &str, since: Offset) -> bool {
         let group = hash_of(group_id);
-        let (own, is_drained) = (weight(group, broker_id), self.is_drained(broker_id));
-        let may_have_taken_it =
-            |broker: &Broker| broker.id == broker_id || is_drained || weight(group, broker.id) > own;
+        let (own_weight, is_drained) = (weight(group, broker_id), self.is_drained(broker_id));
+        let may_have_moved_group =
+            |broker: &Broker| broker.id == broker_id || is_drained || weight(group, broker.id) > own_weight;
         self.coordinator_of(group_id) == Some(broker_id)
-            && self.brokers().filter(|broker| broker.moved_at > since).all(|broker| !may_have_taken_it(broker))
+            && self
+                .brokers()
+                .filter(|broker| broker.state_change_offset > since)
+                .all(|broker| !may_have_moved_group(broker))
     }
 
-    /// Whether all brokers are as in another image, at the cost of a glance; false where that would take a closer look.
+    /// Returns `true` if both images share the same broker data, using a pointer comparison. A result of `false` does
+    /// not imply that the brokers differ.
     pub fn shares_brokers(&self, other: &Image) -> bool {
         self.brokers.ptr_eq(&other.brokers)
     }
@@ -38,7 +44,8 @@ fn hash_of(group_id: &str) -> u64 {
     hash.finish() as u64
 }
 
-/// The output function of SplitMix64 (Steele, Lea, Flood 2014), in which each bit of the input tips half of the output's.
+/// Returns a broker's rendezvous weight for a group hash. Uses the output function of SplitMix64 (Steele, Lea and
+/// Flood, 2014), in which each input bit flips about half of the output bits.
 fn weight(group: u64, broker: BrokerId) -> u64 {
     let mixed = group ^ (broker as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -52,7 +59,7 @@ mod tests {
 
     use super::*;
     use crate::Record;
-    use crate::image::{DRAIN, RESOURCE_BROKER};
+    use crate::image::{DRAIN_CONFIG, RESOURCE_BROKER};
     use crate::record::{Config, RegisterBroker};
 
     fn image(brokers: &[(BrokerId, bool)]) -> Image {
@@ -64,76 +71,83 @@ mod tests {
         image
     }
 
-    /// The coordinator of each of many groups.
-    fn all(brokers: &[(BrokerId, bool)]) -> Vec<BrokerId> {
+    /// Returns the coordinators of 9,000 groups.
+    fn coordinators(brokers: &[(BrokerId, bool)]) -> Vec<BrokerId> {
         let image = image(brokers);
-        (0..9_000).map(|n| image.coordinator_of(&format!("group-{n}")).expect("one is up")).collect()
+        (0..9_000)
+            .map(|n| image.coordinator_of(&format!("group-{n}")).expect("at least one broker is unfenced"))
+            .collect()
     }
 
-    /// Broker 1 is drained and broker 2 too, then 2 is not any more, and is again.
+    /// Drains brokers 1 and 2, then undrains broker 2 and drains it again.
     #[test]
-    fn a_drained_broker_coordinates_only_where_nobody_else_does() {
+    fn drained_broker_coordinates_only_as_last_resort() {
         let drain = |broker: BrokerId, value: &str| {
-            let (resource_name, key, value) = (broker.to_string(), DRAIN.to_owned(), Some(value.to_owned()));
+            let (resource_name, key, value) = (broker.to_string(), DRAIN_CONFIG.to_owned(), Some(value.to_owned()));
             Record::Config(Config { resource_type: RESOURCE_BROKER, resource_name, key, value })
         };
         let mut image = image(&[(1, false), (2, false)]);
-        let of_one = |image: &Image| {
+        let count_on_broker_1 = |image: &Image| {
             let groups = || (0..100).map(|n| format!("group-{n}"));
             groups().filter(|group_id| image.coordinator_of(group_id) == Some(1)).count()
         };
-        let before = of_one(&image);
+        let before = count_on_broker_1(&image);
         assert!((20..80).contains(&before), "{before}");
         image.apply(1, 0, &[drain(1, "true")]);
-        assert_eq!(of_one(&image), 0);
+        assert_eq!(count_on_broker_1(&image), 0);
         image.apply(2, 0, &[drain(2, "true")]);
-        assert_eq!(of_one(&image), before);
+        assert_eq!(count_on_broker_1(&image), before);
         let groups = (0..100).map(|n| format!("group-{n}"));
-        let own: Vec<_> = groups.filter(|group_id| image.coordinator_of(group_id) == Some(1)).collect();
+        let on_broker_1: Vec<_> = groups.filter(|group_id| image.coordinator_of(group_id) == Some(1)).collect();
         for (offset, value) in [(3, "false"), (4, "true")] {
-            let moved = RegisterBroker { broker_id: 2, moved_at: offset, ..RegisterBroker::default() };
+            let moved = RegisterBroker { broker_id: 2, state_change_offset: offset, ..RegisterBroker::default() };
             image.apply(offset, 0, &[drain(2, value), Record::RegisterBroker(moved)]);
         }
-        assert!(own.iter().all(|group_id| image.coordinator_of(group_id) == Some(1)));
-        assert!(!own.iter().any(|group_id| image.has_coordinated(1, group_id, 2)), "broker 2 had all of them");
-        assert!(own.iter().all(|group_id| image.has_coordinated(1, group_id, 4)));
+        assert!(on_broker_1.iter().all(|group_id| image.coordinator_of(group_id) == Some(1)));
+        assert!(
+            !on_broker_1.iter().any(|group_id| image.is_coordinator_since(1, group_id, 2)),
+            "broker 2 coordinated all groups while it was undrained"
+        );
+        assert!(on_broker_1.iter().all(|group_id| image.is_coordinator_since(1, group_id, 4)));
     }
 
     #[test]
-    fn groups_are_spread_and_only_those_of_a_broker_that_goes_move() {
-        let three = all(&[(1, false), (2, false), (3, false)]);
+    fn groups_spread_evenly_and_only_fenced_brokers_groups_move() {
+        let three = coordinators(&[(1, false), (2, false), (3, false)]);
         let mut counts = BTreeMap::<_, usize>::new();
         three.iter().for_each(|id| *counts.entry(*id).or_default() += 1);
         assert!(counts.len() == 3 && counts.values().all(|count| (2_700..3_300).contains(count)), "{counts:?}");
-        let two = all(&[(1, false), (2, true), (3, false)]);
+        let two = coordinators(&[(1, false), (2, true), (3, false)]);
         assert!(three.iter().zip(&two).all(|(before, now)| *before == 2 || before == now));
-        assert!(!two.contains(&2), "it is fenced");
+        assert!(!two.contains(&2), "a fenced broker must not coordinate groups");
     }
 
-    /// Groups that cannot have moved are not disturbed by brokers that come and go.
+    /// Fencing and unfencing a broker must not invalidate the coordinators of groups that cannot have moved.
     #[test]
-    fn what_a_coordinator_decided_before_its_group_was_elsewhere_does_not_count() {
+    fn coordinator_is_stale_after_its_group_moved_away_and_back() {
         let mut image = image(&[(1, false), (2, false), (3, false)]);
         let groups: Vec<_> = (0..300).map(|n| format!("group-{n}")).collect();
         let before: Vec<_> = groups.iter().filter_map(|group_id| image.coordinator_of(group_id)).collect();
-        let all = |image: &Image, since| {
-            let holds = |(group_id, broker): (&String, &BrokerId)| image.has_coordinated(*broker, group_id, since);
-            groups.iter().zip(&before).filter(|pair| holds((pair.0, pair.1))).count()
+        let count_valid = |image: &Image, since| {
+            let is_valid =
+                |(group_id, broker): (&String, &BrokerId)| image.is_coordinator_since(*broker, group_id, since);
+            groups.iter().zip(&before).filter(|pair| is_valid((pair.0, pair.1))).count()
         };
-        assert_eq!(all(&image, 0), 300);
-        // Broker 2 goes, and comes back.
+        assert_eq!(count_valid(&image, 0), 300);
+        // Broker 2 is fenced and then unfenced.
         for (offset, fenced) in [(1, true), (2, false)] {
-            let moved = RegisterBroker { broker_id: 2, fenced, moved_at: offset, ..RegisterBroker::default() };
+            let moved =
+                RegisterBroker { broker_id: 2, fenced, state_change_offset: offset, ..RegisterBroker::default() };
             image.apply(offset, 0, &[Record::RegisterBroker(moved)]);
         }
-        let of_two = before.iter().filter(|id| **id == 2).count();
-        assert_eq!(all(&image, 0), 300 - of_two, "all but its own");
-        assert_eq!(all(&image, 2), 300);
+        let count_on_broker_2 = before.iter().filter(|id| **id == 2).count();
+        assert_eq!(count_valid(&image, 0), 300 - count_on_broker_2, "only the groups of broker 2 are affected");
+        assert_eq!(count_valid(&image, 2), 300);
     }
 
-    /// Brokers of different versions have to agree.
+    /// Brokers that run different versions must choose the same coordinator.
     #[test]
-    fn the_choice_is_pinned() {
+    fn coordinator_mapping_is_pinned() {
         let image = image(&[(1, false), (2, false), (3, false), (100, false)]);
         let chosen = ["", "a", "b", "orders", "payments"].map(|group_id| image.coordinator_of(group_id));
         assert_eq!(chosen, [100, 2, 3, 3, 3].map(Some));

@@ -1,4 +1,4 @@
-//! The groups of an image: their last stored generation and their offsets.
+//! The groups in a metadata image: their stored membership and committed offsets.
 
 use std::sync::Arc;
 
@@ -12,25 +12,27 @@ use crate::record::{
     RemoveConsumerMembers, RemoveOffsets, TopicOffsets,
 };
 
-/// Offsets of one group in one record of a snapshot.
-const OFFSETS_A_RECORD: usize = 1000;
+/// The maximum number of committed offsets in one snapshot record.
+const OFFSETS_PER_RECORD: usize = 1000;
 
-/// What is stored of a group.
+/// The stored state of a group: its membership and committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// The last generation stored; `None` for a group that nobody has joined, or a consumer group.
+    /// The last stored generation of a classic group. `None` for a KIP-848 consumer group or a group that only commits
+    /// offsets.
     pub generation: Option<Arc<GroupRecord>>,
-    /// `None` unless it is a consumer group. Invariant: at most one of this and `generation`.
+    /// The state of a KIP-848 consumer group. At most one of this field and `generation` is set.
     pub consumer: Option<Arc<ConsumerGroup>>,
     offsets: Offsets,
 }
 
 impl Group {
-    /// How far it has got, by topic id and partition.
+    /// Returns the committed offsets, ordered by topic ID and partition.
     pub fn offsets(&self) -> &Offsets {
         &self.offsets
     }
 
+    /// Returns the committed offset for a partition, if any.
     pub fn offset(&self, topic_id: TopicId, partition: PartitionId) -> Option<&CommittedOffset> {
         self.offsets.get(topic_id, partition)
     }
@@ -39,16 +41,16 @@ impl Group {
         self.offsets.of_topic(topic_id).next().is_some()
     }
 
-    fn is_nothing(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.generation.is_none() && self.consumer.is_none() && self.offsets.is_empty()
     }
 }
 
-/// All groups, by id.
+/// All groups, indexed by group ID and by topic.
 #[derive(Clone, Default)]
 pub(super) struct Groups {
     by_id: OrdMap<Arc<str>, Arc<Group>>,
-    /// Topics with the groups that have offsets in them: a topic's end is to visit no others.
+    /// An index of the groups that have offsets for each topic, so that deleting a topic visits only those groups.
     by_topic: OrdSet<(TopicId, Arc<str>)>,
     offsets: u64,
 }
@@ -66,13 +68,13 @@ impl Groups {
         self.by_id.len()
     }
 
-    /// The ids of the groups with offsets in a topic, ascending.
+    /// Returns the IDs of the groups that have offsets for a topic, in ascending order.
     pub fn of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = &Arc<str>> {
         let from_first = (topic_id, Arc::default())..;
-        self.by_topic.range(from_first).take_while(move |(of, _)| *of == topic_id).map(|(_, group_id)| group_id)
+        self.by_topic.range(from_first).take_while(move |(id, _)| *id == topic_id).map(|(_, group_id)| group_id)
     }
 
-    /// Offsets of all groups.
+    /// Returns the total number of committed offsets across all groups.
     pub fn offset_count(&self) -> u64 {
         self.offsets
     }
@@ -117,40 +119,41 @@ impl Groups {
         }
     }
 
-    /// Offsets of topics that `exists` does not know are dropped, so that a later namesake cannot inherit them.
+    /// Applies an offset commit. Offsets for topics that fail `exists` are dropped, so that a recreated topic cannot
+    /// inherit them.
     pub fn commit(&mut self, r: &OffsetCommit, exists: impl Fn(TopicId) -> bool) {
-        let mut gained = Vec::new();
+        let mut new_topics = Vec::new();
         self.change(&r.group_id, |group| {
             for topic in r.topics.iter().filter(|topic| exists(topic.topic_id.uuid())) {
                 let topic_id = topic.topic_id.uuid();
                 if !topic.partitions.is_empty() && !group.has_offsets_of(topic_id) {
-                    gained.push(topic_id);
+                    new_topics.push(topic_id);
                 }
-                for one in &topic.partitions {
+                for committed in &topic.partitions {
                     group.offsets.put(CommittedOffset {
                         topic_id,
-                        partition: one.partition,
-                        leader_epoch: one.leader_epoch.unwrap_or(-1),
-                        offset: one.offset,
-                        committed_ms: one.committed_ms,
-                        expires_ms: one.expires_ms.unwrap_or(-1),
-                        metadata: (!one.metadata.is_empty()).then(|| one.metadata.as_str().into()),
+                        partition: committed.partition,
+                        leader_epoch: committed.leader_epoch.unwrap_or(-1),
+                        offset: committed.offset,
+                        committed_ms: committed.committed_ms,
+                        expires_ms: committed.expires_ms.unwrap_or(-1),
+                        metadata: (!committed.metadata.is_empty()).then(|| committed.metadata.as_str().into()),
                     });
                 }
             }
         });
-        if gained.is_empty() {
+        if new_topics.is_empty() {
             return;
         }
         let Some((group_id, _)) = self.by_id.get_key_value(&*r.group_id) else { return };
-        self.by_topic.extend(gained.into_iter().map(|topic_id| (topic_id, group_id.clone())));
+        self.by_topic.extend(new_topics.into_iter().map(|topic_id| (topic_id, group_id.clone())));
     }
 
     pub fn remove_offsets(&mut self, r: &RemoveOffsets) {
         if self.get(&r.group_id).is_none() {
             return;
         }
-        let mut lost = Vec::new();
+        let mut emptied_topics = Vec::new();
         self.change(&r.group_id, |group| {
             for topic in &r.topics {
                 let topic_id = topic.topic_id.uuid();
@@ -158,40 +161,41 @@ impl Groups {
                     group.offsets.remove(topic_id, *partition);
                 }
                 if !group.has_offsets_of(topic_id) {
-                    lost.push(topic_id);
+                    emptied_topics.push(topic_id);
                 }
             }
         });
-        for topic_id in lost {
+        for topic_id in emptied_topics {
             self.by_topic.remove(&(topic_id, r.group_id.as_str().into()));
         }
     }
 
-    /// A topic is gone: no group has an offset in it any more.
+    /// Removes the committed offsets for a deleted topic from all groups.
     pub fn remove_topic(&mut self, topic_id: TopicId) {
-        let holders: Vec<_> = self.of_topic(topic_id).cloned().collect();
-        for group_id in holders {
+        let group_ids: Vec<_> = self.of_topic(topic_id).cloned().collect();
+        for group_id in group_ids {
             self.change(&group_id, |group| {
-                let partitions: Vec<_> = group.offsets.of_topic(topic_id).map(|known| known.partition).collect();
+                let partitions: Vec<_> =
+                    group.offsets.of_topic(topic_id).map(|committed| committed.partition).collect();
                 partitions.into_iter().for_each(|partition| group.offsets.remove(topic_id, partition));
             });
             self.by_topic.remove(&(topic_id, group_id));
         }
     }
 
-    /// Changes a group, which is made for it and goes away again if nothing is left.
+    /// Modifies a group, creating it first if necessary and removing it afterwards if it is empty.
     fn change(&mut self, group_id: &str, change: impl FnOnce(&mut Group)) {
         let group = self.by_id.entry(group_id.into()).or_default();
         let group = Arc::make_mut(group);
         self.offsets -= group.offsets.len() as u64;
         change(group);
         self.offsets += group.offsets.len() as u64;
-        if group.is_nothing() {
+        if group.is_empty() {
             self.by_id.remove(group_id);
         }
     }
 
-    /// The records that make these groups out of nothing, by id.
+    /// Visits the records that reproduce all groups, in order of group ID.
     pub fn for_each_record(&self, visit: &mut impl FnMut(&Record)) {
         for (group_id, group) in self.iter() {
             if let Some(generation) = &group.generation {
@@ -202,15 +206,15 @@ impl Groups {
             }
             let mut offsets = group.offsets.iter().peekable();
             while offsets.peek().is_some() {
-                let some: Vec<_> = offsets.by_ref().take(OFFSETS_A_RECORD).collect();
-                let topics = some.chunk_by(|a, b| a.topic_id == b.topic_id).map(topic_offsets).collect();
+                let chunk: Vec<_> = offsets.by_ref().take(OFFSETS_PER_RECORD).collect();
+                let topics = chunk.chunk_by(|a, b| a.topic_id == b.topic_id).map(topic_offsets).collect();
                 visit(&Record::OffsetCommit(OffsetCommit { group_id: group_id.to_owned(), topics }));
             }
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let of = |(id, group): (&str, &Group)| {
+        let group_bytes = |(id, group): (&str, &Group)| {
             let generation = group.generation.as_ref().map_or(0, |generation| generation_bytes(generation));
             2 * 16
                 + id.len()
@@ -219,8 +223,8 @@ impl Groups {
                 + group.consumer.as_ref().map_or(0, |consumer| consumer.memory_bytes())
                 + group.offsets.memory_bytes()
         };
-        // The id in `by_topic` is the one in `by_id`.
-        self.iter().map(of).sum::<usize>() + self.by_topic.len() * size_of::<(TopicId, Arc<str>)>()
+        // `by_topic` shares its group ID strings with `by_id`, so they are counted only once.
+        self.iter().map(group_bytes).sum::<usize>() + self.by_topic.len() * size_of::<(TopicId, Arc<str>)>()
     }
 }
 
@@ -236,14 +240,14 @@ fn generation_bytes(generation: &GroupRecord) -> usize {
     size_of::<GroupRecord>() + generation.group_id.len() + members.sum::<usize>()
 }
 
-fn topic_offsets(of_topic: &[&CommittedOffset]) -> TopicOffsets {
-    let partitions = of_topic.iter().map(|known| PartitionOffset {
-        partition: known.partition,
-        offset: known.offset,
-        leader_epoch: (known.leader_epoch >= 0).then_some(known.leader_epoch),
-        metadata: known.metadata().to_owned(),
-        committed_ms: known.committed_ms,
-        expires_ms: (known.expires_ms >= 0).then_some(known.expires_ms),
+fn topic_offsets(offsets: &[&CommittedOffset]) -> TopicOffsets {
+    let partitions = offsets.iter().map(|committed| PartitionOffset {
+        partition: committed.partition,
+        offset: committed.offset,
+        leader_epoch: (committed.leader_epoch >= 0).then_some(committed.leader_epoch),
+        metadata: committed.metadata().to_owned(),
+        committed_ms: committed.committed_ms,
+        expires_ms: (committed.expires_ms >= 0).then_some(committed.expires_ms),
     });
-    TopicOffsets { topic_id: of_topic[0].topic_id.into(), partitions: partitions.collect() }
+    TopicOffsets { topic_id: offsets[0].topic_id.into(), partitions: partitions.collect() }
 }

@@ -1,4 +1,4 @@
-//! How much each broker holds, kept in step with the partitions.
+//! Per-broker replica and leader counts, updated incrementally as partitions change.
 
 use std::sync::Arc;
 
@@ -6,20 +6,23 @@ use chronik_protocol::types::BrokerId;
 
 use super::partition::{Partition, Partitions};
 
-/// How much a broker holds; follows from the partitions.
+/// The number of partition leaders and replicas on a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Load {
+pub struct BrokerLoad {
+    /// The number of partitions that the broker leads.
     pub leaders: u64,
+    /// The number of replicas assigned to the broker, including leaders.
     pub replicas: u64,
 }
 
-/// The loads of all brokers that hold anything, by id. Brokers are few and partitions many: a sorted list is the fastest.
+/// The load of each broker that has replicas, sorted by broker ID. A sorted vector is fastest because there are few
+/// brokers and many updates.
 #[derive(Clone, Default)]
-pub(super) struct Loads(Arc<Vec<(BrokerId, Load)>>);
+pub(super) struct BrokerLoads(Arc<Vec<(BrokerId, BrokerLoad)>>);
 
-impl Loads {
-    pub fn get(&self, broker: BrokerId) -> Load {
-        self.0.binary_search_by_key(&broker, |(id, _)| *id).map_or(Load::default(), |at| self.0[at].1)
+impl BrokerLoads {
+    pub fn get(&self, broker: BrokerId) -> BrokerLoad {
+        self.0.binary_search_by_key(&broker, |(id, _)| *id).map_or(BrokerLoad::default(), |position| self.0[position].1)
     }
 
     pub fn add(&mut self, partition: &Partition) {
@@ -28,38 +31,38 @@ impl Loads {
 
     pub fn remove(&mut self, partition: &Partition) {
         self.adjust(partition, |count| *count -= 1);
-        if self.0.iter().any(|(_, load)| *load == Load::default()) {
-            Arc::make_mut(&mut self.0).retain(|(_, load)| *load != Load::default());
+        if self.0.iter().any(|(_, load)| *load == BrokerLoad::default()) {
+            Arc::make_mut(&mut self.0).retain(|(_, load)| *load != BrokerLoad::default());
         }
     }
 
-    /// Puts a partition in the place of another.
+    /// Replaces the partition at `index` and updates the counts.
     pub fn replace(&mut self, partitions: &mut Partitions, index: usize, partition: Partition) {
         self.add(&partition);
-        if let Some(place) = partitions.get_mut(index) {
-            let old = std::mem::replace(place, partition);
+        if let Some(slot) = partitions.get_mut(index) {
+            let old = std::mem::replace(slot, partition);
             self.remove(&old);
         }
     }
 
     fn adjust(&mut self, partition: &Partition, change: impl Fn(&mut u64)) {
         let loads = Arc::make_mut(&mut self.0);
-        let mut of = |broker: BrokerId, change: &dyn Fn(&mut Load)| {
-            let at = loads.binary_search_by_key(&broker, |(id, _)| *id).unwrap_or_else(|at| {
-                loads.insert(at, (broker, Load::default()));
-                at
+        let mut update = |broker: BrokerId, change: &dyn Fn(&mut BrokerLoad)| {
+            let position = loads.binary_search_by_key(&broker, |(id, _)| *id).unwrap_or_else(|position| {
+                loads.insert(position, (broker, BrokerLoad::default()));
+                position
             });
-            change(&mut loads[at].1);
+            change(&mut loads[position].1);
         };
         for replica in partition.replicas() {
-            of(*replica, &|load| change(&mut load.replicas));
+            update(*replica, &|load| change(&mut load.replicas));
         }
         if partition.leader >= 0 {
-            of(partition.leader, &|load| change(&mut load.leaders));
+            update(partition.leader, &|load| change(&mut load.leaders));
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.0.capacity() * size_of::<(BrokerId, Load)>()
+        self.0.capacity() * size_of::<(BrokerId, BrokerLoad)>()
     }
 }

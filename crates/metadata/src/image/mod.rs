@@ -1,5 +1,6 @@
-//! The state that the metadata log adds up to. Immutable when published: a copy is cheap and shares all that did not
-//! change.
+//! The metadata image: the cluster state that results from applying the metadata log.
+//!
+//! A published image is immutable. Cloning one is cheap, because clones share everything that has not changed.
 
 mod acls;
 mod apply;
@@ -33,7 +34,7 @@ pub(crate) use acls::record as acl_record;
 pub(crate) use apply::has_drain;
 pub use consumer::ConsumerGroup;
 pub use groups::Group;
-pub use load::Load;
+pub use load::BrokerLoad;
 pub use offsets::{CommittedOffset, Offsets};
 pub use partition::Partition;
 pub(crate) use quotas::record as quota_record;
@@ -47,27 +48,28 @@ use crate::hash::Fnv128;
 use crate::record::{DelegationTokenRecord, Endpoint, QuorumMember};
 use crate::request::ConfigResource;
 use groups::Groups;
-use load::Loads;
+use load::BrokerLoads;
 use partition::Interner;
 use quotas::ClientQuotas;
 use tombstones::Tombstones;
 use topics::Topics;
 
-/// Kafka's number of the resource "topic".
+/// Kafka's config resource type ID for topics.
 pub const RESOURCE_TOPIC: i32 = 2;
-/// Kafka's number of the resource "broker".
+/// Kafka's config resource type ID for brokers.
 pub const RESOURCE_BROKER: i32 = 4;
-/// Kafka's number of the resource "client metrics".
+/// Kafka's config resource type ID for client metrics subscriptions.
 pub const RESOURCE_CLIENT_METRICS: i32 = 16;
-/// Kafka's number of the resource "group".
+/// Kafka's config resource type ID for groups.
 pub const RESOURCE_GROUP: i32 = 32;
 
-/// The setting of one broker by which it is [drained](Broker::is_drained).
-pub const DRAIN: &str = "broker.drain";
-/// The config of topics, and of all brokers, that leaders and the controller have to agree on (KIP-966).
+/// The per-broker config key that marks a broker as [drained](Broker::is_drained).
+pub const DRAIN_CONFIG: &str = "broker.drain";
+/// The config key for the minimum ISR size, set per topic or cluster-wide. Partition leaders and the controller must
+/// use the same value (KIP-966).
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// Keys and values set on one resource, by key.
+/// The dynamic configs of one resource, as a map from key to value.
 pub type Configs = BTreeMap<String, String>;
 
 static NO_CONFIGS: Configs = BTreeMap::new();
@@ -75,27 +77,34 @@ static NO_CONFIGS: Configs = BTreeMap::new();
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
+    /// The broker ID (`node.id`).
     pub id: BrokerId,
-    /// Raised at each registration of a new process.
+    /// The broker epoch, which increases each time a new process registers with this ID.
     pub epoch: i64,
-    /// Random id of the broker's process.
+    /// The random ID of the broker's process.
     pub incarnation_id: Uuid,
+    /// The advertised listeners.
     pub endpoints: Vec<Endpoint>,
+    /// The rack (`broker.rack`), if configured.
     pub rack: Option<String>,
-    /// A fenced broker is listed, but gets no replicas and leads nothing.
+    /// Whether the broker is fenced. A fenced broker stays registered but is in no ISR and leads no partitions.
     pub fenced: bool,
-    /// Milliseconds since the Unix epoch.
+    /// The registration time in milliseconds since the Unix epoch.
     pub registered_ms: i64,
-    /// Offset of the entry by which it was last fenced, unfenced, drained or not any more, or begun anew.
-    pub moved_at: Offset,
-    /// It gets no new partitions, and others lead and coordinate in its place where they can. Follows from its configs ([`DRAIN`]).
+    /// The offset of the last entry that fenced, unfenced, drained or undrained the broker or registered a new process.
+    /// Each of these events can move group coordinators.
+    pub state_change_offset: Offset,
+    /// Whether [`DRAIN_CONFIG`] is set. A drained broker receives no new replicas, and leads partitions or coordinates
+    /// groups only if no other broker can.
     pub is_drained: bool,
 }
 
-/// Images of the same offset are equal where their fingerprints are.
+/// A hash of the metadata image at one offset. Nodes compare fingerprints to detect that their metadata has diverged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
+    /// The offset of the last entry applied to the image.
     pub offset: Offset,
+    /// The 128-bit [`Image::hash`], high half first.
     pub hash: [u64; 2],
 }
 
@@ -105,7 +114,7 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-/// All metadata after the entry at [`Image::offset`]. Changed only by `Image::apply`.
+/// The complete cluster metadata as of the entry at [`Image::offset`]. Only [`Image::apply`] modifies it.
 #[derive(Clone)]
 pub struct Image {
     offset: Offset,
@@ -114,14 +123,14 @@ pub struct Image {
     created_ms: i64,
     feature_level: u32,
     controller: Option<(BrokerId, i64)>,
-    /// The levels that the log says, by name of the feature.
+    /// The finalized feature levels recorded in the log, by feature name.
     features: OrdMap<Arc<str>, i32>,
-    /// Who keeps the metadata log, by member id.
+    /// The members of the metadata quorum, by member ID.
     quorum: OrdMap<u64, Arc<QuorumMember>>,
     brokers: OrdMap<BrokerId, Arc<Broker>>,
     topics: Topics,
     tombstones: Tombstones,
-    /// By resource type, then by resource name.
+    /// Dynamic configs by resource type, then by resource name.
     configs: OrdMap<i32, OrdMap<Arc<str>, Arc<Configs>>>,
     next_producer_id: i64,
     groups: Groups,
@@ -131,13 +140,13 @@ pub struct Image {
     salt_secret: Arc<[u8]>,
     acls: Acls,
     partitions: u64,
-    /// The offset of the last entry by which a topic or a partition came or went.
+    /// The offset of the last entry that created or deleted a topic or partition.
     topics_version: Offset,
-    /// The offset of the last record that changed a partition that was there, or took it away.
+    /// The offset of the last entry that changed or deleted an existing partition.
     partitions_version: Offset,
-    /// The offset of the last record that changed who holds a partition that was there.
+    /// The offset of the last entry that changed the replicas of an existing partition.
     replicas_version: Offset,
-    loads: Loads,
+    loads: BrokerLoads,
     interner: Interner,
 }
 
@@ -167,125 +176,136 @@ impl Default for Image {
             topics_version: -1,
             partitions_version: -1,
             replicas_version: -1,
-            loads: Loads::default(),
+            loads: BrokerLoads::default(),
             interner: Interner::default(),
         }
     }
 }
 
 impl Image {
-    /// Offset of the last applied entry; -1 = none.
+    /// Returns the offset of the last applied entry, or -1 if there is none.
     pub fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// Controller epoch of the last applied entry; -1 = none.
+    /// Returns the controller epoch of the last applied entry, or -1 if there is none.
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// `None` only before the first entry of a new log.
+    /// Returns the cluster ID, or `None` before the first entry of a new log.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
 
-    /// When the cluster was created, in milliseconds since the Unix epoch.
+    /// Returns the creation time of the cluster in milliseconds since the Unix epoch.
     pub fn created_ms(&self) -> i64 {
         self.created_ms
     }
 
-    /// 0 before the first entry of a new log.
+    /// Returns the feature level of the metadata format, or 0 before the first entry of a new log.
     pub fn feature_level(&self) -> u32 {
         self.feature_level
     }
 
-    /// The node that last became the controller: the leader of `__meta`-0.
+    /// Returns the ID of the most recently activated controller, which is the leader of `__meta-0`.
     pub fn controller(&self) -> Option<BrokerId> {
         self.controller.map(|(id, _)| id)
     }
 
-    /// The level at which a feature is in force; 0 = off, or not known.
+    /// Returns the finalized level of a feature, or 0 if the feature is disabled or unknown.
     pub fn finalized_level(&self, name: &str) -> i32 {
-        self.features.get(name).copied().unwrap_or_else(|| feature(name).map_or(0, |feature| feature.unset.into()))
+        self.features
+            .get(name)
+            .copied()
+            .unwrap_or_else(|| feature(name).map_or(0, |feature| feature.default_level.into()))
     }
 
-    /// Who keeps the metadata log, by member id; nobody where that is one node alone.
+    /// Returns the members of the metadata quorum in order of member ID. A standalone node has none.
     pub fn quorum(&self) -> impl Iterator<Item = &QuorumMember> {
         self.quorum.values().map(|member| &**member)
     }
 
-    /// All brokers, fenced ones too, by id.
+    /// Returns all registered brokers, including fenced ones, in order of ID.
     pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
         self.brokers.values().map(|broker| &**broker)
     }
 
+    /// Returns the registered broker with this ID.
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
         self.brokers.get(&id).map(|broker| &**broker)
     }
 
-    /// Whether a broker is known and [drained](Broker::is_drained).
+    /// Returns whether a broker is registered and [drained](Broker::is_drained).
     pub fn is_drained(&self, id: BrokerId) -> bool {
         self.broker(id).is_some_and(|broker| broker.is_drained)
     }
 
-    /// What a broker holds.
-    pub fn load(&self, id: BrokerId) -> Load {
+    /// Returns the number of replicas and leaders on a broker.
+    pub fn load(&self, id: BrokerId) -> BrokerLoad {
         self.loads.get(id)
     }
 
+    /// Returns the topic with this name.
     pub fn topic(&self, name: &str) -> Option<&Topic> {
         self.topics.by_name(name)
     }
 
+    /// Returns the topic with this ID.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&Topic> {
         self.topics.by_id(id)
     }
 
-    /// Whether a topic was deleted, as far as the last deletions go. Not all that are unknown were: metadata may be lost.
+    /// Returns whether a topic is among the most recently deleted ones. An unknown topic was not necessarily deleted,
+    /// because metadata may have been lost.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.topic_by_id(id).is_none() && self.tombstones.contains(id)
     }
 
-    /// All topics by name, ascending.
+    /// Returns all topics in order of name.
     pub fn topics(&self) -> impl Iterator<Item = &Topic> {
         self.topics.iter()
     }
 
-    /// Topics by name, ascending, from the first that is not less than `name`.
+    /// Returns the topics whose name is not less than `name`, in order of name.
     pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Topic> {
         self.topics.iter_from(name)
     }
 
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> u64 {
         self.topics.len() as u64
     }
 
-    /// Another number whenever a topic or a partition has come or gone.
+    /// Returns a version number that changes whenever a topic or partition is created or deleted.
     pub fn topics_version(&self) -> Offset {
         self.topics_version
     }
 
-    /// Another number whenever a partition that was there has changed or gone. New ones do not count.
+    /// Returns a version number that changes whenever an existing partition is changed or deleted, but not when one is
+    /// created.
     pub fn partitions_version(&self) -> Offset {
         self.partitions_version
     }
 
-    /// Another number whenever a partition that was there may be held by others than before.
+    /// Returns a version number that changes whenever the replicas of an existing partition may have changed.
     pub fn replicas_version(&self) -> Offset {
         self.replicas_version
     }
 
-    /// Whether the configs of all resources are those of another image, at the cost of a glance; false where that would take a
-    /// closer look.
+    /// Returns `true` if both images share the same config data, using a pointer comparison. A result of `false` does
+    /// not imply that the configs differ.
     pub fn shares_configs(&self, other: &Image) -> bool {
         self.configs.ptr_eq(&other.configs)
     }
 
-    /// The topics that have other configs than `before`, new ones with any too. Costs by what differs, not by how many topics there are.
+    /// Returns the topics whose configs differ from those in `before`, including new topics that have configs. The cost
+    /// depends on the size of the difference, not on the number of topics.
     pub fn reconfigured_topics(&self, before: &Image) -> BTreeSet<TopicId> {
-        let none = OrdMap::new();
-        let of_topics = |image: &Image| image.configs.get(&RESOURCE_TOPIC).cloned().unwrap_or_else(|| none.clone());
-        let (old, new) = (of_topics(before), of_topics(self));
+        let empty = OrdMap::new();
+        let topic_configs =
+            |image: &Image| image.configs.get(&RESOURCE_TOPIC).cloned().unwrap_or_else(|| empty.clone());
+        let (old, new) = (topic_configs(before), topic_configs(self));
         let names = old.diff(&new).map(|item| match item {
             DiffItem::Add(name, _) | DiffItem::Remove(name, _) | DiffItem::Update { new: (name, _), .. } => {
                 name.clone()
@@ -294,40 +314,42 @@ impl Image {
         names.filter_map(|name| self.topic(&name).map(|topic| topic.id)).collect()
     }
 
-    /// The topics deleted after the record at `offset`, the last one first.
+    /// Returns the IDs of the topics deleted after `offset`, most recent first.
     pub fn deleted_since(&self, offset: Offset) -> impl Iterator<Item = TopicId> {
         self.tombstones.since(offset)
     }
 
-    /// Partitions of all topics.
+    /// Returns the total number of partitions in the cluster.
     pub fn partition_count(&self) -> u64 {
         self.partitions
     }
 
+    /// Returns a partition by topic ID and index.
     pub fn partition(&self, topic: TopicId, partition: PartitionId) -> Option<&Partition> {
         self.topic_by_id(topic)?.partition(partition)
     }
 
-    /// What is set on a topic; empty for an unknown one.
+    /// Returns the config overrides of a topic. The result is empty for an unknown topic.
     pub fn topic_configs(&self, name: &str) -> &Configs {
         self.configs_of(RESOURCE_TOPIC, name)
     }
 
-    /// What is set on a group, whether or not there is one.
+    /// Returns the configs of a group. A group can have configs without existing.
     pub fn group_configs(&self, group_id: &str) -> &Configs {
         self.configs_of(RESOURCE_GROUP, group_id)
     }
 
-    /// The names of the resources of a type on which anything is set.
-    pub fn configured(&self, resource_type: i32) -> impl Iterator<Item = &str> {
-        self.configs.get(&resource_type).into_iter().flat_map(|of_type| of_type.keys().map(|name| &**name))
+    /// Returns the names of the resources of this type that have at least one config.
+    pub fn configured_resources(&self, resource_type: i32) -> impl Iterator<Item = &str> {
+        self.configs.get(&resource_type).into_iter().flat_map(|by_name| by_name.keys().map(|name| &**name))
     }
 
-    /// What is set on one broker, or on all of them (`None`).
+    /// Returns the dynamic configs of one broker, or the cluster-wide defaults if `id` is `None`.
     pub fn broker_configs(&self, id: Option<BrokerId>) -> &Configs {
         self.configs_of(RESOURCE_BROKER, &id.map(|id| id.to_string()).unwrap_or_default())
     }
 
+    /// Returns the dynamic configs of a resource. The result is empty if it has none.
     pub fn configs(&self, resource: &ConfigResource) -> &Configs {
         match resource {
             ConfigResource::Topic(name) => self.topic_configs(name),
@@ -338,97 +360,102 @@ impl Image {
     }
 
     fn configs_of(&self, resource_type: i32, name: &str) -> &Configs {
-        self.configs.get(&resource_type).and_then(|of_type| of_type.get(name)).map_or(&NO_CONFIGS, |configs| configs)
+        self.configs.get(&resource_type).and_then(|by_name| by_name.get(name)).map_or(&NO_CONFIGS, |configs| configs)
     }
 
-    /// The first producer id not given out yet.
+    /// Returns the lowest producer ID that has not been allocated.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id
     }
 
+    /// Returns the stored state of a group.
     pub fn group(&self, group_id: &str) -> Option<&Group> {
         self.groups.get(group_id)
     }
 
-    /// All groups by id, ascending.
+    /// Returns all groups in order of group ID.
     pub fn groups(&self) -> impl Iterator<Item = (&str, &Group)> {
         self.groups.iter()
     }
 
-    /// The ids of the groups with committed offsets in a topic, ascending.
+    /// Returns the IDs of the groups that have committed offsets for a topic, in ascending order.
     pub fn groups_of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = &str> {
         self.groups.of_topic(topic_id).map(|group_id| &**group_id)
     }
 
+    /// Returns the number of groups.
     pub fn group_count(&self) -> u64 {
         self.groups.len() as u64
     }
 
-    /// Committed offsets of all groups.
+    /// Returns the total number of committed offsets across all groups.
     pub fn committed_offset_count(&self) -> u64 {
         self.groups.offset_count()
     }
 
-    /// Client quotas. The same value until one changes.
+    /// Returns the client quotas. Images share the same `Arc` until a quota changes.
     pub fn quotas(&self) -> &Arc<Quotas> {
         self.quotas.all()
     }
 
-    /// See [`crate::record::SaltSecret`]. Empty before there are users.
+    /// Returns the cluster's [`SaltSecret`](crate::record::SaltSecret). It is empty until the first SCRAM credential or
+    /// delegation token is created.
     pub fn salt_secret(&self) -> &[u8] {
         &self.salt_secret
     }
 
-    /// What is kept of users' passwords.
+    /// Returns the SCRAM credentials of all users.
     pub fn scram_credentials(&self) -> &ScramCredentials {
         &self.scram.credentials
     }
 
-    /// Of which kinds those of one mechanism are: each once, in the same order on every node.
+    /// Returns the distinct credential parameters (salt shape and iteration count) in use for a SCRAM mechanism, in the
+    /// same order on every node.
     pub fn scram_kinds(&self, hash: Hash) -> Vec<CredentialKind> {
         self.scram.kinds(hash)
     }
 
-    /// By id, with those that have expired and are not removed yet.
+    /// Returns the delegation tokens by token ID, including expired tokens that have not been removed yet.
     pub fn delegation_tokens(&self) -> &OrdMap<String, Arc<DelegationTokenRecord>> {
         &self.delegation_tokens
     }
 
-    /// By [`DelegationTokenRecord::hmac_digest`]. Looks at all.
+    /// Returns the token with this [`DelegationTokenRecord::hmac_digest`]. Scans all tokens.
     pub fn delegation_token_by_digest(&self, hmac_digest: &[u8]) -> Option<&DelegationTokenRecord> {
         self.delegation_tokens.values().map(Arc::as_ref).find(|token| token.hmac_digest == hmac_digest)
     }
 
+    /// Returns all ACLs.
     pub fn acls(&self) -> &Acls {
         &self.acls
     }
 
-    /// Fingerprint of the state, without offset and epoch: equal state has an equal hash, whatever path led to it.
-    /// Reads everything: about 3 ns a byte.
+    /// Returns a hash of the state, excluding the offset and epoch. Equal states have equal hashes regardless of their
+    /// history. Encodes the whole image, at about 3 ns per byte.
     pub fn hash(&self) -> u128 {
         let mut hash = Fnv128::default();
         self.for_each_record(|record| hash.update(&record.encode()));
         hash.finish()
     }
 
-    /// What this image is, in few bytes, to be compared with that of another node.
+    /// Returns the offset and hash of this image, for comparison with the image of another node.
     pub fn fingerprint(&self) -> Fingerprint {
         let hash = self.hash();
         Fingerprint { offset: self.offset, hash: [(hash >> 64) as u64, hash as u64] }
     }
 
-    /// Bytes of memory that the state takes, counted from lengths and sizes; what the allocator adds is left out.
+    /// Returns an estimate of the image's memory use in bytes, excluding allocator overhead.
     pub fn memory_bytes(&self) -> usize {
         let configs = |configs: &Configs| configs.iter().map(|(k, v)| 48 + k.len() + v.len()).sum::<usize>();
-        let of_type = |of_type: &OrdMap<Arc<str>, Arc<Configs>>| {
-            of_type.iter().map(|(name, set)| 2 * 16 + 64 + name.len() + configs(set)).sum::<usize>()
+        let by_name = |by_name: &OrdMap<Arc<str>, Arc<Configs>>| {
+            by_name.iter().map(|(name, set)| 2 * 16 + 64 + name.len() + configs(set)).sum::<usize>()
         };
         let endpoints = |b: &Broker| {
             b.endpoints.iter().map(|e| size_of::<Endpoint>() + e.listener.len() + e.host.len()).sum::<usize>()
         };
         self.topics.memory_bytes()
             + self.tombstones.memory_bytes()
-            + self.configs.values().map(of_type).sum::<usize>()
+            + self.configs.values().map(by_name).sum::<usize>()
             + self.brokers().map(|b| size_of::<Broker>() + 32 + endpoints(b)).sum::<usize>()
             + self.quorum().map(|member| size_of::<QuorumMember>() + 32 + member.host.len()).sum::<usize>()
             + self.groups.memory_bytes()

@@ -1,43 +1,43 @@
-//! A topic's name in 24 bytes: most names need no allocation of their own.
+//! A 24-byte topic name type that stores short names inline to avoid a heap allocation.
 
 use std::sync::Arc;
 
-const INLINE: usize = 22;
+const MAX_INLINE_LEN: usize = 22;
 
 #[derive(Clone)]
-pub(crate) enum Name {
-    /// Invariant: the first `len` bytes are UTF-8.
+pub(crate) enum CompactName {
+    /// A name stored inline. The first `len` bytes are always valid UTF-8.
     Short {
         len: u8,
-        bytes: [u8; INLINE],
+        bytes: [u8; MAX_INLINE_LEN],
     },
     Long(Arc<str>),
 }
 
-impl Name {
+impl CompactName {
     pub fn new(name: &str) -> Self {
-        if name.len() > INLINE {
-            return Name::Long(name.into());
+        if name.len() > MAX_INLINE_LEN {
+            return CompactName::Long(name.into());
         }
-        let mut bytes = [0; INLINE];
+        let mut bytes = [0; MAX_INLINE_LEN];
         bytes[..name.len()].copy_from_slice(name.as_bytes());
-        Name::Short { len: name.len() as u8, bytes }
+        CompactName::Short { len: name.len() as u8, bytes }
     }
 
     pub fn as_str(&self) -> &str {
         match self {
-            Name::Short { len, bytes } => {
-                std::str::from_utf8(&bytes[..usize::from(*len)]).expect("a short name holds the bytes of a str")
+            CompactName::Short { len, bytes } => {
+                std::str::from_utf8(&bytes[..usize::from(*len)]).expect("an inline topic name is valid UTF-8")
             }
-            Name::Long(name) => name,
+            CompactName::Long(name) => name,
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns the number of bytes allocated on the heap.
     pub fn heap_bytes(&self) -> usize {
         match self {
-            Name::Short { .. } => 0,
-            Name::Long(name) => 16 + name.len(),
+            CompactName::Short { .. } => 0,
+            CompactName::Long(name) => 16 + name.len(),
         }
     }
 }
@@ -47,11 +47,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_and_long_names_read_back() {
+    fn short_and_long_names_round_trip() {
         for len in 0..60 {
             let name = "é1".chars().cycle().take(len).collect::<String>();
-            assert_eq!(Name::new(&name).as_str(), name);
+            assert_eq!(CompactName::new(&name).as_str(), name);
         }
-        assert_eq!(size_of::<Name>(), 24);
+        assert_eq!(size_of::<CompactName>(), 24);
     }
 }

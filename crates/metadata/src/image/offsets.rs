@@ -1,32 +1,35 @@
-//! The offsets of one group.
+//! The committed offsets of one group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
-use super::sorted::Sorted;
+use super::sorted::SortedList;
 
-/// How far a group has got in a partition.
+/// The offset that a group has committed for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
+    /// The topic ID.
     pub topic_id: TopicId,
+    /// The partition index.
     pub partition: PartitionId,
-    /// -1 = the client did not say.
+    /// The leader epoch of the last consumed record, or -1 if the client did not provide it.
     pub leader_epoch: LeaderEpoch,
+    /// The committed offset.
     pub offset: Offset,
-    /// Milliseconds since the Unix epoch.
+    /// The commit time in milliseconds since the Unix epoch.
     pub committed_ms: i64,
-    /// -1 = when the group's offsets do.
+    /// The expiry time in milliseconds since the Unix epoch, or -1 if the group's offset retention applies.
     pub expires_ms: i64,
     pub(super) metadata: Option<Arc<str>>,
 }
 
-/// A million offsets take at most 100 MB.
+/// The size bound that keeps one million committed offsets within 100 MB.
 const _: () = assert!(size_of::<CommittedOffset>() <= 64);
 
 impl CommittedOffset {
-    /// The client's own words.
+    /// Returns the metadata string that the client committed with the offset.
     pub fn metadata(&self) -> &str {
         self.metadata.as_deref().unwrap_or_default()
     }
@@ -36,10 +39,10 @@ impl CommittedOffset {
     }
 }
 
-/// Offsets by topic id and partition, ascending.
+/// The committed offsets of one group, ordered by topic ID and partition.
 #[derive(Clone, Debug, Default)]
 pub struct Offsets {
-    sorted: Sorted<CommittedOffset>,
+    sorted: SortedList<CommittedOffset>,
     len: usize,
 }
 
@@ -52,46 +55,51 @@ impl PartialEq for Offsets {
 impl Eq for Offsets {}
 
 impl Offsets {
+    /// Returns the number of committed offsets.
     pub fn len(&self) -> usize {
         self.len
     }
 
+    /// Returns whether there are no committed offsets.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
+    /// Returns all offsets, ordered by topic ID and partition.
     pub fn iter(&self) -> impl Iterator<Item = &CommittedOffset> {
         self.sorted.iter()
     }
 
-    /// The offsets of one topic, by partition.
+    /// Returns the offsets for one topic, ordered by partition.
     pub fn of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = &CommittedOffset> {
-        let from_there = self.sorted.iter_from(move |known| known.key().cmp(&(topic_id, PartitionId::MIN)));
-        from_there.take_while(move |known| known.topic_id == topic_id)
+        let tail = self.sorted.iter_from(move |entry| entry.key().cmp(&(topic_id, PartitionId::MIN)));
+        tail.take_while(move |entry| entry.topic_id == topic_id)
     }
 
-    /// The topics of which there are offsets.
+    /// Returns the IDs of the topics that have committed offsets.
     pub fn topics(&self) -> BTreeSet<TopicId> {
-        self.iter().map(|known| known.topic_id).collect()
+        self.iter().map(|entry| entry.topic_id).collect()
     }
 
+    /// Returns the committed offset for a partition, if any.
     pub fn get(&self, topic_id: TopicId, partition: PartitionId) -> Option<&CommittedOffset> {
-        self.sorted.find(|known| known.key().cmp(&(topic_id, partition)))
+        self.sorted.find(|entry| entry.key().cmp(&(topic_id, partition)))
     }
 
     pub(super) fn put(&mut self, offset: CommittedOffset) {
         let key = offset.key();
-        self.len += usize::from(self.sorted.put(offset, |known| known.key().cmp(&key)).is_none());
+        self.len += usize::from(self.sorted.put(offset, |entry| entry.key().cmp(&key)).is_none());
     }
 
     pub(super) fn remove(&mut self, topic_id: TopicId, partition: PartitionId) {
-        let removed = self.sorted.remove(|known| known.key().cmp(&(topic_id, partition)));
+        let removed = self.sorted.remove(|entry| entry.key().cmp(&(topic_id, partition)));
         self.len -= usize::from(removed.is_some());
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let texts = self.iter().filter_map(|offset| offset.metadata.as_ref()).map(|metadata| 16 + metadata.len());
-        self.sorted.memory_bytes() + texts.sum::<usize>()
+        let metadata_sizes =
+            self.iter().filter_map(|offset| offset.metadata.as_ref()).map(|metadata| 16 + metadata.len());
+        self.sorted.memory_bytes() + metadata_sizes.sum::<usize>()
     }
 }
 
@@ -114,22 +122,22 @@ mod tests {
         }
     }
 
-    /// Steps through all numbers below `n`, in no order, if it has no factor in common with this.
+    /// Returns a permutation of `0..n`, provided that `n` is not a multiple of the prime 7,919.
     fn scattered(n: i64) -> impl Iterator<Item = i64> {
         (0..n).map(move |step| step * 7_919 % n)
     }
 
     #[test]
-    fn offsets_are_what_a_map_of_them_is() {
+    fn offsets_behave_like_a_btree_map() {
         let (mut offsets, mut map) = (Offsets::default(), BTreeMap::new());
         let key = |number: i64| (TopicId::from_u128(number as u128 % 7), number as i32 / 7);
         let check = |offsets: &Offsets, map: &BTreeMap<(TopicId, i32), i64>| {
-            let all = offsets.iter().map(|known| (known.key(), known.offset));
+            let all = offsets.iter().map(|entry| (entry.key(), entry.offset));
             assert!(all.eq(map.iter().map(|(key, offset)| (*key, *offset))));
             assert_eq!((offsets.len(), offsets.is_empty()), (map.len(), map.is_empty()));
             for topic_id in (0..8).map(TopicId::from_u128) {
                 let of_topic = map.range((topic_id, 0)..=(topic_id, i32::MAX)).map(|(_, offset)| offset);
-                assert!(offsets.of_topic(topic_id).map(|known| &known.offset).eq(of_topic));
+                assert!(offsets.of_topic(topic_id).map(|entry| &entry.offset).eq(of_topic));
             }
         };
         for round in 0..2 {
@@ -142,7 +150,7 @@ mod tests {
         }
         for (count, number) in scattered(5_000).enumerate() {
             let (topic_id, partition) = key(number);
-            assert_eq!(offsets.get(topic_id, partition).map(|known| known.offset), Some(number + 1));
+            assert_eq!(offsets.get(topic_id, partition).map(|entry| entry.offset), Some(number + 1));
             offsets.remove(topic_id, partition);
             offsets.remove(topic_id, partition);
             map.remove(&(topic_id, partition));
@@ -154,7 +162,7 @@ mod tests {
         check(&offsets, &map);
     }
 
-    /// Whatever the order in which they come.
+    /// The bound must hold for ascending, scattered and descending insertion order.
     #[test]
     fn an_offset_takes_at_most_100_bytes() {
         const COUNT: i64 = 100_000;

@@ -1,12 +1,12 @@
-//! One partition as the metadata knows it, in 32 bytes.
+//! The metadata of one partition, stored in 32 bytes.
 
 use std::sync::Arc;
 
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-/// Who holds a partition. Shared by all partitions that are held alike.
+/// The broker lists of a partition. Partitions with identical lists share one instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Holders {
+pub(crate) struct ReplicaLists {
     pub replicas: Box<[BrokerId]>,
     pub isr: Box<[BrokerId]>,
     pub elr: Box<[BrokerId]>,
@@ -14,81 +14,86 @@ pub(crate) struct Holders {
     pub removing: Box<[BrokerId]>,
 }
 
-impl Holders {
-    /// In the order of the fields.
+impl ReplicaLists {
+    /// Returns the replicas, ISR, ELR, adding replicas and removing replicas, in that order.
     pub fn lists(&self) -> [&[BrokerId]; 5] {
         [&self.replicas, &self.isr, &self.elr, &self.adding, &self.removing]
     }
 }
 
-/// A partition's place and epochs.
+/// The replica assignment, leader, epochs and log start offset of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
-    pub(crate) holders: Arc<Holders>,
-    /// The first offset that can be read. Never goes back.
+    pub(crate) replica_lists: Arc<ReplicaLists>,
+    /// The log start offset. It never decreases.
     pub log_start_offset: Offset,
-    /// -1 = none.
+    /// The broker ID of the leader, or -1 if the partition has no leader.
     pub leader: BrokerId,
-    /// Raised at each change of the leader.
+    /// The leader epoch. It increases when the leader or the replica set changes, and when the leader may have lost
+    /// records.
     pub leader_epoch: LeaderEpoch,
-    /// Raised at each change of replicas, ISR or leader; a change decided under an older one is stale (KIP-497).
+    /// The partition epoch, which increases with each change of the replicas, ISR or leader. An ISR change based on an
+    /// older epoch is rejected (KIP-497).
     pub partition_epoch: i32,
 }
 
 impl Partition {
-    /// The brokers that hold the partition, preferred leader first. During a reassignment those that are to hold it, and after them
-    /// those that are to give it up.
+    /// Returns the replicas, preferred leader first. During a reassignment, the target replicas are followed by the
+    /// replicas that are being removed.
     pub fn replicas(&self) -> &[BrokerId] {
-        &self.holders.replicas
+        &self.replica_lists.replicas
     }
 
-    pub fn is_held_by(&self, broker: BrokerId) -> bool {
+    /// Returns whether `broker` is one of the replicas.
+    pub fn has_replica_on(&self, broker: BrokerId) -> bool {
         self.replicas().contains(&broker)
     }
 
-    /// The replicas in sync with the leader.
+    /// Returns the in-sync replicas.
     pub fn isr(&self) -> &[BrokerId] {
-        &self.holders.isr
+        &self.replica_lists.isr
     }
 
-    /// Replicas outside the ISR that have all that was ever acknowledged, and may lead when nobody is in sync
-    /// (KIP-966).
+    /// Returns the eligible leader replicas (KIP-966): replicas outside the ISR that have all committed records and can
+    /// be elected if the ISR is empty.
     pub fn elr(&self) -> &[BrokerId] {
-        &self.holders.elr
+        &self.replica_lists.elr
     }
 
-    /// Whether a replica has all that was ever acknowledged, and so may lead once it is up.
-    pub fn is_complete_on(&self, broker: BrokerId) -> bool {
+    /// Returns whether `broker` is in the ISR or the ELR, and therefore has all committed records.
+    pub fn is_in_isr_or_elr(&self, broker: BrokerId) -> bool {
         self.isr().contains(&broker) || self.elr().contains(&broker)
     }
 
-    /// Replicas that a reassignment brings (KIP-455).
+    /// Returns the replicas that the current reassignment is adding (KIP-455).
     pub fn adding(&self) -> &[BrokerId] {
-        &self.holders.adding
+        &self.replica_lists.adding
     }
 
-    /// Replicas that a reassignment takes away once all that it brings are in sync.
+    /// Returns the replicas that the current reassignment removes once all adding replicas are in sync.
     pub fn removing(&self) -> &[BrokerId] {
-        &self.holders.removing
+        &self.replica_lists.removing
     }
 
-    pub fn is_reassigned(&self) -> bool {
+    /// Returns whether a reassignment is in progress.
+    pub fn is_reassigning(&self) -> bool {
         !self.adding().is_empty() || !self.removing().is_empty()
     }
 
-    /// The replicas that it has once no reassignment is under way any more, preferred leader first.
-    pub fn target(&self) -> impl Iterator<Item = BrokerId> + Clone + '_ {
+    /// Returns the replicas that the partition will have after any current reassignment completes, preferred leader
+    /// first.
+    pub fn target_replicas(&self) -> impl Iterator<Item = BrokerId> + Clone + '_ {
         self.replicas().iter().copied().filter(|id| !self.removing().contains(id))
     }
 
-    /// How many replicas it is to be held by now. Those that a reassignment brings count once it is done: until then no more can be asked
-    /// for than there was before it.
+    /// Returns the number of replicas, excluding those that a reassignment is adding. A reassignment in progress
+    /// therefore does not raise the effective `min.insync.replicas`.
     pub fn replication_factor(&self) -> usize {
         self.replicas().len().saturating_sub(self.adding().len())
     }
 }
 
-/// A topic's partitions, by number; most topics have one.
+/// The partitions of a topic, in index order. A single partition is stored inline, because most topics have only one.
 #[derive(Clone, Debug)]
 pub(crate) enum Partitions {
     One(Partition),
@@ -96,7 +101,7 @@ pub(crate) enum Partitions {
 }
 
 impl Partitions {
-    pub fn none() -> Self {
+    pub fn empty() -> Self {
         Partitions::Many(Arc::default())
     }
 
@@ -116,7 +121,7 @@ impl Partitions {
     }
 
     pub fn push(&mut self, partition: Partition) {
-        *self = match std::mem::replace(self, Partitions::none()) {
+        *self = match std::mem::replace(self, Partitions::empty()) {
             Partitions::Many(partitions) if partitions.is_empty() => Partitions::One(partition),
             Partitions::Many(mut partitions) => {
                 Arc::make_mut(&mut partitions).push(partition);
@@ -126,7 +131,7 @@ impl Partitions {
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns the number of bytes allocated on the heap.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Partitions::One(_) => 0,
@@ -137,33 +142,34 @@ impl Partitions {
     }
 }
 
-/// Keeps one copy of equal holders. A memo only: what it holds is no part of the state.
+/// A cache that deduplicates [`ReplicaLists`]. Its contents are not part of the metadata state.
 #[derive(Clone, Default)]
-pub(crate) struct Interner(Arc<Vec<Arc<Holders>>>);
+pub(crate) struct Interner(Arc<Vec<Arc<ReplicaLists>>>);
 
 impl Interner {
-    /// Entries after which the memo starts anew, so that holders long gone do not pile up and a copy of it stays cheap.
+    /// The number of entries at which the cache is cleared, so that unused lists do not accumulate and copying the
+    /// cache stays cheap.
     const LIMIT: usize = 1024;
 
-    /// The lists are those of [`Holders::lists`].
-    pub fn share(&mut self, lists: [&[BrokerId]; 5]) -> Arc<Holders> {
-        let place = self.0.binary_search_by(|known| known.lists().cmp(&lists));
-        let at = match place {
-            Ok(at) => return Arc::clone(&self.0[at]),
+    /// Returns the shared instance for `lists`, which are in the order of [`ReplicaLists::lists`].
+    pub fn intern(&mut self, lists: [&[BrokerId]; 5]) -> Arc<ReplicaLists> {
+        let search = self.0.binary_search_by(|interned| interned.lists().cmp(&lists));
+        let position = match search {
+            Ok(position) => return Arc::clone(&self.0[position]),
             Err(_) if self.0.len() >= Self::LIMIT => {
                 self.0 = Arc::default();
                 0
             }
-            Err(at) => at,
+            Err(position) => position,
         };
         let [replicas, isr, elr, adding, removing] = lists.map(Box::from);
-        let shared = Arc::new(Holders { replicas, isr, elr, adding, removing });
-        Arc::make_mut(&mut self.0).insert(at, Arc::clone(&shared));
+        let shared = Arc::new(ReplicaLists { replicas, isr, elr, adding, removing });
+        Arc::make_mut(&mut self.0).insert(position, Arc::clone(&shared));
         shared
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let ids = |h: &Holders| h.lists().iter().map(|list| list.len()).sum::<usize>();
-        self.0.iter().map(|h| 8 + 16 + size_of::<Holders>() + 4 * ids(h)).sum()
+        let ids = |h: &ReplicaLists| h.lists().iter().map(|list| list.len()).sum::<usize>();
+        self.0.iter().map(|h| 8 + 16 + size_of::<ReplicaLists>() + 4 * ids(h)).sum()
     }
 }

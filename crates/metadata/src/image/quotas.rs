@@ -1,17 +1,18 @@
-//! Client quotas: what is set for whom.
+//! The client quotas in a metadata image.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::record::{ClientQuota, QuotaEntityPart, Record};
 
-/// Who a quota is for: by entity type (`user`, `client-id`, `ip`) a name, or `None` for the default of that type.
+/// The entity to which a quota applies: a map from entity type (`user`, `client-id` or `ip`) to a name, or to `None`
+/// for the default of that type.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
-/// By entity, the quotas set for it. Finite numbers above 0.
+/// The quota keys and values of each entity. Values are finite and greater than 0.
 pub type Quotas = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
 
-/// The quotas of an image, shared until they change.
+/// The client quotas of an image. Clones share the data until a quota changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClientQuotas(Arc<Quotas>);
 
@@ -26,9 +27,9 @@ impl ClientQuotas {
         match r.value_bits {
             Some(bits) => drop(quotas.entry(entity).or_default().insert(r.key.clone(), f64::from_bits(bits))),
             None => {
-                if let Some(of_entity) = quotas.get_mut(&entity) {
-                    of_entity.remove(&r.key);
-                    if of_entity.is_empty() {
+                if let Some(entity_quotas) = quotas.get_mut(&entity) {
+                    entity_quotas.remove(&r.key);
+                    if entity_quotas.is_empty() {
                         quotas.remove(&entity);
                     }
                 }
@@ -49,11 +50,11 @@ impl ClientQuotas {
             entity.iter().map(|(kind, name)| 48 + kind.len() + name.as_ref().map_or(0, String::len)).sum::<usize>()
         };
         let quotas = |quotas: &BTreeMap<String, f64>| quotas.keys().map(|key| 32 + key.len()).sum::<usize>();
-        self.0.iter().map(|(who, set)| 48 + entity(who) + quotas(set)).sum()
+        self.0.iter().map(|(key, set)| 48 + entity(key) + quotas(set)).sum()
     }
 }
 
-/// The record that sets a quota, or with `None` takes it away.
+/// Returns the record that sets a quota, or removes it if `value` is `None`.
 pub(crate) fn record(entity: &QuotaEntity, key: &str, value: Option<f64>) -> ClientQuota {
     let part = |(kind, name): (&String, &Option<String>)| QuotaEntityPart { kind: kind.clone(), name: name.clone() };
     ClientQuota { entity: entity.iter().map(part).collect(), key: key.to_owned(), value_bits: value.map(f64::to_bits) }

@@ -1,25 +1,27 @@
-//! What is kept of users' passwords.
+//! The SCRAM credentials in a metadata image.
 
 use chronik_security::scram::{Credential, CredentialKind, Hash};
 use imbl::OrdMap;
 
 use crate::record::{Record, RemoveScramCredential, ScramCredentialRecord};
 
-/// By user and mechanism. Copies share what is the same.
+/// SCRAM credentials by user name and mechanism. Clones share unchanged entries.
 pub type ScramCredentials = OrdMap<(String, Hash), Credential>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scram {
     pub(super) credentials: ScramCredentials,
-    /// How many of them there are of each. Any stranger's login asks for the kinds, and must not cost a look at all users.
+    /// The number of credentials per mechanism and parameter set. Unauthenticated clients trigger lookups of these
+    /// parameters, so a lookup must not scan all users.
     kinds: OrdMap<(Hash, CredentialKind), usize>,
 }
 
 impl Scram {
-    /// A mechanism that is not known comes with a newer version of the record.
+    /// Applies a credential record. An unknown mechanism is ignored, because adding a mechanism requires a new record
+    /// version.
     pub(super) fn set(&mut self, r: &ScramCredentialRecord) {
         let Some(hash) = scram_hash(r.mechanism) else { return };
-        self.forget(&r.user, hash);
+        self.remove_credential(&r.user, hash);
         let credential = scram_credential(r);
         *self.kinds.entry((hash, credential.kind())).or_default() += 1;
         self.credentials.insert((r.user.clone(), hash), credential);
@@ -27,11 +29,11 @@ impl Scram {
 
     pub(super) fn remove(&mut self, r: &RemoveScramCredential) {
         if let Some(hash) = scram_hash(r.mechanism) {
-            self.forget(&r.user, hash);
+            self.remove_credential(&r.user, hash);
         }
     }
 
-    fn forget(&mut self, user: &str, hash: Hash) {
+    fn remove_credential(&mut self, user: &str, hash: Hash) {
         let Some(credential) = self.credentials.remove(&(user.to_owned(), hash)) else { return };
         let kind = (hash, credential.kind());
         if let Some(count @ 2..) = self.kinds.remove(&kind) {
@@ -40,7 +42,7 @@ impl Scram {
     }
 
     pub(super) fn kinds(&self, hash: Hash) -> Vec<CredentialKind> {
-        self.kinds.keys().filter(|(of, _)| *of == hash).map(|(_, kind)| *kind).collect()
+        self.kinds.keys().filter(|(kind_hash, _)| *kind_hash == hash).map(|(_, kind)| *kind).collect()
     }
 
     pub(super) fn for_each_record(&self, visit: &mut impl FnMut(&Record)) {
@@ -50,22 +52,23 @@ impl Scram {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let secrets = |known: &Credential| known.salt.len() + known.stored_key.len() + known.server_key.len();
-        self.credentials.iter().map(|((user, _), known)| 160 + user.len() + secrets(known)).sum()
+        let secrets =
+            |credential: &Credential| credential.salt.len() + credential.stored_key.len() + credential.server_key.len();
+        self.credentials.iter().map(|((user, _), credential)| 160 + user.len() + secrets(credential)).sum()
     }
 }
 
-/// Kafka's number of a SCRAM mechanism, as records have it.
+/// Returns Kafka's numeric ID of the SCRAM mechanism that uses `hash`.
 pub fn scram_mechanism(hash: Hash) -> i32 {
     hash.mechanism_number().into()
 }
 
-/// The hash of the SCRAM mechanism of this number.
+/// Returns the hash function for Kafka's numeric SCRAM mechanism ID, or `None` if the ID is unknown.
 pub fn scram_hash(mechanism: i32) -> Option<Hash> {
-    i8::try_from(mechanism).ok().and_then(Hash::of_mechanism)
+    i8::try_from(mechanism).ok().and_then(Hash::from_mechanism_number)
 }
 
-/// What a record keeps of a password.
+/// Returns the SCRAM credential stored in a record.
 pub fn scram_credential(r: &ScramCredentialRecord) -> Credential {
     Credential {
         salt: r.salt.clone(),

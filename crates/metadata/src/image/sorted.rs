@@ -1,33 +1,33 @@
-//! A sorted list that shares its unchanged parts with older copies, and takes little more than what is in it.
+//! A copy-on-write sorted list with little memory overhead. Clones share the chunks that have not changed.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Items in one chunk at most: a change copies at most this many.
-const CHUNK: usize = 256;
+/// The maximum number of items per chunk, and therefore the most items that one change copies.
+const MAX_CHUNK_LEN: usize = 256;
 
-/// Items in an order that the caller defines: every method takes a comparison of an item in it with what is sought, to which
-/// at most one item compares equal.
+/// A list sorted in a caller-defined order. Each method takes a `compare` function that compares a stored item with the
+/// search key. At most one item may compare equal.
 #[derive(Clone, Debug)]
-pub(super) struct Sorted<T> {
-    /// Invariant: no chunk is empty.
+pub(super) struct SortedList<T> {
+    /// The items in order. No chunk is empty.
     chunks: Arc<Vec<Arc<Vec<T>>>>,
 }
 
-impl<T> Default for Sorted<T> {
+impl<T> Default for SortedList<T> {
     fn default() -> Self {
-        Sorted { chunks: Arc::default() }
+        SortedList { chunks: Arc::default() }
     }
 }
 
-impl<T: Clone> Sorted<T> {
-    /// The item that compares equal.
+impl<T: Clone> SortedList<T> {
+    /// Returns the item that compares equal, if any.
     pub fn find(&self, mut compare: impl FnMut(&T) -> Ordering) -> Option<&T> {
         let chunk = self.chunks.get(self.chunk_of(&mut compare))?;
         chunk.binary_search_by(compare).ok().map(|at| &chunk[at])
     }
 
-    /// Inserts an item at its place. Where one compares equal, that one is returned and nothing is changed.
+    /// Inserts `item` in sort order. If an item compares equal, returns that item as the error and changes nothing.
     pub fn insert(&mut self, item: T, mut compare: impl FnMut(&T) -> Ordering) -> Result<(), T> {
         let at = self.chunk_of(&mut compare);
         let Some(chunk) = self.chunks.get(at) else {
@@ -40,25 +40,25 @@ impl<T: Clone> Sorted<T> {
         };
         let chunks = Arc::make_mut(&mut self.chunks);
         let chunk = Arc::make_mut(&mut chunks[at]);
-        if chunk.len() < CHUNK {
+        if chunk.len() < MAX_CHUNK_LEN {
             insert_within(chunk, within, item);
-        } else if within == CHUNK {
-            // Items often arrive in order: full chunks stay full.
+        } else if within == MAX_CHUNK_LEN {
+            // Items often arrive in order, so starting a new chunk instead of splitting keeps the chunks full.
             chunks.insert(at + 1, Arc::new(vec![item]));
         } else {
-            let mut right = chunk.split_off(CHUNK / 2);
+            let mut right = chunk.split_off(MAX_CHUNK_LEN / 2);
             chunk.shrink_to_fit();
-            if within <= CHUNK / 2 {
+            if within <= MAX_CHUNK_LEN / 2 {
                 insert_within(chunk, within, item);
             } else {
-                insert_within(&mut right, within - CHUNK / 2, item);
+                insert_within(&mut right, within - MAX_CHUNK_LEN / 2, item);
             }
             chunks.insert(at + 1, Arc::new(right));
         }
         Ok(())
     }
 
-    /// Puts an item in the place of the one that compares equal, which is returned; or else at its own.
+    /// Inserts `item`, or replaces and returns the item that compares equal.
     pub fn put(&mut self, item: T, mut compare: impl FnMut(&T) -> Ordering) -> Option<T> {
         let at = self.chunk_of(&mut compare);
         if let Some(Ok(within)) = self.chunks.get(at).map(|chunk| chunk.binary_search_by(&mut compare)) {
@@ -68,7 +68,7 @@ impl<T: Clone> Sorted<T> {
         self.insert(item, compare).err()
     }
 
-    /// Removes the item that compares equal, if there is one.
+    /// Removes and returns the item that compares equal, if any.
     pub fn remove(&mut self, mut compare: impl FnMut(&T) -> Ordering) -> Option<T> {
         let at = self.chunk_of(&mut compare);
         let within = self.chunks.get(at)?.binary_search_by(compare).ok()?;
@@ -85,7 +85,7 @@ impl<T: Clone> Sorted<T> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
-    /// The items from the first that does not compare less.
+    /// Returns the items starting at the first one that does not compare less.
     pub fn iter_from(&self, mut compare: impl FnMut(&T) -> Ordering) -> impl Iterator<Item = &T> {
         let at = self.chunk_of(&mut compare);
         let less = |item: &T| compare(item) == Ordering::Less;
@@ -97,13 +97,14 @@ impl<T: Clone> Sorted<T> {
         self.chunks.iter().map(|chunk| 8 + 16 + size_of::<Vec<T>>() + size_of::<T>() * chunk.capacity()).sum()
     }
 
-    /// The last chunk whose first item is not greater, else the first.
+    /// Returns the index of the last chunk whose first item does not compare greater, or 0 if there is none.
     fn chunk_of(&self, compare: &mut impl FnMut(&T) -> Ordering) -> usize {
         self.chunks.partition_point(|chunk| compare(&chunk[0]) != Ordering::Greater).saturating_sub(1)
     }
 }
 
-/// A full chunk grows by an eighth, not to double: the goals for the memory of an image count on it.
+/// Inserts `item` into a chunk. Grows the capacity by an eighth instead of doubling it, to meet the memory targets of
+/// the metadata image.
 fn insert_within<T>(chunk: &mut Vec<T>, at: usize, item: T) {
     if chunk.len() == chunk.capacity() {
         chunk.reserve_exact((chunk.len() / 8).max(4));
@@ -115,11 +116,11 @@ fn insert_within<T>(chunk: &mut Vec<T>, at: usize, item: T) {
 mod tests {
     use super::*;
 
-    /// Random insertions and removals against a sorted vector; old copies stay as they were.
+    /// Compares random insertions and removals with a sorted vector, and checks that earlier clones do not change.
     #[test]
     fn behaves_like_a_sorted_vector() {
         let mut state = 1u64;
-        let mut index = Sorted::<u32>::default();
+        let mut index = SortedList::<u32>::default();
         let mut model = Vec::<u32>::new();
         for step in 0..20_000 {
             state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
@@ -149,22 +150,22 @@ mod tests {
     }
 
     #[test]
-    fn a_change_copies_one_chunk_and_shares_the_rest() {
-        let mut list = Sorted::default();
-        (0..10_000).for_each(|item| assert_eq!(list.put(item, |known| known.cmp(&item)), None));
+    fn update_copies_only_one_chunk() {
+        let mut list = SortedList::default();
+        (0..10_000).for_each(|item| assert_eq!(list.put(item, |entry| entry.cmp(&item)), None));
         let before = list.clone();
-        assert_eq!(list.put(5_000, |known| known.cmp(&5_000)), Some(5_000));
+        assert_eq!(list.put(5_000, |entry| entry.cmp(&5_000)), Some(5_000));
         let copied = before.chunks.iter().zip(&*list.chunks).filter(|(a, b)| !Arc::ptr_eq(a, b)).count();
         assert_eq!((copied, list.chunks.len()), (1, before.chunks.len()));
     }
 
     #[test]
-    fn items_in_order_fill_their_chunks() {
-        let mut index = Sorted::default();
+    fn ordered_inserts_fill_chunks_completely() {
+        let mut index = SortedList::default();
         for slot in 0..10_240 {
             assert_eq!(index.insert(slot, |s| s.cmp(&slot)), Ok(()));
         }
-        assert_eq!(index.chunks.len(), 10_240 / CHUNK);
+        assert_eq!(index.chunks.len(), 10_240 / MAX_CHUNK_LEN);
         assert!(index.iter().copied().eq(0..10_240));
     }
 }

@@ -1,16 +1,17 @@
-//! Tombstones: which topics were deleted.
+//! Tombstones of recently deleted topics.
 //!
-//! A directory whose topic is unknown is deleted only where a tombstone says so. Metadata that is older than the directory
-//! does not know its topic either, and then the directory is all there is of it.
+//! A broker deletes the directory of an unknown topic only if a tombstone exists for it. Without one, the metadata may
+//! simply be older than the directory, which could then hold the only copy of the data.
 
 use chronik_protocol::types::{Offset, TopicId};
 use imbl::Vector;
 
-/// How many are kept. Whoever deletes more topics while a directory of the first cannot be removed finds it set aside.
+/// The number of tombstones to keep. If a topic's tombstone is evicted before its directory is deleted, the directory
+/// is set aside as a stray partition.
 const MAX_TOMBSTONES: usize = 10_000;
 
-/// The ids of deleted topics with the offsets of the records that deleted them, the oldest first. A snapshot knows no offsets but its
-/// own.
+/// The IDs of deleted topics with the offsets of their deletions, oldest first. Tombstones loaded from a snapshot have
+/// the offset of the snapshot.
 #[derive(Clone, Default)]
 pub(super) struct Tombstones(Vector<(Offset, TopicId)>);
 
@@ -23,13 +24,13 @@ impl Tombstones {
     }
 
     pub fn contains(&self, id: TopicId) -> bool {
-        // Mostly it was deleted just now.
+        // The search starts at the end because most lookups are for a recent deletion.
         self.0.iter().rev().any(|(_, deleted)| *deleted == id)
     }
 
-    /// The last one first.
+    /// Returns the IDs of the topics deleted after `offset`, most recent first.
     pub fn since(&self, offset: Offset) -> impl Iterator<Item = TopicId> {
-        self.0.iter().rev().take_while(move |(at, _)| *at > offset).map(|(_, id)| *id)
+        self.0.iter().rev().take_while(move |(deleted_at, _)| *deleted_at > offset).map(|(_, id)| *id)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = TopicId> {
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_give_way() {
+    fn oldest_tombstone_is_evicted_at_the_limit() {
         let mut tombstones = Tombstones::default();
         let id = |n: usize| TopicId::from_u128(n as u128);
         (0..=MAX_TOMBSTONES).for_each(|n| tombstones.add(n as Offset, id(n)));

@@ -1,53 +1,56 @@
-//! The topics of an image: one slab of topics, found by name and by id through lists of slots.
+//! The topics in a metadata image, stored in a slab and indexed by name and by ID.
 
 use std::cmp::Ordering;
 
 use chronik_protocol::types::{PartitionId, TopicId};
 use imbl::Vector;
 
-use super::name::Name;
+use super::name::CompactName;
 use super::partition::{Partition, Partitions};
-use super::sorted::Sorted;
+use super::sorted::SortedList;
 
 /// A topic and its partitions.
 #[derive(Clone)]
 pub struct Topic {
+    /// The topic ID.
     pub id: TopicId,
-    name: Name,
-    /// Milliseconds since the Unix epoch.
+    name: CompactName,
+    /// The creation time in milliseconds since the Unix epoch.
     pub created_ms: i64,
     pub(super) partitions: Partitions,
 }
 
 impl Topic {
+    /// Returns the topic name.
     pub fn name(&self) -> &str {
         self.name.as_str()
     }
 
-    /// The partitions in order of their numbers, without gaps.
+    /// Returns the partitions. The position in the slice is the partition index.
     pub fn partitions(&self) -> &[Partition] {
         self.partitions.as_slice()
     }
 
+    /// Returns the partition with this index.
     pub fn partition(&self, partition: PartitionId) -> Option<&Partition> {
         self.partitions().get(usize::try_from(partition).ok()?)
     }
 }
 
-/// All topics. A copy shares everything with the original until one of them changes.
+/// All topics. Clones share the data until one of them changes.
 #[derive(Clone, Default)]
 pub(super) struct Topics {
     slab: Vector<Option<Topic>>,
     free: Vector<u32>,
-    /// Slots by the names of their topics: four bytes a topic.
-    by_name: Sorted<u32>,
-    /// Slots by the ids of their topics.
-    by_id: Sorted<u32>,
+    /// Slab slots sorted by topic name, at four bytes per topic.
+    by_name: SortedList<u32>,
+    /// Slab slots sorted by topic ID.
+    by_id: SortedList<u32>,
     len: usize,
 }
 
 fn topic_at<'a>(slab: &'a Vector<Option<Topic>>, slot: &u32) -> &'a Topic {
-    slab.get(*slot as usize).and_then(Option::as_ref).expect("an index names only slots in use")
+    slab.get(*slot as usize).and_then(Option::as_ref).expect("the topic indexes refer only to occupied slots")
 }
 
 fn compare_name(slab: &Vector<Option<Topic>>, slot: &u32, name: &str) -> Ordering {
@@ -73,24 +76,24 @@ impl Topics {
         Some(topic_at(&self.slab, slot))
     }
 
-    /// The partitions of a topic, to be changed.
+    /// Returns the partitions of a topic for modification.
     pub fn partitions_mut(&mut self, id: TopicId) -> Option<&mut Partitions> {
         let slot = self.by_id.find(|slot| compare_id(&self.slab, slot, id))?;
         self.slab.get_mut(*slot as usize)?.as_mut().map(|topic| &mut topic.partitions)
     }
 
-    /// By name, ascending.
+    /// Returns all topics in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &Topic> {
         self.by_name.iter().map(|slot| topic_at(&self.slab, slot))
     }
 
-    /// By name, ascending, from the first name that is not less than `from`.
+    /// Returns the topics whose name is not less than `from`, in order of name.
     pub fn iter_from(&self, from: &str) -> impl Iterator<Item = &Topic> {
         self.by_name.iter_from(|slot| compare_name(&self.slab, slot, from)).map(|slot| topic_at(&self.slab, slot))
     }
 
-    /// Adds a topic without partitions. When its name or id is in use, nothing is added and the id of the topic that has it
-    /// is returned.
+    /// Adds a topic without partitions. If the name or ID is in use, adds nothing and returns the ID of the conflicting
+    /// topic as the error.
     pub fn insert(&mut self, id: TopicId, name: &str, created_ms: i64) -> Result<(), TopicId> {
         let slot = match self.free.last() {
             Some(slot) => *slot,
@@ -100,12 +103,12 @@ impl Topics {
         self.by_id
             .insert(slot, |other| compare_id(&self.slab, other, id))
             .map_err(|other| in_use(&self.slab, other))?;
-        if let Err(namesake) = self.by_name.insert(slot, |other| compare_name(&self.slab, other, name)) {
-            // The slab does not hold the new topic yet, so its own slot is told by its number.
+        if let Err(conflicting) = self.by_name.insert(slot, |other| compare_name(&self.slab, other, name)) {
+            // The new topic is not in the slab yet, so its index entry must be matched by slot number.
             self.by_id.remove(|other| if *other == slot { Ordering::Equal } else { compare_id(&self.slab, other, id) });
-            return Err(in_use(&self.slab, namesake));
+            return Err(in_use(&self.slab, conflicting));
         }
-        let topic = Some(Topic { id, name: Name::new(name), created_ms, partitions: Partitions::none() });
+        let topic = Some(Topic { id, name: CompactName::new(name), created_ms, partitions: Partitions::empty() });
         if self.free.pop_back().is_some() {
             self.slab.set(slot as usize, topic);
         } else {
@@ -139,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_that_the_memory_goal_rests_on() {
+    fn struct_sizes_meet_the_memory_target() {
         assert_eq!(size_of::<Partition>(), 32);
         assert_eq!(size_of::<Option<Topic>>(), 80);
     }

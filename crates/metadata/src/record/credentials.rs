@@ -1,28 +1,34 @@
-//! Records of what clients log in by.
+//! Metadata records for authentication: SCRAM credentials and delegation tokens.
 
 use std::fmt;
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-/// What is kept of a user's password for one SCRAM mechanism; replaces what was (KIP-554). People who look into the log see no secrets.
+/// A record that sets a user's credential for one SCRAM mechanism (KIP-554). The salt and keys are omitted from JSON
+/// and debug output.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 #[prost(skip_debug)]
 pub struct ScramCredentialRecord {
+    /// The user name. Empty in the credentials of a delegation token.
     #[prost(string, tag = "1")]
     pub user: String,
-    /// Kafka's number: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
+    /// Kafka's mechanism ID: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
     #[prost(int32, tag = "2")]
     pub mechanism: i32,
+    /// The salt.
     #[serde(skip)]
     #[prost(bytes = "vec", tag = "3")]
     pub salt: Vec<u8>,
+    /// The `StoredKey` of RFC 5802.
     #[serde(skip)]
     #[prost(bytes = "vec", tag = "4")]
     pub stored_key: Vec<u8>,
+    /// The `ServerKey` of RFC 5802.
     #[serde(skip)]
     #[prost(bytes = "vec", tag = "5")]
     pub server_key: Vec<u8>,
+    /// The iteration count.
     #[prost(uint32, tag = "6")]
     pub iterations: u32,
 }
@@ -34,10 +40,12 @@ impl fmt::Debug for ScramCredentialRecord {
     }
 }
 
-/// What the salts are made of by which those are asked who are no users, so that nobody learns who is one. Random, and never changed.
+/// A record with the random, permanent secret from which brokers derive fake SCRAM salts for unknown users. This
+/// prevents clients from discovering which user names exist.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 #[prost(skip_debug)]
 pub struct SaltSecret {
+    /// The secret bytes.
     #[serde(skip)]
     #[prost(bytes = "vec", tag = "1")]
     pub secret: Vec<u8>,
@@ -49,52 +57,61 @@ impl fmt::Debug for SaltSecret {
     }
 }
 
-/// A user has no password any more for one SCRAM mechanism.
+/// A record that deletes a user's credential for one SCRAM mechanism.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct RemoveScramCredential {
+    /// The user name.
     #[prost(string, tag = "1")]
     pub user: String,
+    /// Kafka's mechanism ID: 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
     #[prost(int32, tag = "2")]
     pub mechanism: i32,
 }
 
-/// A delegation token (KIP-48); replaces what was. Principals are written as `User:alice`, times are milliseconds since the Unix epoch.
+/// A record that creates or updates a delegation token (KIP-48). Principals have the form `User:alice`.
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
 #[prost(skip_debug)]
 pub struct DelegationTokenRecord {
+    /// The token ID.
     #[prost(string, tag = "1")]
     pub token_id: String,
-    /// Who its holder is taken for.
+    /// The principal as which clients that use the token are authenticated.
     #[prost(string, tag = "2")]
     pub owner: String,
-    /// Who had it made (KIP-373).
+    /// The principal that requested the token (KIP-373).
     #[prost(string, tag = "3")]
     pub requester: String,
+    /// Additional principals that may renew or expire the token.
     #[prost(string, repeated, tag = "4")]
     pub renewers: Vec<String>,
+    /// The issue time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "5")]
     pub issue_ms: i64,
+    /// The expiry time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "6")]
     pub expiry_ms: i64,
-    /// It is not renewed beyond this.
+    /// The latest expiry time that a renewal can set, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "7")]
     pub max_ms: i64,
-    /// See [`chronik_security::delegation::TokenHmac::digest`].
+    /// The digest by which the token is looked up; see [`chronik_security::delegation::TokenHmac::digest`].
     #[serde(skip)]
     #[prost(bytes = "vec", tag = "8")]
     pub hmac_digest: Vec<u8>,
-    /// One for each mechanism, without a user. Kept, since to derive one would cost milliseconds for each stranger who names the token.
+    /// One SCRAM credential per mechanism, with an empty user name. They are stored because deriving one takes
+    /// milliseconds, a cost that unauthenticated clients could otherwise trigger.
     #[serde(skip)]
     #[prost(message, repeated, tag = "9")]
     pub credentials: Vec<ScramCredentialRecord>,
 }
 
 impl DelegationTokenRecord {
+    /// Returns whether the token has expired at `now_ms`, in milliseconds since the Unix epoch.
     pub fn is_expired(&self, now_ms: i64) -> bool {
         self.expiry_ms <= now_ms
     }
 
-    /// Who may see, renew and expire it without any ACL.
+    /// Returns the principals that may describe, renew and expire the token without an ACL: the renewers, the owner and
+    /// the requester.
     pub fn managers(&self) -> impl Iterator<Item = &String> {
         self.renewers.iter().chain([&self.owner, &self.requester])
     }
@@ -107,9 +124,10 @@ impl fmt::Debug for DelegationTokenRecord {
     }
 }
 
-/// A delegation token is gone.
+/// A record that deletes a delegation token.
 #[derive(Clone, PartialEq, Eq, Message, Serialize)]
 pub struct RemoveDelegationToken {
+    /// The token ID.
     #[prost(string, tag = "1")]
     pub token_id: String,
 }

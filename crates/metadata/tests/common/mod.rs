@@ -1,7 +1,7 @@
-//! A seeded generator and requests made of it.
-#![allow(dead_code, reason = "each test file uses a part")]
+//! Shared test helpers: controller fixtures, request builders and random requests.
+#![allow(dead_code, reason = "each test file uses only some of the helpers")]
 
-use chronik_metadata::controller::{Controller, Decision, Rules, Tick};
+use chronik_metadata::controller::{Controller, ControllerConfig, Decision, TickResult};
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::{
     AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, GroupMember, GroupRecord,
@@ -9,13 +9,13 @@ use chronik_metadata::record::{
 };
 use chronik_metadata::request::*;
 use chronik_metadata::{Image, Record};
-pub use chronik_protocol::dice::Dice as Rng;
+pub use chronik_protocol::rng::Rng;
 use uuid::Uuid;
 
 pub const DEFAULTS: TopicDefaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
 
 pub fn controller(seed: u64) -> Controller {
-    let mut controller = Controller::new(seed, 1, Image::default(), Rules::default());
+    let mut controller = Controller::new(seed, 1, Image::default(), ControllerConfig::default());
     let activated = controller.handle(
         1,
         Request::Activate(Activate {
@@ -29,19 +29,20 @@ pub fn controller(seed: u64) -> Controller {
     controller
 }
 
-/// A controller with brokers 1..=`brokers`, on racks a, b, c in turn when `racks`.
+/// Returns a controller with unfenced brokers `1..=brokers`. If `racks` is true, they are spread round-robin over racks
+/// a, b and c.
 pub fn with_brokers(seed: u64, brokers: i32, racks: bool) -> Controller {
     let mut controller = controller(seed);
     for id in 1..=brokers {
         let rack = racks.then(|| ["a", "b", "c"][id as usize % 3].to_owned());
         let response = controller.handle(2, Request::RegisterBroker(register(id, id as u128, rack))).response;
         assert!(matches!(response, Response::RegisterBroker(Ok(_))), "{response:?}");
-        beat(&mut controller, 0, heartbeat(id)).expect("it is registered");
+        send_heartbeat(&mut controller, 0, heartbeat(id)).expect("the broker is registered");
     }
     controller
 }
 
-/// The heartbeat of a broker that has just been registered and is ready.
+/// Returns a function that builds the heartbeat of a caught-up broker that is ready to serve.
 pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
     move |image| BrokerHeartbeat {
         broker_id,
@@ -54,23 +55,23 @@ pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
     }
 }
 
-/// A heartbeat, and all that follows from it. Everything decided before is committed.
-pub fn beat(
+/// Sends a heartbeat, treating all earlier entries as committed, and then runs ticks until the controller is idle.
+pub fn send_heartbeat(
     controller: &mut Controller,
     now_ms: u64,
     heartbeat: impl Fn(&Image) -> BrokerHeartbeat,
 ) -> Result<HeartbeatResponse, HeartbeatError> {
-    let committed = controller.tip().clone();
+    let committed = controller.pending_image().clone();
     let response = controller.heartbeat(now_ms, &committed, heartbeat(&committed));
-    wait(controller, now_ms);
+    run_ticks(controller, now_ms);
     response
 }
 
-/// The entries that follow from the time, and when it is to be told again.
-pub fn wait(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>, Option<u64>) {
+/// Runs ticks until the controller is idle. Returns the entries produced and the time of the next tick.
+pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>, Option<u64>) {
     let mut entries = Vec::new();
     loop {
-        let Tick { records, next_ms } = controller.tick(now_ms);
+        let TickResult { records, next_ms } = controller.tick(now_ms);
         if records.is_empty() {
             return (entries, next_ms);
         }
@@ -87,7 +88,7 @@ pub fn register(broker_id: i32, incarnation: u128, rack: Option<String>) -> Regi
         directory_id: Uuid::nil(),
         endpoints: vec![endpoint],
         rack,
-        replaces: None,
+        previous_epoch: None,
     }
 }
 
@@ -114,18 +115,18 @@ pub fn created(decision: Decision) -> Vec<CreateTopicResult> {
     }
 }
 
-/// Creates one topic, which must succeed.
-pub fn make(controller: &mut Controller, topic: NewTopic) -> CreatedTopic {
+/// Creates one topic and panics if that fails.
+pub fn create_topic(controller: &mut Controller, topic: NewTopic) -> CreatedTopic {
     created(controller.handle(10, create(vec![topic]))).remove(0).result.expect("the topic is created")
 }
 
-pub fn set(resource: ConfigResource, changes: &[(&str, Option<&str>)]) -> Request {
+pub fn set_configs(resource: ConfigResource, changes: &[(&str, Option<&str>)]) -> Request {
     let changes = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect();
     let resources = vec![ResourceChanges { resource, changes, replace: false }];
     Request::SetConfigs(SetConfigs { resources, validate_only: false })
 }
 
-/// A request of any kind, about few names so that they meet.
+/// Returns a random request. Names come from a small set so that requests often conflict.
 pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
     const NAMES: &[&str] = &[
         "a",
@@ -205,9 +206,10 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
             store_consumer_group(rng, topic_id)
         }
         23 | 24 => {
-            let name = |rng: &mut Rng| (rng.below(3) > 0).then(|| (*rng.pick(&["a", "b", "10.0.0.1"])).to_owned());
+            let entity_name =
+                |rng: &mut Rng| (rng.below(3) > 0).then(|| (*rng.pick(&["a", "b", "10.0.0.1"])).to_owned());
             let kind = |rng: &mut Rng| (*rng.pick(&["user", "client-id", "ip"])).to_owned();
-            let entity = (0..1 + rng.below(2)).map(|_| (kind(rng), name(rng))).collect();
+            let entity = (0..1 + rng.below(2)).map(|_| (kind(rng), entity_name(rng))).collect();
             let key = *rng.pick(&["producer_byte_rate", "request_percentage", "connection_creation_rate"]);
             let value = (rng.below(3) > 0).then(|| (rng.below(50) as f64) / 2.0);
             let entries = vec![QuotaChanges { entity, changes: vec![(key.to_owned(), value)] }];
@@ -244,7 +246,7 @@ pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
     }
 }
 
-/// Not all of them are possible.
+/// Returns a random ACL, which may be invalid.
 fn random_acl(rng: &mut Rng) -> AclRecord {
     AclRecord {
         resource_type: rng.below(6) as i32,
@@ -257,7 +259,7 @@ fn random_acl(rng: &mut Rng) -> AclRecord {
     }
 }
 
-/// The filter that every ACL fits.
+/// Returns a filter that matches every ACL.
 pub fn any_acl() -> AclFilter {
     AclFilter {
         resource_type: 1,
@@ -272,7 +274,7 @@ pub fn any_acl() -> AclFilter {
 
 const GROUPS: &[&str] = &["g", "h", "readers"];
 
-/// A generation with one member.
+/// Returns a request that stores a classic group generation with one member.
 pub fn store_group(group_id: String, generation: i32) -> Request {
     let member = GroupMember { member_id: "m".into(), metadata: "subscription".into(), ..GroupMember::default() };
     let protocol = Some("range".to_owned());
@@ -282,7 +284,7 @@ pub fn store_group(group_id: String, generation: i32) -> Request {
     })
 }
 
-/// Some change of a consumer group.
+/// Returns a request that stores a random change to a consumer group.
 fn store_consumer_group(rng: &mut Rng, topic_id: Uuid) -> Request {
     let group_id = (*rng.pick(GROUPS)).to_owned();
     let member_id = |rng: &mut Rng| (*rng.pick(&["m", "n", "o"])).to_owned();
@@ -318,7 +320,7 @@ fn random_topic(rng: &mut Rng, name: impl Fn(&mut Rng) -> String) -> NewTopic {
     topic
 }
 
-/// The image that entries make, applied one by one from offset 0.
+/// Returns the image that results from applying the entries of `log`, starting at offset 0.
 pub fn replay<'a>(log: impl IntoIterator<Item = &'a Vec<Record>>, epoch: i32) -> Image {
     let mut image = Image::default();
     for (offset, records) in (0..).zip(log) {

@@ -1,39 +1,42 @@
-//! Snappy, in the two shapes found in record batches: xerial's stream of length-prefixed blocks (Java) and one raw block (librdkafka,
-//! franz-go).
+//! The two Snappy formats found in record batches: the xerial stream of length-prefixed blocks (Java), and a single raw
+//! block (librdkafka, franz-go).
 //!
-//! A copy may reach back to its block's beginning, and some encoders make one block of a whole batch. So a block is decoded whole,
-//! once its bytes can hold what its header claims and the reader may have as much.
+//! A back-reference can point as far as the start of its block, and some encoders put a whole batch in one block. Each
+//! block is therefore decompressed in one piece, after checking that its declared size is plausible and within the
+//! output limit.
 
 use std::io::{self, Read};
 
 use crate::batch::Compression;
 use crate::compression::{DecompressError, Limits};
 
-/// No byte of a block yields more bytes than this: the densest element is a copy of 64 in 3.
+/// An upper bound on the ratio of output bytes to input bytes in a Snappy block. The densest element is a 3-byte copy
+/// that produces 64 bytes.
 const MAX_EXPANSION: usize = 22;
 
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// Magic, version and lowest compatible version, the latter two big-endian. Kafka reads them whatever they say.
+/// The size of the xerial stream header in bytes: the magic, the version and the minimum compatible version (both
+/// big-endian). The version fields are ignored, as in Kafka.
 const XERIAL_HEADER: usize = 16;
 const XERIAL_VERSION: u32 = 1;
 const XERIAL_BLOCK: usize = 32 * 1024;
 
-/// A streaming decoder of either shape, which holds one block.
+/// A streaming decoder for both formats, which buffers one decompressed block.
 pub(super) struct Decoder<'a> {
-    /// Not yet taken up: all of it at first, then the xerial blocks to come (empty for a raw block).
+    /// The compressed input that has not been consumed yet.
     rest: &'a [u8],
     started: bool,
     limits: Limits,
-    /// Bytes that the blocks so far have yielded. Invariant: at most `limits.max_output_bytes`.
+    /// The total decompressed size of the blocks so far, in bytes. It never exceeds `limits.max_output_bytes`.
     produced: usize,
     block: Vec<u8>,
-    /// Invariant: `start <= end <= block.len()`; `block[start..end]` is decoded but unread.
+    /// The read position. `block[start..end]` is decompressed but not yet read, and `start <= end <= block.len()`.
     start: usize,
     end: usize,
 }
 
-fn damaged(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn corrupt(reason: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 impl<'a> Decoder<'a> {
@@ -41,7 +44,7 @@ impl<'a> Decoder<'a> {
         Decoder { rest: compressed, started: false, limits, produced: 0, block: Vec::new(), start: 0, end: 0 }
     }
 
-    /// Decodes the next block. False at the end of the stream.
+    /// Decodes the next block. Returns `false` at the end of the stream.
     fn next_block(&mut self) -> io::Result<bool> {
         let is_raw = !self.started && !self.rest.starts_with(&XERIAL_MAGIC);
         self.started = true;
@@ -51,19 +54,20 @@ impl<'a> Decoder<'a> {
         Ok(true)
     }
 
-    /// Takes the next block of a xerial stream; `None` at its end. A further stream may follow the first.
+    /// Returns the next compressed block of a xerial stream, or `None` at the end. Concatenated streams are read as
+    /// one.
     fn xerial_block(&mut self) -> io::Result<Option<&'a [u8]>> {
         while self.rest.starts_with(&XERIAL_MAGIC) {
-            self.rest = self.rest.get(XERIAL_HEADER..).ok_or_else(|| damaged("the stream header is cut short"))?;
+            self.rest = self.rest.get(XERIAL_HEADER..).ok_or_else(|| corrupt("xerial stream header is truncated"))?;
         }
         if self.rest.is_empty() {
             return Ok(None);
         }
         let (length, rest) =
-            self.rest.split_first_chunk::<4>().ok_or_else(|| damaged("a block's size is cut short"))?;
+            self.rest.split_first_chunk::<4>().ok_or_else(|| corrupt("block length field is truncated"))?;
         let (block, rest) = rest
             .split_at_checked(u32::from_be_bytes(*length) as usize)
-            .ok_or_else(|| damaged("a block is longer than the data"))?;
+            .ok_or_else(|| corrupt("block length exceeds the remaining data"))?;
         self.rest = rest;
         Ok(Some(block))
     }
@@ -72,7 +76,7 @@ impl<'a> Decoder<'a> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let len = snap::raw::decompress_len(block).map_err(invalid)?;
         if len > block.len().saturating_mul(MAX_EXPANSION) {
-            return Err(damaged("a block is shorter than its header says"));
+            return Err(corrupt("block declares a decompressed size that is impossible for its compressed size"));
         }
         if len > self.limits.max_output_bytes - self.produced {
             return Err(io::Error::other(DecompressError::TooLarge {
@@ -104,7 +108,7 @@ impl Read for Decoder<'_> {
     }
 }
 
-/// Xerial framing, version 1, blocks of 32 KiB: what Java's `SnappyOutputStream` writes.
+/// Compresses `bytes` as Java's `SnappyOutputStream` does: xerial framing version 1, with 32 KiB blocks.
 pub(super) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() / 2 + 64);
     out.extend_from_slice(&XERIAL_MAGIC);
@@ -113,7 +117,9 @@ pub(super) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = snap::raw::Encoder::new();
     let mut block = vec![0; snap::raw::max_compress_len(XERIAL_BLOCK)];
     for chunk in bytes.chunks(XERIAL_BLOCK) {
-        let n = encoder.compress(chunk, &mut block).expect("the block buffer is as long as snappy can need for 32 KiB");
+        let n = encoder
+            .compress(chunk, &mut block)
+            .expect("the output buffer has Snappy's worst-case size for a 32 KiB block");
         out.extend_from_slice(&(n as u32).to_be_bytes());
         out.extend_from_slice(&block[..n]);
     }

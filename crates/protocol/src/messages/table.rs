@@ -1,4 +1,5 @@
-//! Messages as tables of their fields: how they are written and read follows from the versions each field is in.
+//! Macros that generate a message's type, encoder and decoder from a table of its fields and the versions that contain
+//! each field.
 
 use bytes::BytesMut;
 use kafka_protocol::ProtoError;
@@ -9,25 +10,35 @@ use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::primitives::{PrimError, read_uvarint, write_uvarint};
 use uuid::Uuid;
 
-/// A version of a message, and whether it has compact lengths and tagged fields (KIP-482).
+/// A message version, and whether it is a flexible version with compact lengths and tagged fields (KIP-482).
 #[derive(Clone, Copy)]
-pub(super) struct Form {
+pub(super) struct WireFormat {
     pub(super) version: i16,
     pub(super) is_flexible: bool,
 }
 
-/// What a message is made of.
+/// A type that can be encoded and decoded as a message field.
 pub(super) trait Field: Sized {
-    fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()>;
-    fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self>;
+    fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()>;
+    fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self>;
 }
 
-/// Structures, each field with the setter that the codec's have, the versions it is in, and its value in all others and at first.
+/// Defines protocol structs. Each field lists its name, its setter (named as in `kafka-protocol`), its type, the
+/// versions that contain it, and its default value, which also applies in the other versions.
 macro_rules! structures {
     ($($(#[$doc:meta])* $name:ident { $($field:ident, $with:ident: $type:ty, $versions:expr, $default:expr;)* })*) => { $(
+        #[doc = concat!("The `", stringify!($name), "` struct of the Kafka protocol.")]
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
-        pub struct $name { $(pub $field: $type,)* }
+        pub struct $name {
+            $(
+                #[doc = concat!(
+                    "The `", stringify!($field), "` field, present in versions `", stringify!($versions),
+                    "`. Defaults to `", stringify!($default), "`."
+                )]
+                pub $field: $type,
+            )*
+        }
 
         impl Default for $name {
             fn default() -> Self {
@@ -36,22 +47,25 @@ macro_rules! structures {
         }
 
         impl $name {
-            $(pub fn $with(mut self, value: $type) -> Self {
-                self.$field = value;
-                self
-            })*
+            $(
+                #[doc = concat!("Sets `", stringify!($field), "` and returns the struct.")]
+                pub fn $with(mut self, value: $type) -> Self {
+                    self.$field = value;
+                    self
+                }
+            )*
         }
 
         impl Field for $name {
-            fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()> {
+            fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()> {
                 $(if $versions.contains(&form.version) {
                     self.$field.write(to, form)?;
                 })*
-                form.put_no_tags(to);
+                form.put_empty_tags(to);
                 Ok(())
             }
 
-            fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self> {
+            fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self> {
                 let structure = $name {
                     $($field: if $versions.contains(&form.version) { Field::read(from, form)? } else { $default },)*
                 };
@@ -62,7 +76,8 @@ macro_rules! structures {
     )* };
 }
 
-/// Makes a structure a message: its versions, the first of them that is flexible, and the header of those before it.
+/// Implements the message traits for a struct, given its supported versions, its first flexible version, and the header
+/// version of its non-flexible versions.
 macro_rules! message {
     ($name:ident, $versions:expr, $flexible:literal, $header:literal) => {
         impl Message for $name {
@@ -77,8 +92,8 @@ macro_rules! message {
         }
 
         impl $name {
-            fn form(version: i16) -> Result<Form> {
-                let form = Form { version, is_flexible: version >= $flexible };
+            fn form(version: i16) -> Result<WireFormat> {
+                let form = WireFormat { version, is_flexible: version >= $flexible };
                 let unsupported = ProtoError::UnsupportedVersion { version, message_type: stringify!($name) };
                 if $versions.contains(&version) { Ok(form) } else { Err(unsupported) }
             }
@@ -104,14 +119,14 @@ macro_rules! message {
 
 pub(super) use {message, structures};
 
-pub(super) fn size(field: &impl Field, form: Form) -> Result<usize> {
+pub(super) fn size(field: &impl Field, form: WireFormat) -> Result<usize> {
     let mut written = BytesMut::new();
     field.write(&mut written, form)?;
     Ok(written.len())
 }
 
-impl Form {
-    pub(super) fn put_no_tags(self, to: &mut impl ByteBufMut) {
+impl WireFormat {
+    pub(super) fn put_empty_tags(self, to: &mut impl ByteBufMut) {
         if self.is_flexible {
             to.put_u8(0);
         }
@@ -144,8 +159,8 @@ fn put_varint(value: u32, to: &mut impl ByteBufMut) {
     to.put_slice(&bytes[..size]);
 }
 
-/// A length that was read; -1 is that of null.
-fn checked(field: &'static str, length: i64) -> Result<Option<usize>> {
+/// Validates a decoded length. Returns `None` for -1, which means null, and an error for any other negative value.
+fn nullable_length(field: &'static str, length: i64) -> Result<Option<usize>> {
     match usize::try_from(length) {
         Ok(length) => Ok(Some(length)),
         Err(_) if length == -1 => Ok(None),
@@ -153,16 +168,16 @@ fn checked(field: &'static str, length: i64) -> Result<Option<usize>> {
     }
 }
 
-fn no_null(field: &'static str) -> ProtoError {
+fn unexpected_null(field: &'static str) -> ProtoError {
     ProtoError::NegativeLength { field, value: -1 }
 }
 
 const STRING: &str = "string length";
 const ARRAY: &str = "array length";
-/// The longest string, in bytes, in flexible versions as well.
+/// The maximum length of a string in bytes. The limit also applies to flexible versions.
 const MAX_STRING: usize = i16::MAX as usize;
 
-fn put_string(value: Option<&StrBytes>, to: &mut impl ByteBufMut, form: Form) -> Result<()> {
+fn put_string(value: Option<&StrBytes>, to: &mut impl ByteBufMut, form: WireFormat) -> Result<()> {
     let length = value.map_or(0, |text| text.len());
     if length > MAX_STRING {
         return Err(ProtoError::TypeTooLong { type_name: "string", size: length });
@@ -178,25 +193,25 @@ fn put_string(value: Option<&StrBytes>, to: &mut impl ByteBufMut, form: Form) ->
     Ok(())
 }
 
-fn put_array<T: Field>(value: Option<&Vec<T>>, to: &mut impl ByteBufMut, form: Form) -> Result<()> {
+fn put_array<T: Field>(value: Option<&Vec<T>>, to: &mut impl ByteBufMut, form: WireFormat) -> Result<()> {
     let count = value.map_or(0, Vec::len);
-    let fits = i32::try_from(count).map_err(|_| ProtoError::TypeTooLong { type_name: "array", size: count })?;
+    let length = i32::try_from(count).map_err(|_| ProtoError::TypeTooLong { type_name: "array", size: count })?;
     match value {
-        _ if form.is_flexible => put_varint(value.map_or(0, |_| fits as u32 + 1), to),
-        Some(_) => to.put_i32(fits),
+        _ if form.is_flexible => put_varint(value.map_or(0, |_| length as u32 + 1), to),
+        Some(_) => to.put_i32(length),
         None => to.put_i32(-1),
     }
     value.into_iter().flatten().try_for_each(|element| element.write(to, form))
 }
 
 impl Field for Option<StrBytes> {
-    fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()> {
+    fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()> {
         put_string(self.as_ref(), to, form)
     }
 
-    fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self> {
+    fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self> {
         let length = if form.is_flexible { i64::from(take_varint(from)?) - 1 } else { from.try_get_i16()?.into() };
-        match checked(STRING, length)? {
+        match nullable_length(STRING, length)? {
             None => Ok(None),
             Some(length) if length > MAX_STRING => Err(ProtoError::StringTooLong { field: STRING, len: length }),
             Some(length) => Ok(Some(StrBytes::from_utf8(from.try_get_bytes(length)?)?)),
@@ -205,46 +220,46 @@ impl Field for Option<StrBytes> {
 }
 
 impl<T: Field> Field for Option<Vec<T>> {
-    fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()> {
+    fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()> {
         put_array(self.as_ref(), to, form)
     }
 
-    fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self> {
+    fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self> {
         let count = if form.is_flexible { i64::from(take_varint(from)?) - 1 } else { from.try_get_i32()?.into() };
-        let Some(count) = checked(ARRAY, count)? else { return Ok(None) };
-        // Memory is taken as elements come, not for as many as are announced.
+        let Some(count) = nullable_length(ARRAY, count)? else { return Ok(None) };
+        // The vector grows as elements are decoded, so a forged element count cannot cause a large allocation.
         (0..count).map(|_| T::read(from, form)).collect::<Result<_>>().map(Some)
     }
 }
 
 impl<T: Field> Field for Vec<T> {
-    fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()> {
+    fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()> {
         put_array(Some(self), to, form)
     }
 
-    fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self> {
-        Option::read(from, form)?.ok_or_else(|| no_null(ARRAY))
+    fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self> {
+        Option::read(from, form)?.ok_or_else(|| unexpected_null(ARRAY))
     }
 }
 
 impl Field for StrBytes {
-    fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()> {
+    fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()> {
         put_string(Some(self), to, form)
     }
 
-    fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self> {
-        Option::read(from, form)?.ok_or_else(|| no_null(STRING))
+    fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self> {
+        Option::read(from, form)?.ok_or_else(|| unexpected_null(STRING))
     }
 }
 
 macro_rules! names {
     ($($name:ident)*) => { $(
         impl Field for $name {
-            fn write<B: ByteBufMut>(&self, to: &mut B, form: Form) -> Result<()> {
+            fn write<B: ByteBufMut>(&self, to: &mut B, form: WireFormat) -> Result<()> {
                 self.0.write(to, form)
             }
 
-            fn read<B: ByteBuf>(from: &mut B, form: Form) -> Result<Self> {
+            fn read<B: ByteBuf>(from: &mut B, form: WireFormat) -> Result<Self> {
                 Field::read(from, form).map($name)
             }
         }
@@ -256,12 +271,12 @@ names! { BrokerId GroupId TopicName }
 macro_rules! numbers {
     ($($type:ident, $put:ident, $take:ident;)*) => { $(
         impl Field for $type {
-            fn write<B: ByteBufMut>(&self, to: &mut B, _: Form) -> Result<()> {
+            fn write<B: ByteBufMut>(&self, to: &mut B, _: WireFormat) -> Result<()> {
                 to.$put(*self);
                 Ok(())
             }
 
-            fn read<B: ByteBuf>(from: &mut B, _: Form) -> Result<Self> {
+            fn read<B: ByteBuf>(from: &mut B, _: WireFormat) -> Result<Self> {
                 Ok(from.$take()?)
             }
         }
@@ -276,23 +291,23 @@ numbers! {
 }
 
 impl Field for bool {
-    fn write<B: ByteBufMut>(&self, to: &mut B, _: Form) -> Result<()> {
+    fn write<B: ByteBufMut>(&self, to: &mut B, _: WireFormat) -> Result<()> {
         to.put_u8((*self).into());
         Ok(())
     }
 
-    fn read<B: ByteBuf>(from: &mut B, _: Form) -> Result<Self> {
+    fn read<B: ByteBuf>(from: &mut B, _: WireFormat) -> Result<Self> {
         Ok(from.try_get_u8()? != 0)
     }
 }
 
 impl Field for Uuid {
-    fn write<B: ByteBufMut>(&self, to: &mut B, _: Form) -> Result<()> {
+    fn write<B: ByteBufMut>(&self, to: &mut B, _: WireFormat) -> Result<()> {
         to.put_u128(self.as_u128());
         Ok(())
     }
 
-    fn read<B: ByteBuf>(from: &mut B, _: Form) -> Result<Self> {
+    fn read<B: ByteBuf>(from: &mut B, _: WireFormat) -> Result<Self> {
         Ok(Uuid::from_u128(from.try_get_u128()?))
     }
 }

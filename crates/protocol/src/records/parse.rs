@@ -1,22 +1,23 @@
-//! One record's fields (KIP-98): attributes, timestamp delta, offset delta, key, value, headers; numbers are zigzag varints.
+//! Parses the fields of a v2 record (KIP-98): attributes, timestamp delta, offset delta, key, value and headers. Deltas
+//! and lengths are zigzag varints.
 
 use bytes::Bytes;
 
 use super::{RecordFault, RecordHeader, RecordMeta};
 
-/// Where a record's bytes come from, and where they end.
+/// A source for the bytes of one record.
 pub(super) trait Input {
-    /// The next byte; [`RecordFault::FieldPastEnd`] at the end.
+    /// Reads the next byte. Fails with [`RecordFault::FieldPastEnd`] at the end of the record.
     fn byte(&mut self) -> Result<u8, Self::Error>;
-    /// Passes over `n` bytes; [`RecordFault::FieldPastEnd`] when there are fewer.
+    /// Skips `n` bytes. Fails with [`RecordFault::FieldPastEnd`] if fewer remain.
     fn skip(&mut self, n: usize) -> Result<(), Self::Error>;
-    /// Bytes of the record not yet read.
-    fn left(&self) -> usize;
+    /// Returns the number of unread bytes in the record.
+    fn remaining(&self) -> usize;
 
     type Error: From<RecordFault>;
 }
 
-/// A record that is whole in memory.
+/// An [`Input`] for a record that is entirely in memory.
 pub(super) struct Slice<'a>(&'a [u8]);
 
 impl<'a> Slice<'a> {
@@ -54,12 +55,12 @@ impl Input for Slice<'_> {
     }
 
     #[inline]
-    fn left(&self) -> usize {
+    fn remaining(&self) -> usize {
         self.0.len()
     }
 }
 
-/// A zigzag number of 32 bits, in at most 5 bytes.
+/// Reads a 32-bit zigzag varint of at most 5 bytes.
 #[inline]
 pub(super) fn varint<I: Input>(input: &mut I) -> Result<i32, I::Error> {
     let first = input.byte()?;
@@ -70,7 +71,7 @@ pub(super) fn varint<I: Input>(input: &mut I) -> Result<i32, I::Error> {
     Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
 }
 
-/// A zigzag number of 64 bits, in at most 10 bytes.
+/// Reads a 64-bit zigzag varint of at most 10 bytes.
 #[inline]
 fn varlong<I: Input>(input: &mut I) -> Result<i64, I::Error> {
     let first = input.byte()?;
@@ -81,7 +82,7 @@ fn varlong<I: Input>(input: &mut I) -> Result<i64, I::Error> {
     Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
-/// The rest of a varint whose first byte says that more follow. Refuses bits beyond `width`.
+/// Reads the rest of a varint whose first byte has the continuation bit set. Rejects values wider than `width` bits.
 fn unsigned<I: Input>(input: &mut I, first: u8, width: u32) -> Result<u64, I::Error> {
     let mut value = u64::from(first & 0x7f);
     let mut shift = 7;
@@ -99,7 +100,7 @@ fn unsigned<I: Input>(input: &mut I, first: u8, width: u32) -> Result<u64, I::Er
     }
 }
 
-/// A nullable field's length: -1 is null.
+/// Reads the length of a nullable field. Returns `None` for -1, which means null.
 #[inline]
 fn length<I: Input>(input: &mut I) -> Result<Option<usize>, I::Error> {
     match varint(input)? {
@@ -117,17 +118,17 @@ fn skip_field<I: Input>(input: &mut I) -> Result<Option<usize>, I::Error> {
     Ok(len)
 }
 
-/// The bytes a header takes at least: two lengths.
+/// The minimum size of a record header in bytes: one byte each for the key length and the value length.
 const MIN_HEADER: usize = 2;
 
 fn header_count<I: Input>(input: &mut I) -> Result<usize, I::Error> {
     match usize::try_from(varint(input)?) {
-        Ok(count) if count <= input.left() / MIN_HEADER => Ok(count),
+        Ok(count) if count <= input.remaining() / MIN_HEADER => Ok(count),
         _ => Err(RecordFault::HeaderCount.into()),
     }
 }
 
-/// Reads a record's shape, and that its fields fill it to the last byte.
+/// Reads a record's metadata, and verifies that its fields end exactly at the end of the record.
 #[inline]
 pub(super) fn meta<I: Input>(input: &mut I) -> Result<RecordMeta, I::Error> {
     let attributes = input.byte()? as i8;
@@ -142,25 +143,26 @@ pub(super) fn meta<I: Input>(input: &mut I) -> Result<RecordMeta, I::Error> {
         }
         skip_field(input)?;
     }
-    if input.left() != 0 {
-        return Err(RecordFault::LeftOver.into());
+    if input.remaining() != 0 {
+        return Err(RecordFault::TrailingBytes.into());
     }
     Ok(RecordMeta { offset_delta, timestamp_delta, attributes, key_len, value_len, headers })
 }
 
-/// What compaction goes by, with views into the record's bytes.
-pub(super) struct Sketch<'a> {
+/// The fields of a record that compaction needs, borrowed from the encoded record.
+pub(super) struct RecordView<'a> {
     pub(super) attributes: u8,
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) key: Option<&'a [u8]>,
     pub(super) has_value: bool,
-    /// All that follows the timestamp delta: it says the same in whichever batch the record stands.
+    /// The encoded bytes after the timestamp delta. Compaction copies them unchanged when it rewrites the batch.
     pub(super) rest: &'a [u8],
 }
 
-/// Reads the front of a record whose shape was checked when it was stored.
-pub(super) fn sketch(record: &[u8]) -> Result<Sketch<'_>, RecordFault> {
+/// Parses a record up to its value length. The rest is not checked, because the record was validated when it was
+/// appended.
+pub(super) fn view(record: &[u8]) -> Result<RecordView<'_>, RecordFault> {
     let mut input = Slice::new(record);
     let attributes = input.byte()?;
     let timestamp_delta = varlong(&mut input)?;
@@ -168,11 +170,11 @@ pub(super) fn sketch(record: &[u8]) -> Result<Sketch<'_>, RecordFault> {
     let offset_delta = varint(&mut input)?;
     let key = length(&mut input)?.map(|n| input.take(n)).transpose()?;
     let has_value = length(&mut input)?.is_some();
-    Ok(Sketch { attributes, timestamp_delta, offset_delta, key, has_value, rest })
+    Ok(RecordView { attributes, timestamp_delta, offset_delta, key, has_value, rest })
 }
 
-/// A record's fields, its deltas not yet applied to the batch's bases.
-pub(super) struct Parsed {
+/// The fields of a record, with its offset and timestamp still relative to the batch.
+pub(super) struct ParsedRecord {
     pub(super) attributes: i8,
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
@@ -181,8 +183,8 @@ pub(super) struct Parsed {
     pub(super) headers: Vec<RecordHeader>,
 }
 
-/// Reads a whole record out of `bytes`, which hold it and nothing more.
-pub(super) fn record(bytes: &Bytes) -> Result<Parsed, RecordFault> {
+/// Parses a complete record. `bytes` must contain exactly one record, without its length prefix.
+pub(super) fn record(bytes: &Bytes) -> Result<ParsedRecord, RecordFault> {
     let mut input = Slice::new(bytes);
     let attributes = input.byte()? as i8;
     let timestamp_delta = varlong(&mut input)?;
@@ -195,9 +197,9 @@ pub(super) fn record(bytes: &Bytes) -> Result<Parsed, RecordFault> {
         let key = field(&mut input, bytes)?.ok_or(RecordFault::HeaderKey)?;
         headers.push(RecordHeader { key, value: field(&mut input, bytes)? });
     }
-    match input.left() {
-        0 => Ok(Parsed { attributes, timestamp_delta, offset_delta, key, value, headers }),
-        _ => Err(RecordFault::LeftOver),
+    match input.remaining() {
+        0 => Ok(ParsedRecord { attributes, timestamp_delta, offset_delta, key, value, headers }),
+        _ => Err(RecordFault::TrailingBytes),
     }
 }
 

@@ -1,4 +1,4 @@
-//! A batch without some of its records, as compaction leaves it.
+//! Filters the records of a batch for log compaction.
 
 use std::borrow::Cow;
 
@@ -7,27 +7,39 @@ use crate::batch::{self, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD};
 use crate::builder::{put_varint, varint_len};
 use crate::compression;
 
-/// A record that may be left out.
+/// A record that compaction can keep or remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate<'a> {
+    /// The absolute offset in the partition.
     pub offset: i64,
-    /// `None` = null.
+    /// The key, or `None` if it is null.
     pub key: Option<&'a [u8]>,
-    /// A null value: the key is deleted.
+    /// Whether the value is null, which marks the key as deleted.
     pub is_tombstone: bool,
 }
 
-/// Visits what compaction goes by of each record of a batch. `body` is what follows the 61-byte header.
+/// Calls `visit` with the offset, key and tombstone flag of each record in a batch. `body` is the data after the
+/// 61-byte header.
+///
+/// # Errors
+///
+/// Returns an error if the batch cannot be decompressed or a record is malformed or truncated.
 pub fn candidates(header: &BatchHeader, body: &[u8], mut visit: impl FnMut(Candidate<'_>)) -> Result<(), RecordsError> {
-    each(header, &uncompressed(header, body)?, |candidate, _| visit(candidate))
+    for_each_record(header, &uncompressed(header, body)?, |candidate, _| visit(candidate))
 }
 
-/// The whole batch, header included, with only the records for which `keep` is true; `None` when it stays as it is. `body` is what
-/// follows the 61-byte header.
+/// Rewrites a batch with only the records for which `keep` returns `true`. Returns the new batch including its header,
+/// or `None` if the batch is unchanged. `body` is the data after the 61-byte header.
 ///
-/// Offsets, producer and sequence stay, so that the batch spans what it did, with no record in it if need be. Where tombstones
-/// are kept that have no delete horizon yet, the batch gets `delete_horizon_ms`: the time from which they need not be kept
-/// any more (KIP-534). It stands in place of the base timestamp; the records' own timestamps stay.
+/// The offset range, producer ID, producer epoch and sequence numbers are preserved, even if no records remain.
+///
+/// If tombstones are kept and the batch has no delete horizon yet, the horizon is set to `delete_horizon_ms`, the time
+/// after which they may be removed (KIP-534). The horizon replaces the base timestamp, and the timestamp deltas are
+/// adjusted so that record timestamps do not change.
+///
+/// # Errors
+///
+/// Returns an error if the batch cannot be decompressed or a record is malformed or truncated.
 pub fn retain(
     header: &BatchHeader,
     body: &[u8],
@@ -37,7 +49,7 @@ pub fn retain(
     let records = uncompressed(header, body)?;
     let mut kept = Vec::new();
     let mut has_tombstones = false;
-    each(header, &records, |candidate, record| {
+    for_each_record(header, &records, |candidate, record| {
         if keep(candidate) {
             has_tombstones |= candidate.is_tombstone;
             kept.push(record);
@@ -47,17 +59,17 @@ pub fn retain(
     if kept.len() as i64 == i64::from(header.records_count) && !sets_horizon {
         return Ok(None);
     }
-    let mut new = *header;
+    let mut new_header = *header;
     if sets_horizon {
-        new.set_delete_horizon(delete_horizon_ms);
+        new_header.set_delete_horizon(delete_horizon_ms);
     }
     if !header.is_log_append_time() && !kept.is_empty() {
         let timestamps = kept.iter().map(|record| header.base_timestamp.wrapping_add(record.timestamp_delta));
-        new.max_timestamp = timestamps.max().unwrap_or(header.max_timestamp);
+        new_header.max_timestamp = timestamps.max().unwrap_or(header.max_timestamp);
     }
-    new.records_count = kept.len() as i32;
-    let shift = header.base_timestamp.wrapping_sub(new.base_timestamp);
-    Ok(Some(encode(new, codec_of(header)?, &kept, shift)))
+    new_header.records_count = kept.len() as i32;
+    let shift = header.base_timestamp.wrapping_sub(new_header.base_timestamp);
+    Ok(Some(encode(new_header, codec_of(header)?, &kept, shift)))
 }
 
 fn uncompressed<'a>(header: &BatchHeader, body: &'a [u8]) -> Result<Cow<'a, [u8]>, RecordsError> {
@@ -67,23 +79,23 @@ fn uncompressed<'a>(header: &BatchHeader, body: &'a [u8]) -> Result<Cow<'a, [u8]
     })
 }
 
-fn each<'a>(
+fn for_each_record<'a>(
     header: &BatchHeader,
     records: &'a [u8],
-    mut visit: impl FnMut(Candidate<'a>, parse::Sketch<'a>),
+    mut visit: impl FnMut(Candidate<'a>, parse::RecordView<'a>),
 ) -> Result<(), RecordsError> {
     let mut rest = records;
     for index in 0..header.records_count {
         let record = next_record(&mut rest, index, header.records_count)?;
-        let record = parse::sketch(record).map_err(|fault| RecordsError::Malformed { index, fault })?;
+        let record = parse::view(record).map_err(|fault| RecordsError::Malformed { index, fault })?;
         let offset = header.base_offset.wrapping_add(i64::from(record.offset_delta));
         visit(Candidate { offset, key: record.key, is_tombstone: !record.has_value }, record);
     }
     Ok(())
 }
 
-/// `shift` is added to each timestamp delta.
-fn encode(mut header: BatchHeader, codec: Compression, records: &[parse::Sketch<'_>], shift: i64) -> Vec<u8> {
+/// Encodes `records` as a batch, adding `shift` milliseconds to each timestamp delta.
+fn encode(mut header: BatchHeader, codec: Compression, records: &[parse::RecordView<'_>], shift: i64) -> Vec<u8> {
     let mut body = Vec::new();
     for record in records {
         let timestamp_delta = record.timestamp_delta.wrapping_add(shift);

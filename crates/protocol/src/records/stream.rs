@@ -1,4 +1,5 @@
-//! Records out of a decompressing stream, through a fixed window: a record that fits it is read in place, a longer one byte by byte.
+//! Parses records from a decompression stream through a fixed-size buffer. A record that fits in the buffer is parsed
+//! in place, and a larger one is parsed incrementally.
 
 use std::ops::ControlFlow;
 
@@ -6,28 +7,28 @@ use super::parse::{self, Input, Slice};
 use super::{RecordFault, RecordMeta, RecordsError, read_some};
 use crate::compression::Decoder;
 
-/// Bytes held at a time.
+/// The size of the buffer for decompressed data, in bytes.
 const WINDOW: usize = 64 * 1024;
-/// The most bytes a record's length takes.
+/// The maximum size of a record's length prefix, in bytes.
 const MAX_LENGTH_BYTES: usize = 5;
 
 struct Window<'a> {
     decoder: Decoder<'a>,
     buf: Vec<u8>,
-    /// Invariant: `start <= end <= buf.len()`; `buf[start..end]` is produced but unread.
+    /// The read position. `buf[start..end]` is decompressed but not yet read, and `start <= end <= buf.len()`.
     start: usize,
     end: usize,
     ended: bool,
 }
 
 impl Window<'_> {
-    fn held(&self) -> &[u8] {
+    fn buffered(&self) -> &[u8] {
         &self.buf[self.start..self.end]
     }
 
-    /// Reads on until `n` bytes are held or the stream ends. `n` is at most [`WINDOW`].
+    /// Decompresses until at least `n` bytes are buffered or the stream ends. `n` must not exceed [`WINDOW`].
     #[inline]
-    fn want(&mut self, n: usize) -> Result<(), RecordsError> {
+    fn ensure_buffered(&mut self, n: usize) -> Result<(), RecordsError> {
         if self.end - self.start >= n || self.ended { Ok(()) } else { self.fill(n) }
     }
 
@@ -40,59 +41,59 @@ impl Window<'_> {
             match read_some(&mut self.decoder, &mut self.buf[self.end..]) {
                 Ok(0) => self.ended = true,
                 Ok(read) => self.end += read,
-                Err(error) => return Err(self.decoder.explain(&error).into()),
+                Err(error) => return Err(self.decoder.classify_error(&error).into()),
             }
         }
         Ok(())
     }
 }
 
-/// A record longer than the window, read off the stream.
-struct Long<'w, 'a> {
+/// An [`Input`] that streams a record that is larger than the buffer.
+struct LargeRecord<'w, 'a> {
     window: &'w mut Window<'a>,
-    left: usize,
+    remaining: usize,
 }
 
-enum LongError {
+enum LargeRecordError {
     Fault(RecordFault),
     Stream(RecordsError),
-    Ended,
+    Truncated,
 }
 
-impl From<RecordFault> for LongError {
+impl From<RecordFault> for LargeRecordError {
     fn from(fault: RecordFault) -> Self {
-        LongError::Fault(fault)
+        LargeRecordError::Fault(fault)
     }
 }
 
-impl Input for Long<'_, '_> {
-    type Error = LongError;
+impl Input for LargeRecord<'_, '_> {
+    type Error = LargeRecordError;
 
-    fn byte(&mut self) -> Result<u8, LongError> {
-        self.left = self.left.checked_sub(1).ok_or(RecordFault::FieldPastEnd)?;
-        self.window.want(1).map_err(LongError::Stream)?;
-        let byte = *self.window.held().first().ok_or(LongError::Ended)?;
+    fn byte(&mut self) -> Result<u8, LargeRecordError> {
+        self.remaining = self.remaining.checked_sub(1).ok_or(RecordFault::FieldPastEnd)?;
+        self.window.ensure_buffered(1).map_err(LargeRecordError::Stream)?;
+        let byte = *self.window.buffered().first().ok_or(LargeRecordError::Truncated)?;
         self.window.start += 1;
         Ok(byte)
     }
 
-    fn skip(&mut self, n: usize) -> Result<(), LongError> {
-        self.left = self.left.checked_sub(n).ok_or(RecordFault::FieldPastEnd)?;
-        let mut to_go = n;
-        while to_go > 0 {
-            self.window.want(1).map_err(LongError::Stream)?;
-            let step = to_go.min(self.window.held().len());
+    fn skip(&mut self, n: usize) -> Result<(), LargeRecordError> {
+        self.remaining = self.remaining.checked_sub(n).ok_or(RecordFault::FieldPastEnd)?;
+        let mut to_skip = n;
+        while to_skip > 0 {
+            self.window.ensure_buffered(1).map_err(LargeRecordError::Stream)?;
+            let step = to_skip.min(self.window.buffered().len());
             if step == 0 {
-                return Err(LongError::Ended);
+                return Err(LargeRecordError::Truncated);
             }
             self.window.start += step;
-            to_go -= step;
+            to_skip -= step;
         }
         Ok(())
     }
 
-    fn left(&self) -> usize {
-        self.left
+    fn remaining(&self) -> usize {
+        self.remaining
     }
 }
 
@@ -108,30 +109,30 @@ pub(super) fn walk(
             return Ok(());
         }
     }
-    window.want(1)?;
-    if window.held().is_empty() { Ok(()) } else { Err(RecordsError::Trailing { count }) }
+    window.ensure_buffered(1)?;
+    if window.buffered().is_empty() { Ok(()) } else { Err(RecordsError::Trailing { count }) }
 }
 
 #[inline]
 fn next(window: &mut Window<'_>, index: i32, count: i32) -> Result<RecordMeta, RecordsError> {
     let malformed = |fault| RecordsError::Malformed { index, fault };
-    window.want(MAX_LENGTH_BYTES)?;
-    let mut slice = Slice::new(window.held());
+    window.ensure_buffered(MAX_LENGTH_BYTES)?;
+    let mut slice = Slice::new(window.buffered());
     let len = parse::varint(&mut slice).map_err(|fault| match fault {
         RecordFault::FieldPastEnd => RecordsError::Truncated { index, count },
         fault => malformed(fault),
     })?;
     let len = usize::try_from(len).map_err(|_| malformed(RecordFault::NegativeLength))?;
-    window.start = window.end - slice.left();
+    window.start = window.end - slice.remaining();
     if len > WINDOW {
-        return parse::meta(&mut Long { window, left: len }).map_err(|error| match error {
-            LongError::Fault(fault) => malformed(fault),
-            LongError::Stream(error) => error,
-            LongError::Ended => RecordsError::Truncated { index, count },
+        return parse::meta(&mut LargeRecord { window, remaining: len }).map_err(|error| match error {
+            LargeRecordError::Fault(fault) => malformed(fault),
+            LargeRecordError::Stream(error) => error,
+            LargeRecordError::Truncated => RecordsError::Truncated { index, count },
         });
     }
-    window.want(len)?;
-    let record = window.held().get(..len).ok_or(RecordsError::Truncated { index, count })?;
+    window.ensure_buffered(len)?;
+    let record = window.buffered().get(..len).ok_or(RecordsError::Truncated { index, count })?;
     let meta = parse::meta(&mut Slice::new(record)).map_err(malformed)?;
     window.start += len;
     Ok(meta)

@@ -1,4 +1,4 @@
-//! What the tests of batches share: pinned vectors, a small deterministic source of numbers, and a reader of whole batches.
+//! Helpers for the record batch tests: pinned test vectors, batch builders and readers, and a deterministic RNG.
 #![allow(dead_code)]
 
 use bytes::Bytes;
@@ -13,47 +13,50 @@ pub fn vector(name: &str) -> Bytes {
     let line = include_str!("../records_vectors.txt")
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
-        .unwrap_or_else(|| panic!("no vector {name}"));
+        .unwrap_or_else(|| panic!("records_vectors.txt has no vector named {name}"));
     let hex = line.trim();
-    (0..hex.len()).step_by(2).map(|i| u8::from_str_radix(&hex[i..i + 2], 16).expect("vectors are hex")).collect()
+    (0..hex.len())
+        .step_by(2)
+        .map(|i| u8::from_str_radix(&hex[i..i + 2], 16).expect("test vectors should be hexadecimal"))
+        .collect()
 }
 
-/// The long value of the `big` vectors.
+/// Returns the 150,000-byte record value of the `big.*` test vectors.
 pub fn long_value() -> Vec<u8> {
     (0..150_000).map(|i| (i / 1000) as u8).collect()
 }
 
-/// The `small` records of the vectors by our own writer.
+/// Builds the records of the `small.*` test vectors with `BatchBuilder`.
 pub fn small_batch(codec: Compression) -> Bytes {
     let mut builder = BatchBuilder::new().leader_epoch(7).producer(4000, 3, 11).compression(codec, None);
     builder.push(1000, Some(b"k0"), Some(b"v0"), &[("h", Some(b"x")), ("n", None)]);
     builder.push(1005, None, Some(b""), &[]);
     builder.push(999, Some(b""), None, &[]);
-    builder.build().expect("small")
+    builder.build().expect("the batch should build")
 }
 
 pub fn read(batch: &Bytes, limits: Limits) -> Result<Vec<Record>, RecordsError> {
-    let header = BatchHeader::parse(batch).expect("a whole header");
+    let header = BatchHeader::parse(batch).expect("the batch header should be complete");
     records::iterate(&header, &batch.slice(HEADER_LEN..), limits)?.collect()
 }
 
-/// `batch` with its header changed and its CRC made right again.
+/// Returns `batch` with `change` applied to its header and the CRC recomputed.
 pub fn with_header(batch: &Bytes, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
-    let mut header = BatchHeader::parse(batch).expect("a whole header");
+    let mut header = BatchHeader::parse(batch).expect("the batch header should be complete");
     change(&mut header);
     assemble(header, &batch[HEADER_LEN..])
 }
 
-/// A batch of `header` and `body`, its CRC made right; the length field is as given.
+/// Concatenates `header` and `body` and recomputes the CRC. The length field is not changed.
 pub fn assemble(mut header: BatchHeader, body: &[u8]) -> Bytes {
     header.crc = batch::crc_of_parts(&header.to_bytes(), body);
     [&header.to_bytes()[..], body].concat().into()
 }
 
-/// A batch of `count` records around `body`, all lengths right.
+/// Wraps `body` in a batch that declares `count` records and has a correct length and CRC.
 pub fn batch_of(codec: Compression, count: i32, body: &[u8]) -> Bytes {
-    let empty = BatchBuilder::new().build().expect("small");
-    let mut header = BatchHeader::parse(&empty).expect("a whole header");
+    let empty = BatchBuilder::new().build().expect("the batch should build");
+    let mut header = BatchHeader::parse(&empty).expect("the batch header should be complete");
     header.attributes = codec as i16;
     header.records_count = count;
     header.last_offset_delta = count - 1;
@@ -63,10 +66,10 @@ pub fn batch_of(codec: Compression, count: i32, body: &[u8]) -> Bytes {
     assemble(header, body)
 }
 
-/// xorshift64*: the same numbers from the same seed.
-pub struct Numbers(pub u64);
+/// A deterministic xorshift64* RNG.
+pub struct Rng(pub u64);
 
-impl Numbers {
+impl Rng {
     pub fn next(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -79,7 +82,7 @@ impl Numbers {
     }
 
     pub fn bytes(&mut self, len: usize) -> Vec<u8> {
-        // Few distinct bytes, so that codecs find something to do.
+        // The data uses only eight distinct byte values so that it is compressible.
         (0..len).map(|_| (self.next() >> 61) as u8).collect()
     }
 }

@@ -1,9 +1,10 @@
-//! Entries as bytes of the log: the records of a v2 record batch, each record's value an [`entry`]. Those that are written
-//! together may share a batch; a batch is there whole or not at all.
+//! Encodes metadata entries as v2 record batches. Each record's value is one [`entry`]. Entries that are written
+//! together may share a batch, which is atomic.
 //!
-//! The first record carries a header `synced`: the offset (i64, big-endian) below which all was durable before this
-//! batch was written. A batch found whole after a damaged one tells by it whether the damaged one had been
-//! acknowledged, or was torn in the same unsynced write. It speaks of this copy of the log, and is no part of the entry.
+//! The first record of a batch has a `synced` header: the offset (big-endian `i64`) below which the log was durable
+//! when the batch was written. If recovery finds an intact batch after a corrupt one, this header shows whether the
+//! corrupt batch had been flushed or was part of the same torn write. The header describes the local copy of the log
+//! and is not part of the replicated entry.
 
 use bytes::Bytes;
 use chronik_metadata::entry::{self, EntryError};
@@ -13,32 +14,60 @@ use chronik_protocol::builder::{BatchBuilder, BatchTooLarge};
 use chronik_protocol::records::{self, Limits, RecordsError};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
-const SYNCED: &str = "synced";
-/// Bytes of a batch beside its entries, at most: its header and `synced`.
+const SYNCED_HEADER_KEY: &str = "synced";
+/// The maximum size in bytes of a batch without its entries: the batch header plus the `synced` record header.
 pub const BATCH_OVERHEAD: usize = HEADER_LEN + 24;
-/// Bytes of an entry's record beside its value, at most.
+/// The maximum size in bytes of an entry's record without its value.
 pub const ENTRY_OVERHEAD: usize = 24;
 
-/// Why a batch of the log is no metadata batch that can be applied here.
+/// The reason that a record batch in the metadata log cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    #[error("its header or its length makes no sense")]
+    /// The header is malformed or inconsistent with the batch's size or records.
+    #[error("the batch header or length is invalid")]
     Header,
-    #[error("its checksum is {computed:08x}, not {stored:08x}")]
-    Crc { computed: u32, stored: u32 },
-    #[error("it starts at offset {found} where {expected} is due")]
-    Offset { found: Offset, expected: Offset },
-    #[error("its epoch {found} is older than {latest} before it")]
-    Epoch { found: LeaderEpoch, latest: LeaderEpoch },
+    /// The batch's checksum does not match its contents.
+    #[error("checksum mismatch: computed {computed:08x}, stored {stored:08x}")]
+    Crc {
+        /// The checksum computed from the contents.
+        computed: u32,
+        /// The checksum in the batch header.
+        stored: u32,
+    },
+    /// The batch does not start at the offset that follows the previous batch.
+    #[error("the batch has base offset {found}, expected {expected}")]
+    Offset {
+        /// The batch's base offset.
+        found: Offset,
+        /// The next offset in the log.
+        expected: Offset,
+    },
+    /// The batch has a lower epoch than the metadata before it.
+    #[error("the batch's epoch {found} is lower than the preceding epoch {latest}")]
+    Epoch {
+        /// The batch's epoch.
+        found: LeaderEpoch,
+        /// The epoch of the preceding entry.
+        latest: LeaderEpoch,
+    },
+    /// The records in the batch cannot be parsed.
     #[error(transparent)]
     Records(#[from] RecordsError),
-    #[error("the entry at offset {0} has no value")]
+    /// The record at this offset has a null value.
+    #[error("the entry at offset {0} has a null value")]
     NoValue(Offset),
-    #[error("the entry at offset {offset}: {error}")]
-    Entry { offset: Offset, error: EntryError },
+    /// An entry cannot be decoded, for example because a newer version wrote it.
+    #[error("cannot decode the entry at offset {offset}: {error}")]
+    Entry {
+        /// The entry's offset.
+        offset: Offset,
+        /// The decoding error.
+        error: EntryError,
+    },
 }
 
-/// Writes one batch of entries, the metadata records of each given. There is at least one; `now_ms` is in milliseconds.
+/// Encodes one or more entries, each a list of metadata records, as a single batch. `now_ms` is the record timestamp in
+/// milliseconds since the Unix epoch.
 pub fn encode<'a>(
     entries: impl IntoIterator<Item = &'a [Record]>,
     base_offset: Offset,
@@ -54,7 +83,7 @@ pub fn encode<'a>(
     encode_values(values, base_offset, epoch, synced_offset, now_ms)
 }
 
-/// As [`encode`], of entries that are bytes already.
+/// Encodes already serialized entries as a single batch. See [`encode`].
 pub fn encode_values(
     values: impl IntoIterator<Item = impl AsRef<[u8]>>,
     base_offset: Offset,
@@ -64,7 +93,7 @@ pub fn encode_values(
 ) -> Result<Bytes, BatchTooLarge> {
     let mut builder = BatchBuilder::new().base_offset(base_offset).leader_epoch(epoch);
     let synced = synced_offset.to_be_bytes();
-    let mut headers = &[(SYNCED, Some(&synced[..]))][..];
+    let mut headers = &[(SYNCED_HEADER_KEY, Some(&synced[..]))][..];
     for value in values {
         builder.push(now_ms, None, Some(value.as_ref()), headers);
         headers = &[];
@@ -72,34 +101,34 @@ pub fn encode_values(
     builder.build()
 }
 
-/// A batch taken off the front of some bytes, its checksum right.
-pub struct Framed {
+/// A complete record batch with a verified checksum.
+pub struct VerifiedBatch {
     pub header: BatchHeader,
-    /// The whole batch.
+    /// The bytes of the batch, including its header.
     pub bytes: Bytes,
 }
 
-/// The batch at the front of `bytes`.
-pub fn frame(bytes: &Bytes) -> Result<Framed, BatchError> {
+/// Parses the first batch in `bytes` and verifies its checksum.
+pub fn parse_first(bytes: &Bytes) -> Result<VerifiedBatch, BatchError> {
     let header = BatchHeader::parse(bytes).ok_or(BatchError::Header)?;
     let size = header.size().filter(|size| *size <= bytes.len() && header.magic == 2).ok_or(BatchError::Header)?;
     let computed = crc_of(&bytes[..size]);
     if computed != header.crc {
         return Err(BatchError::Crc { computed, stored: header.crc });
     }
-    Ok(Framed { header, bytes: bytes.slice(..size) })
+    Ok(VerifiedBatch { header, bytes: bytes.slice(..size) })
 }
 
-/// An entry found in the log.
+/// A decoded metadata entry.
 pub struct Entry {
     pub offset: Offset,
     pub records: Vec<Record>,
-    /// See [`entry::is_lone_record`].
-    pub is_lone_record: bool,
+    /// Whether the entry uses the one-record-per-offset encoding of data directory format 1.
+    pub is_legacy_format: bool,
 }
 
-impl Framed {
-    /// The entries as they are: offsets and values.
+impl VerifiedBatch {
+    /// Returns the offset and serialized value of each entry.
     pub fn values(&self) -> Result<Vec<(Offset, Bytes)>, BatchError> {
         let value = |record: Result<records::Record, RecordsError>| {
             let records::Record { offset, value, .. } = record?;
@@ -113,20 +142,21 @@ impl Framed {
             let records::Record { offset, value, .. } = record?;
             let value = value.ok_or(BatchError::NoValue(offset))?;
             let records = entry::decode(&value).map_err(|error| BatchError::Entry { offset, error })?;
-            Ok(Entry { offset, records, is_lone_record: entry::is_lone_record(&value) })
+            Ok(Entry { offset, records, is_legacy_format: entry::is_bare_record(&value) })
         };
         self.iterate()?.map(decode).collect()
     }
 
-    /// All below this offset was durable when the batch was written; `None` when it does not say.
+    /// Returns the offset below which the log was durable when this batch was written, or `None` if the `synced` header
+    /// is missing or invalid.
     pub fn synced_offset(&self) -> Option<Offset> {
         let first = self.iterate().ok()?.next()?.ok()?;
-        let header = first.headers.iter().find(|header| *header.key == *SYNCED.as_bytes())?;
+        let header = first.headers.iter().find(|header| *header.key == *SYNCED_HEADER_KEY.as_bytes())?;
         Some(Offset::from_be_bytes(header.value.as_deref()?.try_into().ok()?))
     }
 
     fn iterate(&self) -> Result<records::Records, RecordsError> {
-        // Metadata batches are not compressed; one that is may not grow past what the log would have taken.
+        // Chronik never compresses metadata batches. The limit bounds memory use if a compressed batch is found anyway.
         let limits = Limits { max_output_bytes: 64 << 20 };
         records::iterate(&self.header, &self.bytes.slice(HEADER_LEN..), limits)
     }

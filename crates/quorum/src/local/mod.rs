@@ -1,17 +1,17 @@
-//! The metadata log as this node has it: one partition log on the local disk, in `<data>/__meta-0/`.
+//! This node's copy of the metadata log, stored as a partition log in `<data>/__meta-0/`.
 //!
-//! A record of it is one entry, its leader epoch the controller epoch. Everything is synced before it is acknowledged.
-//! Snapshots are written beside the log from an immutable image while the log goes on, and then the log before them is
-//! removed.
+//! Each log record is one metadata entry, and its leader epoch is the controller epoch. Entries are flushed before they
+//! are acknowledged. Snapshots are written in the background from an immutable metadata image, after which the segments
+//! that they cover are deleted.
 //!
-//! A node `alone` leads from its start on, and what is on its disk is committed. Once the log says that there is a quorum, the
-//! same task goes on as a member of it ([`crate::raft`]): nobody who uses the log has to know.
+//! A standalone node is the leader from startup, and every entry on its disk is committed. Once the log records a
+//! quorum, the same task continues as a Raft member ([`crate::raft`]). The switch is transparent to users of the log.
 
-mod alone;
 pub(crate) mod batch;
 mod opened;
 pub(crate) mod replay;
 pub(crate) mod snapshots;
+mod standalone;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,52 +24,57 @@ use chronik_metadata::Image;
 use chronik_metadata::image::Fingerprint;
 use chronik_metadata::snapshot::SnapshotError;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
-use chronik_storage::{LogReader, Start};
+use chronik_storage::{LastShutdown, LogReader};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::log::{
-    BarrierError, Leader, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
+    BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
 };
 use crate::metrics::QuorumMetrics;
-use crate::published::Published;
+use crate::published::PublishedState;
 pub use batch::BatchError;
-pub(crate) use opened::Found;
 pub use opened::OpenedLog;
+pub(crate) use opened::RecoveredLog;
 
-/// The directory of the metadata log within the data directory.
+/// The name of the metadata log's directory within the data directory.
 pub const DIRECTORY: &str = "__meta-0";
-/// The topic id of the metadata log: the one that Kafka reserves for its own.
+/// The topic ID of the metadata log. Kafka reserves the same ID for its own metadata topic.
 pub const META_TOPIC_ID: TopicId = TopicId::from_u128(1);
-/// Messages and proposals that may wait.
-const MAX_WAITING: usize = 4096;
+/// The capacity of the log task's queue of proposals and Raft messages.
+const MAX_QUEUED_INPUTS: usize = 4096;
 
-/// Settings of the metadata log.
+/// The configuration of the metadata log.
 #[derive(Clone, Debug)]
 pub struct LocalOptions {
-    /// How the process stopped last time.
-    pub start: Start,
-    /// All below this offset was known to be durable when the process last wrote its checkpoints (partition `__meta`-0
-    /// of `recovery-point-offset-checkpoint`), 0 when it said nothing: damage below it is never taken for a torn tail.
+    /// Whether the previous shutdown was clean.
+    pub start: LastShutdown,
+    /// The offset below which the log is known to have been flushed, or 0 if unknown. It comes from the entry for
+    /// `__meta` partition 0 in `recovery-point-offset-checkpoint`. Corruption below this offset is never treated as a
+    /// torn tail.
     pub recovery_point: Offset,
-    /// Where the log may end although more was durable: what follows is known to be lost. `None` refuses any such end.
+    /// The exact log end offset that the operator has accepted although it is below the recovery point, acknowledging
+    /// that later entries are lost. If `None`, such a log fails to open.
     pub accepted_end: Option<Offset>,
-    /// A snapshot is written after so many entries …
+    /// The number of entries since the last snapshot that triggers a new snapshot.
     pub snapshot_entries: u64,
-    /// … or after so many bytes of log, whichever comes first.
+    /// The number of log bytes since the last snapshot that triggers a new snapshot.
     pub snapshot_bytes: u64,
-    /// A segment of the log holds so many bytes; no metadata entry can be larger.
+    /// The maximum segment size in bytes. It also limits the size of a metadata entry, to half this value on a quorum
+    /// member.
     pub segment_bytes: u32,
-    /// A leader is heard of so often, in milliseconds …
+    /// The interval between the Raft leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// … and given up after so long, or up to twice as long: then somebody else stands for election.
+    /// The minimum election timeout in milliseconds. A voter starts an election if it receives nothing from the leader
+    /// for a random time between this value and twice this value.
     pub election_timeout_ms: u64,
-    /// Bytes of entries kept in memory for followers; who lacks more gets a snapshot.
-    pub kept_bytes: usize,
+    /// The size in bytes of the entries retained in memory for followers. A follower that is further behind receives a
+    /// snapshot.
+    pub retained_bytes: usize,
 }
 
 impl LocalOptions {
-    /// The settings that a node runs with unless told otherwise.
-    pub fn new(start: Start) -> Self {
+    /// Returns the default options for a start after the given kind of shutdown.
+    pub fn new(start: LastShutdown) -> Self {
         LocalOptions {
             start,
             recovery_point: 0,
@@ -79,51 +84,156 @@ impl LocalOptions {
             segment_bytes: 16 << 20,
             heartbeat_ms: 100,
             election_timeout_ms: 500,
-            kept_bytes: 8 << 20,
+            retained_bytes: 8 << 20,
         }
     }
 }
 
-/// Why the metadata of this node cannot be used. Nothing was changed but a torn tail cut off, and unfinished snapshots
-/// removed.
+/// The reason that this node's metadata log cannot be opened or used.
+///
+/// A failed open performs only crash recovery, such as truncating a torn tail and deleting incomplete snapshots. The
+/// broker adds the remedy to these messages, because the remedy depends on whether other nodes have a copy.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
+    /// The storage layer cannot open the log.
     #[error(transparent)]
     Log(#[from] chronik_storage::OpenError),
+    /// A file system operation failed.
     #[error("{}: {error}", path.display())]
-    Io { path: PathBuf, error: std::io::Error },
-    #[error("{}: the metadata snapshot is damaged or unknown: {error}", file.display())]
-    Snapshot { file: PathBuf, error: SnapshotError },
-    #[error("{}: the name says that the snapshot ends at offset {named}, epoch {named_epoch}; its header says {found} and {found_epoch}", file.display())]
-    SnapshotName { file: PathBuf, named: Offset, named_epoch: LeaderEpoch, found: Offset, found_epoch: LeaderEpoch },
-    #[error("{}: the metadata log is damaged at byte {position} (offset {offset})", file.display())]
-    Damaged { file: PathBuf, position: u64, offset: Offset },
-    #[error("{}: the bytes cut off the metadata log hold batches that were acknowledged; offset {offset} before them is damaged", file.display())]
-    AcknowledgedCut { file: PathBuf, offset: Offset },
-    #[error("{}: the metadata log cannot be read at offset {offset}: {error}", dir.display())]
-    Read { dir: PathBuf, offset: Offset, error: chronik_storage::ReadError },
-    #[error("{}: the metadata log holds a batch at offset {offset} that cannot be applied: {error}", file.display())]
-    Batch { file: PathBuf, offset: Offset, error: BatchError },
-    #[error("{}: the metadata log ends at offset {log_end_offset}, but all up to {recovery_point} was on the disk: it is missing, cut short or an older copy", dir.display())]
-    Behind { dir: PathBuf, log_end_offset: Offset, recovery_point: Offset },
-    #[error("{}: the metadata log begins at offset {log_start_offset}; the snapshot of what came before is missing", dir.display())]
-    NoSnapshot { dir: PathBuf, log_start_offset: Offset },
-    #[error("{}: the metadata log ends at offset {log_end_offset}, before the end {snapshot_end} of the snapshot", dir.display())]
-    LogTooShort { dir: PathBuf, log_end_offset: Offset, snapshot_end: Offset },
-    #[error("{}: the metadata log is said to be of epoch {epoch}, which no controller can have reached: it is damaged", dir.display())]
-    Epoch { dir: PathBuf, epoch: LeaderEpoch },
-    #[error("{}: the metadata log cannot be written to: {reason}", dir.display())]
-    Write { dir: PathBuf, reason: String },
+    Io {
+        /// The file or directory being accessed.
+        path: PathBuf,
+        /// The underlying I/O error.
+        error: std::io::Error,
+    },
+    /// The latest snapshot is corrupt or in an unsupported format.
+    #[error("{}: cannot load the metadata snapshot, which is either corrupt or in a format that this version of Chronik \
+         does not support: {error}", file.display())]
+    Snapshot {
+        /// The snapshot file.
+        file: PathBuf,
+        /// The decoding error.
+        error: SnapshotError,
+    },
+    /// A snapshot's end offset or epoch differs from the one in its file name.
+    #[error("{}: the metadata snapshot does not match its file name: the name has end offset {named} and epoch \
+         {named_epoch}, but the contents have end offset {found} and epoch {found_epoch}", file.display())]
+    SnapshotNameMismatch {
+        /// The snapshot file.
+        file: PathBuf,
+        /// The end offset in the file name.
+        named: Offset,
+        /// The epoch in the file name.
+        named_epoch: LeaderEpoch,
+        /// The end offset in the snapshot's contents.
+        found: Offset,
+        /// The epoch in the snapshot's contents.
+        found_epoch: LeaderEpoch,
+    },
+    /// A log segment has corrupt or missing data that is not a torn tail.
+    #[error("{}: the metadata log is corrupt at byte {position} of this file (offset {offset})", file.display())]
+    Corrupt {
+        /// The segment file.
+        file: PathBuf,
+        /// The byte position in the file at which the corruption starts.
+        position: u64,
+        /// The offset from which the log could not be read.
+        offset: Offset,
+    },
+    /// Recovery truncated what looked like a torn tail, but the removed bytes show that the log had been flushed beyond
+    /// that point.
+    #[error("{}: the metadata log is corrupt at offset {offset}: recovery truncated the log there as a torn tail, but \
+         the removed bytes (saved in this file) show that later data had already been flushed, so acknowledged \
+         metadata may be missing from the log; deleting only this file would hide the loss", file.display())]
+    FlushedDataTruncated {
+        /// The file in which recovery saved the removed bytes.
+        file: PathBuf,
+        /// The log end offset after the truncation.
+        offset: Offset,
+    },
+    /// Reading the log failed for a reason other than detected corruption.
+    #[error("{}: cannot read the metadata log at offset {offset}: {error}", dir.display())]
+    Read {
+        /// The metadata log directory.
+        dir: PathBuf,
+        /// The offset being read.
+        offset: Offset,
+        /// The storage error.
+        error: chronik_storage::ReadError,
+    },
+    /// A record batch is corrupt or contains an entry that this version cannot decode.
+    #[error("{}: cannot apply the metadata log batch at offset {offset}: {error}", file.display())]
+    Batch {
+        /// The segment file, or the log directory if the segment cannot be identified.
+        file: PathBuf,
+        /// The offset of the batch or entry.
+        offset: Offset,
+        /// The problem with the batch.
+        error: BatchError,
+    },
+    /// The log ends before an offset that is known to have been flushed.
+    #[error("{}: the metadata log ends at offset {log_end_offset}, but it had previously been flushed up to offset \
+         {recovery_point}: the log is missing, truncated, corrupt at its end, or an outdated copy", dir.display())]
+    BehindRecoveryPoint {
+        /// The metadata log directory.
+        dir: PathBuf,
+        /// The end offset of the readable part of the log.
+        log_end_offset: Offset,
+        /// The end offset that the log is known to have reached, according to the recovery point checkpoint or the
+        /// `quorum-state` file.
+        recovery_point: Offset,
+    },
+    /// No snapshot reaches the log start offset.
+    #[error("{}: the metadata log starts at offset {log_start_offset}, but the snapshot that covers the earlier offsets \
+         is missing", dir.display())]
+    MissingSnapshot {
+        /// The metadata log directory.
+        dir: PathBuf,
+        /// The first offset in the log.
+        log_start_offset: Offset,
+    },
+    /// The log ends before its latest snapshot does.
+    #[error("{}: the metadata log ends at offset {log_end_offset}, before the end offset {snapshot_end} of its latest \
+         snapshot", dir.display())]
+    LogTooShort {
+        /// The metadata log directory.
+        dir: PathBuf,
+        /// The log end offset.
+        log_end_offset: Offset,
+        /// The exclusive end offset of the snapshot.
+        snapshot_end: Offset,
+    },
+    /// The log has an epoch above the maximum valid epoch or above the epoch in the `quorum-state` file.
+    #[error("{}: the metadata log or its quorum-state file is corrupt: the log has epoch {epoch}, which exceeds either \
+         the maximum valid epoch (2^30) or the latest epoch recorded in quorum-state", dir.display())]
+    InvalidEpoch {
+        /// The metadata log directory.
+        dir: PathBuf,
+        /// The invalid epoch.
+        epoch: LeaderEpoch,
+    },
+    /// Writing or closing the log failed during forced quorum recovery.
+    #[error("{}: cannot write to the metadata log: {reason}", dir.display())]
+    Write {
+        /// The metadata log directory.
+        dir: PathBuf,
+        /// The underlying error message.
+        reason: String,
+    },
+    /// The `quorum-state` file is missing, malformed or unreadable.
     #[error(transparent)]
     QuorumState(#[from] crate::raft::QuorumStateError),
-    #[error("the blocking threads are gone")]
+    /// The I/O thread panicked or was shut down before it finished the operation.
+    #[error("a metadata log operation did not complete because its I/O thread panicked or was shut down")]
     Stopped,
 }
 
 impl OpenError {
-    /// Whether this copy is not as it was written, so that another node's would help. None helps where the disk fails, or the program is
-    /// older than the metadata.
-    pub fn is_damage(&self) -> bool {
+    /// Returns whether the local copy is corrupt, incomplete or outdated, so that replacing it with another node's copy
+    /// would fix the error.
+    ///
+    /// Returns `false` for I/O errors and for metadata that this version of Chronik is too old to read.
+    pub fn is_corruption(&self) -> bool {
         use crate::raft::QuorumStateError;
         match self {
             OpenError::Snapshot { error, .. } => !matches!(
@@ -132,13 +242,13 @@ impl OpenError {
             ),
             OpenError::Batch { error, .. } => !matches!(error, BatchError::Entry { .. }),
             OpenError::QuorumState(error) => !matches!(error, QuorumStateError::Io { .. }),
-            OpenError::SnapshotName { .. }
-            | OpenError::Damaged { .. }
-            | OpenError::AcknowledgedCut { .. }
-            | OpenError::Behind { .. }
-            | OpenError::NoSnapshot { .. }
+            OpenError::SnapshotNameMismatch { .. }
+            | OpenError::Corrupt { .. }
+            | OpenError::FlushedDataTruncated { .. }
+            | OpenError::BehindRecoveryPoint { .. }
+            | OpenError::MissingSnapshot { .. }
             | OpenError::LogTooShort { .. }
-            | OpenError::Epoch { .. } => true,
+            | OpenError::InvalidEpoch { .. } => true,
             OpenError::Log(_)
             | OpenError::Io { .. }
             | OpenError::Read { .. }
@@ -152,81 +262,84 @@ impl OpenError {
     }
 }
 
-/// The disk and the directory of the log.
+/// The disk and directory that contain the metadata log.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct LogLocation {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
 }
 
-/// How much log there is after the newest snapshot.
+/// The amount of log written since the latest snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tail {
+pub(crate) struct SinceSnapshot {
     pub entries: u64,
     pub bytes: u64,
 }
 
 pub(crate) type Reply = oneshot::Sender<Result<(), NotCommitted>>;
 
-/// What the task that has the log is told.
-pub(crate) enum Input {
+/// A command for the task that owns the metadata log.
+pub(crate) enum LogCommand {
     Propose { proposal: Proposal, reply: Reply },
     Receive(Bytes),
-    SentSnapshot { to: MemberId, is_sent: bool },
+    SnapshotSent { to: MemberId, is_sent: bool },
     Read(oneshot::Sender<Result<Offset, BarrierError>>),
     Transfer { to: BrokerId, reply: oneshot::Sender<Result<(), TransferError>> },
-    GiveUp(String),
+    Fail(String),
     Close(oneshot::Sender<()>),
 }
 
-/// The running metadata log. See [`MetadataLog`].
+/// A handle to the running metadata log. See [`MetadataLog`].
 pub struct LocalLog {
-    published: Arc<Published>,
-    inputs: mpsc::Sender<Input>,
+    published: Arc<PublishedState>,
+    commands: mpsc::Sender<LogCommand>,
 }
 
 impl LocalLog {
-    /// A message from another member. One too many is lost, as the network may have lost it.
+    /// Delivers a Raft message from another member. The message is dropped if the queue is full, which Raft tolerates
+    /// like any network loss.
     pub fn receive(&self, message: Bytes) {
-        let _ = self.inputs.try_send(Input::Receive(message));
+        let _ = self.commands.try_send(LogCommand::Receive(message));
     }
 
-    /// What became of a message with a snapshot.
-    pub fn sent_snapshot(&self, to: MemberId, is_sent: bool) {
-        // Where this is lost as well, the follower is given up with the leadership.
-        let _ = self.inputs.try_send(Input::SentSnapshot { to, is_sent });
+    /// Reports whether a snapshot message was sent completely to the member `to`.
+    pub fn on_snapshot_sent(&self, to: MemberId, is_sent: bool) {
+        // If the queue is full, the report is lost and replication to that follower can stay paused until leadership
+        // changes.
+        let _ = self.commands.try_send(LogCommand::SnapshotSent { to, is_sent });
     }
 
-    /// Sends an input and waits for its answer.
-    fn ask<T: Send + 'static>(
+    /// Sends a command to the log task and waits for its response. Resolves to `fallback` if the command cannot be
+    /// queued or is dropped.
+    fn request<T: Send + 'static>(
         &self,
-        input: impl FnOnce(oneshot::Sender<T>) -> Input,
-        gone: T,
+        command: impl FnOnce(oneshot::Sender<T>) -> LogCommand,
+        fallback: T,
     ) -> BoxFuture<'static, T> {
-        let (reply, answer) = oneshot::channel();
-        let is_queued = self.inputs.try_send(input(reply)).is_ok();
-        Box::pin(async move { if is_queued { answer.await.unwrap_or(gone) } else { gone } })
+        let (reply, response) = oneshot::channel();
+        let is_queued = self.commands.try_send(command(reply)).is_ok();
+        Box::pin(async move { if is_queued { response.await.unwrap_or(fallback) } else { fallback } })
     }
 }
 
 impl MetadataLog for LocalLog {
     fn propose(&self, proposal: Proposal) -> BoxFuture<'static, Result<(), NotCommitted>> {
-        let (reply, outcome) = oneshot::channel();
-        let refused = match self.inputs.try_send(Input::Propose { proposal, reply }) {
+        let (reply, result) = oneshot::channel();
+        let rejection = match self.commands.try_send(LogCommand::Propose { proposal, reply }) {
             Ok(()) => None,
             Err(mpsc::error::TrySendError::Full(_)) => Some(ProposeError::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Some(ProposeError::Closed),
         };
         Box::pin(async move {
-            match refused {
+            match rejection {
                 Some(error) => Err(error.into()),
-                None => outcome.await.unwrap_or(Err(ProposeError::OutcomeUnknown.into())),
+                None => result.await.unwrap_or(Err(ProposeError::OutcomeUnknown.into())),
             }
         })
     }
 
     fn read_barrier(&self) -> BoxFuture<'static, Result<Offset, BarrierError>> {
-        self.ask(Input::Read, Err(BarrierError::NoController))
+        self.request(LogCommand::Read, Err(BarrierError::NoController))
     }
 
     fn image(&self) -> Arc<Image> {
@@ -237,7 +350,7 @@ impl MetadataLog for LocalLog {
         self.published.subscribe()
     }
 
-    fn subscribe_leader(&self) -> watch::Receiver<Leader> {
+    fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
         self.published.subscribe_leader()
     }
 
@@ -249,13 +362,13 @@ impl MetadataLog for LocalLog {
         self.published.fingerprint()
     }
 
-    fn give_up(&self, reason: String) {
-        // Where there are too many messages now, the next comparison comes soon.
-        let _ = self.inputs.try_send(Input::GiveUp(reason));
+    fn mark_failed(&self, reason: String) {
+        // If the queue is full, the command is dropped and the next fingerprint comparison sends it again.
+        let _ = self.commands.try_send(LogCommand::Fail(reason));
     }
 
     fn transfer(&self, to: BrokerId) -> BoxFuture<'static, Result<(), TransferError>> {
-        self.ask(|reply| Input::Transfer { to, reply }, Err(TransferError::NotLeading))
+        self.request(|reply| LogCommand::Transfer { to, reply }, Err(TransferError::NotLeader))
     }
 
     fn metrics(&self) -> &QuorumMetrics {
@@ -270,16 +383,16 @@ impl MetadataLog for LocalLog {
         self.published.has_failed()
     }
 
-    fn met_full_disk(&self) -> Option<u64> {
-        self.published.met_full_disk()
+    fn take_disk_full_free_bytes(&self) -> Option<u64> {
+        self.published.take_disk_full_free_bytes()
     }
 
     fn close(&self) -> BoxFuture<'static, ()> {
-        let inputs = self.inputs.clone();
+        let commands = self.commands.clone();
         Box::pin(async move {
             let (done, closed) = oneshot::channel();
-            if inputs.send(Input::Close(done)).await.is_ok() {
-                // An error means that the driver is gone already.
+            if commands.send(LogCommand::Close(done)).await.is_ok() {
+                // An error means that the log task has already stopped.
                 let _ = closed.await;
             }
         })

@@ -1,73 +1,77 @@
-//! A log that is opened, before it is known who shares it.
+//! Opens the metadata log and starts it in standalone or quorum mode.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_consensus::{MemberId, Restored};
+use chronik_consensus::{MemberId, RestoredState};
 use chronik_env::Env;
 use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
-use chronik_storage::{Log, Recovery};
+use chronik_storage::{Log, RecoveryReport};
 use tokio::sync::mpsc;
 
-use super::alone::{Alone, Shared};
-use super::{DIRECTORY, LocalLog, LocalOptions, MAX_WAITING, OpenError, Place, Tail, replay};
-use crate::log::Leader;
-use crate::published::Published;
-use crate::raft::{Driver, Membership, OnDisk, Peers, QuorumStateError, disk, quorum_state};
+use super::standalone::{QuorumHandoff, StandaloneWriter};
+use super::{DIRECTORY, LocalLog, LocalOptions, LogLocation, MAX_QUEUED_INPUTS, OpenError, SinceSnapshot, replay};
+use crate::log::LeaderInfo;
+use crate::published::PublishedState;
+use crate::raft::{Driver, LogStorage, Membership, Peers, QuorumStateError, disk, quorum_state};
 
-/// What is on the disk.
-pub(crate) struct Found {
+/// The metadata log and its state after recovery.
+pub(crate) struct RecoveredLog {
     pub log: Log,
-    /// Up to what is known to be committed.
+    /// The metadata image of all entries that are known to be committed.
     pub image: Image,
-    pub tail: Tail,
-    pub recovery: Recovery,
-    /// What a member of a quorum goes on with. `None`: this node was alone, and has nothing that is not committed.
-    pub restored: Option<Restored>,
+    pub since_snapshot: SinceSnapshot,
+    pub recovery: RecoveryReport,
+    /// The initial Raft state. `None` if the node was standalone, in which case every entry is committed.
+    pub restored: Option<RestoredState>,
 }
 
-/// A copy of the metadata log that nobody writes to yet.
+/// A metadata log that has been opened and recovered but is not running yet.
 pub struct OpenedLog {
     pub(crate) env: Env,
-    pub(crate) place: Place,
+    pub(crate) location: LogLocation,
     options: LocalOptions,
-    pub(crate) found: Found,
+    pub(crate) recovered: RecoveredLog,
 }
 
-/// Each start and each election takes an epoch. Later ones than this are damage, and the next leaders would soon have none of their own.
-const LAST_EPOCH: LeaderEpoch = 1 << 30;
+/// The maximum valid controller epoch. Each start or election uses one epoch, so a higher value indicates corruption.
+/// Accepting it could also exhaust the epochs available to future leaders.
+const MAX_EPOCH: LeaderEpoch = 1 << 30;
 
-/// Blocks on the disk.
-fn open(place: &Place, options: &LocalOptions, now_ms: i64) -> Result<Found, OpenError> {
-    let found = open_any(place, options, now_ms)?;
-    let epoch = found.image.epoch().max(found.log.latest_epoch());
-    if epoch > LAST_EPOCH {
-        return Err(OpenError::Epoch { dir: place.dir.clone(), epoch });
+/// Recovers the log and validates its epoch. Blocks on disk I/O.
+fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
+    let recovered = recover(location, options, now_ms)?;
+    let epoch = recovered.image.epoch().max(recovered.log.latest_epoch());
+    if epoch > MAX_EPOCH {
+        return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch });
     }
-    Ok(found)
+    Ok(recovered)
 }
 
-fn open_any(place: &Place, options: &LocalOptions, now_ms: i64) -> Result<Found, OpenError> {
-    let Some(vote) = quorum_state::read(&*place.disk, &place.dir)? else {
-        let found = replay::open(place, options, now_ms)?;
-        // It may have voted since, and must not vote again.
-        return match found.image.quorum().count() {
-            0 | 1 => Ok(found),
-            _ => Err(QuorumStateError::Missing(place.dir.clone()).into()),
+fn recover(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
+    let Some(vote) = quorum_state::read(&*location.disk, &location.dir)? else {
+        let recovered = replay::open(location, options, now_ms)?;
+        // A member of a multi-node quorum may have voted. Without its `quorum-state` file it could vote twice in the
+        // same epoch.
+        return match recovered.image.quorum().count() {
+            0 | 1 => Ok(recovered),
+            _ => Err(QuorumStateError::Missing(location.dir.clone()).into()),
         };
     };
-    disk::open(place, options, vote, now_ms)
+    disk::open(location, options, vote, now_ms)
 }
 
 impl OpenedLog {
-    /// Whether a data directory has no metadata: neither a snapshot nor anything in the log. Blocks on the disk.
+    /// Returns whether the data directory has neither a metadata snapshot nor a non-empty metadata log segment. Blocks
+    /// on disk I/O.
     ///
     /// # Errors
-    /// The disk does not tell.
+    ///
+    /// Returns [`OpenError::Io`] if the directory or a segment cannot be read.
     pub fn is_missing(disk: &dyn Disk, data_dir: &Path) -> Result<bool, OpenError> {
         let dir = data_dir.join(DIRECTORY);
         let is_missing = || {
@@ -82,94 +86,115 @@ impl OpenedLog {
         is_missing().map_err(OpenError::io(&dir))
     }
 
-    /// Moves a damaged copy out of the way, in the place of one that was set aside before. Where it is now. Blocks on the disk.
+    /// Renames a corrupt metadata log directory to `__meta-0.damaged` and returns the new path. Any existing directory
+    /// with that name is deleted first. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The disk fails.
-    pub fn set_aside(disk: &dyn Disk, data_dir: &Path) -> Result<PathBuf, OpenError> {
-        let (dir, aside) = (data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged")));
-        let moved = || {
-            if disk.exists(&aside)? {
-                disk.remove_dir_all(&aside)?;
+    ///
+    /// Returns [`OpenError::Io`] if a file system operation fails.
+    pub fn quarantine(disk: &dyn Disk, data_dir: &Path) -> Result<PathBuf, OpenError> {
+        let (dir, quarantine_dir) = (data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged")));
+        let move_dir = || {
+            if disk.exists(&quarantine_dir)? {
+                disk.remove_dir_all(&quarantine_dir)?;
             }
-            disk.rename(&dir, &aside)?;
+            disk.rename(&dir, &quarantine_dir)?;
             disk.sync_dir(data_dir)
         };
-        moved().map_err(OpenError::io(&dir))?;
-        Ok(aside)
+        move_dir().map_err(OpenError::io(&dir))?;
+        Ok(quarantine_dir)
     }
 
-    /// Opens and recovers the log on a blocking thread.
+    /// Opens and recovers the metadata log in `data_dir` on an I/O thread.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError`] if the log, its latest snapshot or the `quorum-state` file is unreadable, corrupt,
+    /// incomplete or in an unsupported format.
     pub async fn open(env: &Env, data_dir: PathBuf, options: LocalOptions) -> Result<Self, OpenError> {
-        let place = Place { disk: Arc::clone(&env.disk), dir: data_dir.join(DIRECTORY) };
-        let (job_place, job_options, now_ms) = (place.clone(), options.clone(), env.clock.wall_ms());
-        let found = blocking(&*env.tasks, move || open(&job_place, &job_options, now_ms)).await;
-        Ok(OpenedLog { env: env.clone(), place, options, found: found.ok_or(OpenError::Stopped)?? })
+        let location = LogLocation { disk: Arc::clone(&env.disk), dir: data_dir.join(DIRECTORY) };
+        let (job_location, job_options, now_ms) = (location.clone(), options.clone(), env.clock.wall_ms());
+        let recovered = blocking(&*env.tasks, move || open(&job_location, &job_options, now_ms)).await;
+        Ok(OpenedLog { env: env.clone(), location, options, recovered: recovered.ok_or(OpenError::Stopped)?? })
     }
 
-    /// What is known to be committed.
+    /// Returns the metadata image of all entries that are known to be committed.
     pub fn image(&self) -> &Image {
-        &self.found.image
+        &self.recovered.image
     }
 
-    /// What recovery found and did.
-    pub fn recovery(&self) -> &Recovery {
-        &self.found.recovery
+    /// Returns the report of the log recovery, such as the number of bytes truncated.
+    pub fn recovery(&self) -> &RecoveryReport {
+        &self.recovered.recovery
     }
 
-    /// Whether this node has been a member of a quorum, whatever the image says of it.
+    /// Returns whether this node has ever been a quorum member, even if the metadata image does not list it as one.
     pub fn had_quorum(&self) -> bool {
-        self.found.restored.is_some() || self.found.image.quorum().next().is_some()
+        self.recovered.restored.is_some() || self.recovered.image.quorum().next().is_some()
     }
 
-    /// Durably notes that others decide upon this log: it is never begun here again.
-    pub async fn remember_quorum(&self) -> Result<(), OpenError> {
-        if self.found.restored.is_some() {
+    /// Creates the `quorum-state` file unless it existed when the log was opened. The file durably marks this node as a
+    /// quorum member, so that it never bootstraps a new cluster from this log.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Io`] if the file cannot be written, and [`OpenError::Stopped`] if the I/O thread does not
+    /// complete the write.
+    pub async fn persist_quorum_state(&self) -> Result<(), OpenError> {
+        if self.recovered.restored.is_some() {
             return Ok(());
         }
-        let vote = disk::all_committed(&self.found.image, self.found.log.latest_epoch()).vote;
-        let place = self.place.clone();
-        let written = blocking(&*self.env.tasks, move || disk::write_vote(&place, &vote)).await;
-        written.ok_or(OpenError::Stopped)?.map_err(OpenError::io(&self.place.dir))
+        let vote = disk::fully_committed_state(&self.recovered.image, self.recovered.log.latest_epoch()).vote;
+        let location = self.location.clone();
+        let written = blocking(&*self.env.tasks, move || disk::write_vote(&location, &vote)).await;
+        written.ok_or(OpenError::Stopped)?.map_err(OpenError::io(&self.location.dir))
     }
 
-    /// Leads the log from now on as this node, alone until the log says otherwise. `peers` is the way to those who come then.
-    pub fn run_alone(self, node_id: BrokerId, peers: Arc<dyn Peers>) -> Arc<LocalLog> {
-        let OpenedLog { env, place, options, found: Found { mut log, image, tail, .. } } = self;
+    /// Starts the log in standalone mode, with this node as the leader of a new epoch. The log switches to Raft, using
+    /// `peers` as its transport, once it records a quorum.
+    pub fn run_standalone(self, node_id: BrokerId, peers: Arc<dyn Peers>) -> Arc<LocalLog> {
+        let OpenedLog { env, location, options, recovered: RecoveredLog { mut log, image, since_snapshot, .. } } = self;
         let epoch = image.epoch().max(log.latest_epoch()).max(0).saturating_add(1);
         log.assign_epoch(epoch);
-        let leader = Leader { controller: Some(node_id), epoch, is_here: true };
-        let published = Arc::new(Published::new(leader, Arc::new(image), log.reader()));
-        let on_disk = OnDisk { place, log: Box::new(log), tail, snapshot: None };
-        let (inputs, mut inbox) = mpsc::channel(MAX_WAITING);
-        let alone = Alone::new(env.clone(), on_disk, options.clone(), Arc::clone(&published), node_id, epoch);
-        let (tasks, shown) = (Arc::clone(&env.tasks), Arc::clone(&published));
+        let leader = LeaderInfo { controller: Some(node_id), epoch, is_active_leader: true };
+        let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
+        let on_disk = LogStorage { location, log: Box::new(log), since_snapshot, snapshot: None };
+        let (commands, mut inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
+        let writer =
+            StandaloneWriter::new(env.clone(), on_disk, options.clone(), Arc::clone(&published), node_id, epoch);
+        let (tasks, task_published) = (Arc::clone(&env.tasks), Arc::clone(&published));
         tasks.spawn_control(Box::pin(async move {
-            let Some(Shared { own, on_disk, restored }) = alone.run(&mut inbox).await else { return };
-            let membership = Membership { own, known: Vec::new(), peers };
-            Driver::new(env, on_disk, options, membership, shown, restored).run(inbox).await;
+            let Some(QuorumHandoff { member_id, on_disk, restored }) = writer.run(&mut inbox).await else { return };
+            let membership = Membership { member_id, known_members: Vec::new(), peers };
+            Driver::new(env, on_disk, options, membership, task_published, restored).run(inbox).await;
         }));
-        Arc::new(LocalLog { published, inputs })
+        Arc::new(LocalLog { published, commands })
     }
 
-    /// Takes part in the quorum from now on, as `member`. `known` are other members, of whom the log may not tell yet.
+    /// Starts the log as the quorum member `member`. `known_members` lists members that may not appear in the local log
+    /// yet.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of [`OpenedLog::persist_quorum_state`] if the `quorum-state` file cannot be created.
     pub async fn run(
         self,
         member: MemberId,
-        known: Vec<QuorumMember>,
+        known_members: Vec<QuorumMember>,
         peers: Arc<dyn Peers>,
     ) -> Result<Arc<LocalLog>, OpenError> {
-        // Without it, what comes from others now would be taken for committed after a crash.
-        self.remember_quorum().await?;
-        let OpenedLog { env, place, options, found: Found { log, image, tail, restored, .. } } = self;
-        let restored = restored.unwrap_or_else(|| disk::all_committed(&image, log.latest_epoch()));
-        let leader = Leader { controller: None, epoch: restored.vote.epoch, is_here: false };
-        let published = Arc::new(Published::new(leader, Arc::new(image), log.reader()));
-        let (inputs, inbox) = mpsc::channel(MAX_WAITING);
-        let on_disk = OnDisk { place, log: Box::new(log), tail, snapshot: None };
-        let membership = Membership { own: member, known, peers };
+        // Without the `quorum-state` file, a restart would treat uncommitted entries from the leader as committed.
+        self.persist_quorum_state().await?;
+        let OpenedLog { env, location, options, recovered: RecoveredLog { log, image, since_snapshot, restored, .. } } =
+            self;
+        let restored = restored.unwrap_or_else(|| disk::fully_committed_state(&image, log.latest_epoch()));
+        let leader = LeaderInfo { controller: None, epoch: restored.vote.epoch, is_active_leader: false };
+        let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
+        let (commands, inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
+        let on_disk = LogStorage { location, log: Box::new(log), since_snapshot, snapshot: None };
+        let membership = Membership { member_id: member, known_members, peers };
         let driver = Driver::new(env.clone(), on_disk, options, membership, Arc::clone(&published), restored);
         env.tasks.spawn_control(Box::pin(driver.run(inbox)));
-        Ok(Arc::new(LocalLog { published, inputs }))
+        Ok(Arc::new(LocalLog { published, commands }))
     }
 }

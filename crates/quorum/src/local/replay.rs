@@ -1,4 +1,5 @@
-//! Opening: newest snapshot, then the log after it. Nothing that was acknowledged is passed over in silence.
+//! Rebuilds the metadata image at startup by loading the latest snapshot and replaying the log after it. Missing or
+//! corrupt data that is known to have been flushed is an error and is never skipped silently.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -10,97 +11,101 @@ use chronik_env::fs::read_file;
 use chronik_metadata::Image;
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::Offset;
-use chronik_storage::{Checkpointed, DAMAGED_RANGES, Log, LogOptions, LogReader, ReadError, Recovery};
+use chronik_storage::{
+    CORRUPT_RANGES_FILE, CheckpointedOffsets, Log, LogOptions, LogReader, ReadError, RecoveryReport,
+};
 
 use super::batch::{self, BatchError};
-use super::opened::Found;
+use super::opened::RecoveredLog;
 use super::snapshots;
-use super::{LocalOptions, META_TOPIC_ID, OpenError, Place, Tail};
+use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
 
-/// Bytes read from the log at once.
+/// The maximum size of one log read, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// The largest file of cut bytes that is looked into.
-const MAX_CUT_BYTES: u64 = 1 << 30;
+/// The maximum size in bytes of a file of truncated data (`*.cut-*`) that is inspected.
+const MAX_TRUNCATED_FILE_BYTES: u64 = 1 << 30;
 
-/// Opens the log of a node that was alone: all of it is committed. Blocks on the disk.
-pub(super) fn open(place: &Place, options: &LocalOptions, now_ms: i64) -> Result<Found, OpenError> {
-    let image = snapshots::load_newest(place)?.unwrap_or_default();
+/// Opens and replays the log of a standalone node, in which every entry is committed. Blocks on disk I/O.
+pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
+    let image = snapshots::load_latest(location)?.unwrap_or_default();
     let snapshot_end = image.offset() + 1;
-    let (log, recovery) = open_checked(place, options, snapshot_end, now_ms)?;
+    let (log, recovery) = open_checked(location, options, snapshot_end, now_ms)?;
     let end = log.log_end_offset();
-    let mut replay = Replay { place, tail: Tail::default(), image, found_lone_records: false };
+    let mut replay = Replay { location, since_snapshot: SinceSnapshot::default(), image, has_legacy_entries: false };
     replay.run(&log.reader(), snapshot_end, end)?;
-    let Replay { mut tail, image, found_lone_records, .. } = replay;
-    if found_lone_records {
-        // There, what was decided together has several offsets. A snapshot is due, to take the place of all that.
-        tail.entries = tail.entries.max(options.snapshot_entries);
+    let Replay { mut since_snapshot, image, has_legacy_entries, .. } = replay;
+    if has_legacy_entries {
+        // Format 1 spreads one atomic change over several offsets. Forcing a snapshot replaces those entries.
+        since_snapshot.entries = since_snapshot.entries.max(options.snapshot_entries);
     }
-    Ok(Found { log, image, tail, recovery, restored: None })
+    Ok(RecoveredLog { log, image, since_snapshot, recovery, restored: None })
 }
 
-/// Opens the log that goes on where a snapshot ends. What was acknowledged and is missing or damaged refuses it.
+/// Opens the log and checks that it continues from `snapshot_end`. Fails if flushed data is missing or corrupt.
 pub(crate) fn open_checked(
-    place: &Place,
+    location: &LogLocation,
     options: &LocalOptions,
     snapshot_end: Offset,
     now_ms: i64,
-) -> Result<(Log, Recovery), OpenError> {
-    let (log, recovery) = open_whole(place, options, snapshot_end, now_ms)?;
-    check_recovery(place, &log, &recovery, snapshot_end)?;
+) -> Result<(Log, RecoveryReport), OpenError> {
+    let (log, recovery) = open_and_check_end(location, options, snapshot_end, now_ms)?;
+    check_recovery(location, &log, &recovery, snapshot_end)?;
     let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
     if log_start_offset > snapshot_end {
-        return Err(OpenError::NoSnapshot { dir: place.dir.clone(), log_start_offset });
+        return Err(OpenError::MissingSnapshot { dir: location.dir.clone(), log_start_offset });
     }
     if log_end_offset < snapshot_end {
-        return Err(OpenError::LogTooShort { dir: place.dir.clone(), log_end_offset, snapshot_end });
+        return Err(OpenError::LogTooShort { dir: location.dir.clone(), log_end_offset, snapshot_end });
     }
     Ok((log, recovery))
 }
 
-/// Opens the log. One that ends before what was durable is refused, unless that very end is accepted.
-fn open_whole(
-    place: &Place,
+/// Opens the log. Fails if it ends before the recovery point, unless `accepted_end` is exactly its end offset.
+fn open_and_check_end(
+    location: &LogLocation,
     options: &LocalOptions,
     snapshot_end: Offset,
     now_ms: i64,
-) -> Result<(Log, Recovery), OpenError> {
+) -> Result<(Log, RecoveryReport), OpenError> {
     let recovery_point = options.recovery_point.max(snapshot_end);
-    let opened = open_log(place, options, snapshot_end, recovery_point, now_ms)?;
-    // Whether the end is missing or unreadable comes to the same. Damage that something follows is another matter.
-    let missing = opened.1.damaged.last().filter(|last| last.to_offset == opened.0.log_end_offset());
+    let opened = open_log(location, options, snapshot_end, recovery_point, now_ms)?;
+    // An unreadable end of the log is treated like a missing one. Corruption that is followed by valid data is reported
+    // by `check_recovery`.
+    let missing = opened.1.corrupt_ranges.last().filter(|last| last.to_offset == opened.0.log_end_offset());
     let Some(log_end_offset) = missing.map(|missing| missing.from_offset.max(snapshot_end)) else { return Ok(opened) };
     if log_end_offset >= recovery_point {
         return Ok(opened);
     }
     if options.accepted_end != Some(log_end_offset) {
-        return Err(OpenError::Behind { dir: place.dir.clone(), log_end_offset, recovery_point });
+        return Err(OpenError::BehindRecoveryPoint { dir: location.dir.clone(), log_end_offset, recovery_point });
     }
     drop(opened);
-    forget_what_followed(place)?;
-    open_log(place, options, snapshot_end, log_end_offset, now_ms)
+    delete_producer_snapshots(location)?;
+    open_log(location, options, snapshot_end, log_end_offset, now_ms)
 }
 
-/// Removes what speaks of the log's old end: the snapshots of its producers, of which it has none.
-fn forget_what_followed(place: &Place) -> Result<(), OpenError> {
+/// Deletes the producer state snapshots, which refer to the previous log end offset. Nothing is lost, because the
+/// metadata log has no producers.
+fn delete_producer_snapshots(location: &LogLocation) -> Result<(), OpenError> {
     let remove = || {
-        if !place.disk.exists(&place.dir)? {
+        if !location.disk.exists(&location.dir)? {
             return Ok(());
         }
-        for name in place.disk.names(&place.dir)?.iter().filter(|name| name.ends_with(".snapshot")) {
-            place.disk.remove_file(&place.dir.join(name))?;
+        for name in location.disk.names(&location.dir)?.iter().filter(|name| name.ends_with(".snapshot")) {
+            location.disk.remove_file(&location.dir.join(name))?;
         }
-        place.disk.sync_dir(&place.dir)
+        location.disk.sync_dir(&location.dir)
     };
-    remove().map_err(OpenError::io(&place.dir))
+    remove().map_err(OpenError::io(&location.dir))
 }
 
 fn open_log(
-    place: &Place,
+    location: &LogLocation,
     options: &LocalOptions,
     snapshot_end: Offset,
     recovery_point: Offset,
     now_ms: i64,
-) -> Result<(Log, Recovery), OpenError> {
+) -> Result<(Log, RecoveryReport), OpenError> {
     let log_options = LogOptions {
         segment_bytes: options.segment_bytes,
         segment_ms: i64::MAX,
@@ -108,58 +113,66 @@ fn open_log(
         retention_bytes: -1,
         ..LogOptions::default()
     };
-    // All of this log is read at each start, and damage refuses it. What an earlier one found missing may be back.
-    let damaged_ranges = place.dir.join(DAMAGED_RANGES);
-    match place.disk.remove_file(&damaged_ranges) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(OpenError::io(&damaged_ranges)(error)),
+    // Every start reads the whole log and fails on corruption. Ranges recorded by an earlier start are discarded
+    // because the files may have been restored since.
+    let corrupt_ranges = location.dir.join(CORRUPT_RANGES_FILE);
+    match location.disk.remove_file(&corrupt_ranges) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(OpenError::io(&corrupt_ranges)(error)),
         _ => {}
     }
-    let known = Checkpointed { log_start_offset: snapshot_end, recovery_point };
-    let (disk, dir) = (Arc::clone(&place.disk), place.dir.clone());
-    Ok(Log::open(disk, dir, META_TOPIC_ID, log_options, known, options.start, now_ms, BlockPool::default())?)
+    let checkpointed = CheckpointedOffsets { log_start_offset: snapshot_end, recovery_point };
+    let (disk, dir) = (Arc::clone(&location.disk), location.dir.clone());
+    Ok(Log::open(disk, dir, META_TOPIC_ID, log_options, checkpointed, options.start, now_ms, BlockPool::default())?)
 }
 
-/// Refuses damage to what was acknowledged. A torn tail, never acknowledged, is none.
-fn check_recovery(place: &Place, log: &Log, recovery: &Recovery, snapshot_end: Offset) -> Result<(), OpenError> {
-    if let Some(damaged) = recovery.damaged.iter().find(|damaged| damaged.to_offset > snapshot_end) {
-        let file = place.dir.join(format!("{:020}.log", damaged.segment));
-        return Err(OpenError::Damaged { file, position: damaged.from_position, offset: damaged.from_offset });
+/// Fails if recovery found corruption after the snapshot, or truncated data that had been flushed. A torn tail was
+/// never acknowledged and is not an error.
+fn check_recovery(
+    location: &LogLocation,
+    log: &Log,
+    recovery: &RecoveryReport,
+    snapshot_end: Offset,
+) -> Result<(), OpenError> {
+    if let Some(range) = recovery.corrupt_ranges.iter().find(|range| range.to_offset > snapshot_end) {
+        let file = location.dir.join(format!("{:020}.log", range.segment));
+        return Err(OpenError::Corrupt { file, position: range.from_position, offset: range.from_offset });
     }
-    if !place.disk.exists(&place.dir).map_err(OpenError::io(&place.dir))? {
+    if !location.disk.exists(&location.dir).map_err(OpenError::io(&location.dir))? {
         return Ok(());
     }
     let end = log.log_end_offset();
-    for name in place.disk.names(&place.dir).map_err(OpenError::io(&place.dir))? {
+    for name in location.disk.names(&location.dir).map_err(OpenError::io(&location.dir))? {
         if name.contains(".cut-") {
-            let file = place.dir.join(name);
-            let bytes = read_file(&*place.disk, &file, MAX_CUT_BYTES).map_err(OpenError::io(&file))?;
-            if holds_acknowledged(&bytes.unwrap_or_default().into(), end) {
-                return Err(OpenError::AcknowledgedCut { file, offset: end });
+            let file = location.dir.join(name);
+            let bytes = read_file(&*location.disk, &file, MAX_TRUNCATED_FILE_BYTES).map_err(OpenError::io(&file))?;
+            if proves_flushed_data_lost(&bytes.unwrap_or_default().into(), end) {
+                return Err(OpenError::FlushedDataTruncated { file, offset: end });
             }
         }
     }
     Ok(())
 }
 
-/// Whether bytes cut off the end of a log hold a batch that was written after something at or past the log's end was
-/// durable.
-fn holds_acknowledged(cut: &Bytes, log_end_offset: Offset) -> bool {
-    // Most places fail at the magic number or at the offset, before anything is summed up.
+/// Returns whether the bytes truncated from a log contain an intact batch that proves that the log had been flushed
+/// beyond `log_end_offset`.
+fn proves_flushed_data_lost(truncated: &Bytes, log_end_offset: Offset) -> bool {
+    // Checking the magic byte and the base offset first avoids computing a checksum at most positions.
     let plausible = |at: usize| {
-        BatchHeader::parse(&cut[at..]).is_some_and(|header| header.magic == 2 && header.base_offset > log_end_offset)
+        BatchHeader::parse(&truncated[at..])
+            .is_some_and(|header| header.magic == 2 && header.base_offset > log_end_offset)
     };
-    (0..cut.len()).filter(|at| plausible(*at)).any(|at| {
-        let synced = batch::frame(&cut.slice(at..)).ok().and_then(|batch| batch.synced_offset());
+    (0..truncated.len()).filter(|at| plausible(*at)).any(|at| {
+        let synced = batch::parse_first(&truncated.slice(at..)).ok().and_then(|batch| batch.synced_offset());
         synced.is_some_and(|synced| synced > log_end_offset)
     })
 }
 
 struct Replay<'a> {
-    place: &'a Place,
+    location: &'a LogLocation,
     image: Image,
-    tail: Tail,
-    /// Whether any of it is as in data directories of format 1.
-    found_lone_records: bool,
+    since_snapshot: SinceSnapshot,
+    /// Whether any replayed entry uses the encoding of data directory format 1.
+    has_legacy_entries: bool,
 }
 
 impl Replay<'_> {
@@ -167,23 +180,23 @@ impl Replay<'_> {
         let mut next = from;
         while next < end {
             let mut bytes =
-                reader.read(next, READ_BYTES, true, end).map_err(|error| read_error(self.place, next, error))?;
+                reader.read(next, READ_BYTES, true, end).map_err(|error| read_error(self.location, next, error))?;
             if bytes.is_empty() {
-                return Err(batch_error(self.place, next, BatchError::Header));
+                return Err(batch_error(self.location, next, BatchError::Header));
             }
             while !bytes.is_empty() {
-                let batch = batch::frame(&bytes).map_err(|error| batch_error(self.place, next, error))?;
-                self.apply(&batch, next).map_err(|error| batch_error(self.place, next, error))?;
+                let batch = batch::parse_first(&bytes).map_err(|error| batch_error(self.location, next, error))?;
+                self.apply(&batch, next).map_err(|error| batch_error(self.location, next, error))?;
                 next = batch.header.next_offset();
-                self.tail.bytes += batch.bytes.len() as u64;
+                self.since_snapshot.bytes += batch.bytes.len() as u64;
                 bytes = bytes.slice(batch.bytes.len()..);
             }
         }
-        self.tail.entries = (next - from) as u64;
+        self.since_snapshot.entries = (next - from) as u64;
         Ok(())
     }
 
-    fn apply(&mut self, batch: &batch::Framed, expected: Offset) -> Result<(), BatchError> {
+    fn apply(&mut self, batch: &batch::VerifiedBatch, expected: Offset) -> Result<(), BatchError> {
         let (found, epoch, latest) =
             (batch.header.base_offset, batch.header.partition_leader_epoch, self.image.epoch());
         if found != expected {
@@ -198,29 +211,29 @@ impl Replay<'_> {
         }
         for entry in &entries {
             self.image.apply(entry.offset, epoch, &entry.records);
-            self.found_lone_records |= entry.is_lone_record;
+            self.has_legacy_entries |= entry.is_legacy_format;
         }
         Ok(())
     }
 }
 
-pub(crate) fn read_error(place: &Place, offset: Offset, error: ReadError) -> OpenError {
+pub(crate) fn read_error(location: &LogLocation, offset: Offset, error: ReadError) -> OpenError {
     match error {
-        ReadError::Damaged { file, position } => OpenError::Damaged { file, position, offset },
-        error => OpenError::Read { dir: place.dir.clone(), offset, error },
+        ReadError::Corrupt { file, position } => OpenError::Corrupt { file, position, offset },
+        error => OpenError::Read { dir: location.dir.clone(), offset, error },
     }
 }
 
-pub(crate) fn batch_error(place: &Place, offset: Offset, error: BatchError) -> OpenError {
-    OpenError::Batch { file: segment_of(place, offset), offset, error }
+pub(crate) fn batch_error(location: &LogLocation, offset: Offset, error: BatchError) -> OpenError {
+    OpenError::Batch { file: segment_path(location, offset), offset, error }
 }
 
-/// The segment file that should hold an offset; the directory when there is none.
-fn segment_of(place: &Place, offset: Offset) -> PathBuf {
-    let names = place.disk.names(&place.dir).unwrap_or_default();
+/// Returns the segment file that should contain `offset`, or the log directory if there is no such segment.
+fn segment_path(location: &LogLocation, offset: Offset) -> PathBuf {
+    let names = location.disk.names(&location.dir).unwrap_or_default();
     let base = |name: &String| name.strip_suffix(".log").and_then(|base| base.parse::<Offset>().ok());
     match names.iter().filter(|name| base(name).is_some_and(|base| base <= offset)).max() {
-        Some(name) => place.dir.join(name),
-        None => place.dir.clone(),
+        Some(name) => location.dir.join(name),
+        None => location.dir.clone(),
     }
 }

@@ -1,6 +1,8 @@
-//! Snapshot files: `%020d-%010d.checkpoint`, one past the last offset they hold and its controller epoch, as Kafka
-//! names them (KIP-630). Written under another name, synced, renamed, the directory synced: a file under its own name
-//! is whole.
+//! Reads and writes metadata snapshot files.
+//!
+//! As in Kafka (KIP-630), a snapshot is named `%020d-%010d.checkpoint` after its exclusive end offset and its
+//! controller epoch. It is written under a temporary name, flushed and then renamed, so a file with the final name is
+//! always complete.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,16 +12,18 @@ use chronik_metadata::{Image, snapshot};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{ChangeError, Log};
 
-use super::{OpenError, Place};
+use super::{LogLocation, OpenError};
 
 const SUFFIX: &str = ".checkpoint";
-const UNFINISHED: &str = ".checkpoint.tmp";
-/// An image from another node, which stands for nothing before the log begins behind it.
-const RECEIVED: &str = ".checkpoint.received";
-/// The largest snapshot that is loaded, in bytes.
+const TMP_SUFFIX: &str = ".checkpoint.tmp";
+/// The suffix of a snapshot from another node. Such a snapshot only takes effect once the log has been reset to start
+/// at its end offset.
+const RECEIVED_SUFFIX: &str = ".checkpoint.received";
+/// The maximum size of a snapshot that can be loaded, in bytes.
 const MAX_BYTES: u64 = 16 << 30;
 
-/// Where a snapshot ends: one past its last offset, and the epoch of that last record. Ordered by age.
+/// The identity of a snapshot: its exclusive end offset and the epoch of its last entry. Newer snapshots compare as
+/// greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SnapshotId {
     pub end_offset: Offset,
@@ -27,7 +31,7 @@ pub(crate) struct SnapshotId {
 }
 
 impl SnapshotId {
-    fn of(image: &Image) -> Self {
+    fn from_image(image: &Image) -> Self {
         SnapshotId { end_offset: image.offset() + 1, epoch: image.epoch() }
     }
 
@@ -42,114 +46,125 @@ impl SnapshotId {
     }
 }
 
-/// The names in the directory; none when there is no directory.
-fn names(place: &Place) -> std::io::Result<Vec<String>> {
-    if place.disk.exists(&place.dir)? { place.disk.names(&place.dir) } else { Ok(Vec::new()) }
+/// Returns the file names in the log directory, or an empty list if the directory does not exist.
+fn list_files(location: &LogLocation) -> std::io::Result<Vec<String>> {
+    if location.disk.exists(&location.dir)? { location.disk.names(&location.dir) } else { Ok(Vec::new()) }
 }
 
-/// Loads the newest snapshot. One that cannot be loaded is an error and not passed over: the log before it may be gone.
-/// Unfinished ones are removed: they may be what fills the disk.
-pub(crate) fn load_newest(place: &Place) -> Result<Option<Image>, OpenError> {
-    settle_received(place).map_err(OpenError::io(&place.dir))?;
-    let names = names(place).map_err(OpenError::io(&place.dir))?;
-    for name in names.iter().filter(|name| name.ends_with(UNFINISHED)) {
-        let file = place.dir.join(name);
-        place.disk.remove_file(&file).map_err(OpenError::io(&file))?;
+/// Loads the latest snapshot, or returns `None` if there is none. Incomplete snapshots are deleted first, because they
+/// may be what filled the disk.
+///
+/// If the latest snapshot cannot be loaded, this fails instead of using an older one, because the log between the two
+/// may have been deleted.
+pub(crate) fn load_latest(location: &LogLocation) -> Result<Option<Image>, OpenError> {
+    recover_staged(location).map_err(OpenError::io(&location.dir))?;
+    let names = list_files(location).map_err(OpenError::io(&location.dir))?;
+    for name in names.iter().filter(|name| name.ends_with(TMP_SUFFIX)) {
+        let file = location.dir.join(name);
+        location.disk.remove_file(&file).map_err(OpenError::io(&file))?;
     }
     let Some(id) = names.iter().filter_map(|name| SnapshotId::parse(name)).max() else { return Ok(None) };
-    let file = place.dir.join(id.file_name());
-    let bytes = read_file(&*place.disk, &file, MAX_BYTES).map_err(OpenError::io(&file))?.unwrap_or_default();
+    let file = location.dir.join(id.file_name());
+    let bytes = read_file(&*location.disk, &file, MAX_BYTES).map_err(OpenError::io(&file))?.unwrap_or_default();
     let image = snapshot::decode(&bytes).map_err(|error| OpenError::Snapshot { file: file.clone(), error })?;
-    let found = SnapshotId::of(&image);
-    if found != id {
-        return Err(OpenError::SnapshotName {
+    let actual = SnapshotId::from_image(&image);
+    if actual != id {
+        return Err(OpenError::SnapshotNameMismatch {
             file,
             named: id.end_offset,
             named_epoch: id.epoch,
-            found: found.end_offset,
-            found_epoch: found.epoch,
+            found: actual.end_offset,
+            found_epoch: actual.epoch,
         });
     }
     Ok(Some(image))
 }
 
-/// Writes an image durably, or leaves nothing of it. Blocks on the disk.
-pub(crate) fn write(place: &Place, image: &Image) -> std::io::Result<SnapshotId> {
-    let id = SnapshotId::of(image);
-    let unfinished = place.dir.join(format!("{}{}", id.file_name().trim_end_matches(SUFFIX), UNFINISHED));
-    write_to(place, image, &unfinished, id).inspect_err(|_| {
-        // It may not be there; what cannot be removed now goes with the next snapshot, or at the next start.
-        let _ = place.disk.remove_file(&unfinished);
+/// Writes `image` durably as a snapshot. Deletes the temporary file on failure. Blocks on disk I/O.
+pub(crate) fn write(location: &LogLocation, image: &Image) -> std::io::Result<SnapshotId> {
+    let id = SnapshotId::from_image(image);
+    let tmp_path = location.dir.join(format!("{}{}", id.file_name().trim_end_matches(SUFFIX), TMP_SUFFIX));
+    write_to(location, image, &tmp_path, id).inspect_err(|_| {
+        // The file may not exist. If it cannot be deleted here, the next snapshot or the next start deletes it.
+        let _ = location.disk.remove_file(&tmp_path);
     })?;
     Ok(id)
 }
 
-fn write_to(place: &Place, image: &Image, unfinished: &Path, id: SnapshotId) -> std::io::Result<()> {
-    let dir = place.disk.open_dir(&place.dir)?;
-    let file = place.disk.open(unfinished, OpenMode::Create)?;
+fn write_to(location: &LogLocation, image: &Image, tmp_path: &Path, id: SnapshotId) -> std::io::Result<()> {
+    let dir = location.disk.open_dir(&location.dir)?;
+    let file = location.disk.open(tmp_path, OpenMode::Create)?;
     file.set_len(0)?;
     let mut position = 0;
-    snapshot::encode_to(image, |piece| write_piece(&file, piece, &mut position))?;
+    snapshot::encode_to(image, |chunk| write_chunk(&file, chunk, &mut position))?;
     file.sync_data()?;
-    place.disk.rename(unfinished, &place.dir.join(id.file_name()))?;
+    location.disk.rename(tmp_path, &location.dir.join(id.file_name()))?;
     dir.sync()
 }
 
-fn write_piece(file: &Arc<dyn File>, piece: &[u8], position: &mut u64) -> std::io::Result<()> {
-    file.write_all_at(&[piece], *position)?;
-    *position += piece.len() as u64;
+fn write_chunk(file: &Arc<dyn File>, chunk: &[u8], position: &mut u64) -> std::io::Result<()> {
+    file.write_all_at(&[chunk], *position)?;
+    *position += chunk.len() as u64;
     Ok(())
 }
 
-/// Keeps an image that came from another node until the log begins behind it ([`take_over`]). Blocks on the disk.
-pub(crate) fn receive(place: &Place, id: SnapshotId, bytes: &[u8]) -> std::io::Result<()> {
-    let dir = place.disk.open_dir(&place.dir)?;
-    let file = place.disk.open(&received(place, id), OpenMode::Create)?;
+/// Durably stores a snapshot from another node under a staging name until [`promote_received`] is called. Blocks on
+/// disk I/O.
+pub(crate) fn stage_received(location: &LogLocation, id: SnapshotId, bytes: &[u8]) -> std::io::Result<()> {
+    let dir = location.disk.open_dir(&location.dir)?;
+    let file = location.disk.open(&staged_path(location, id), OpenMode::Create)?;
     file.set_len(0)?;
-    write_piece(&file, bytes, &mut 0)?;
+    write_chunk(&file, bytes, &mut 0)?;
     file.sync_data()?;
     dir.sync()
 }
 
-/// The log begins behind a received snapshot: it is in force. Blocks on the disk.
-pub(crate) fn take_over(place: &Place, id: SnapshotId) -> std::io::Result<()> {
-    place.disk.rename(&received(place, id), &place.dir.join(id.file_name()))?;
-    place.disk.sync_dir(&place.dir)
+/// Gives a staged snapshot its final name. The log must already have been reset to start at the snapshot's end offset.
+/// Blocks on disk I/O.
+pub(crate) fn promote_received(location: &LogLocation, id: SnapshotId) -> std::io::Result<()> {
+    location.disk.rename(&staged_path(location, id), &location.dir.join(id.file_name()))?;
+    location.disk.sync_dir(&location.dir)
 }
 
-fn received(place: &Place, id: SnapshotId) -> PathBuf {
-    place.dir.join(format!("{}{RECEIVED}", id.file_name().trim_end_matches(SUFFIX)))
+fn staged_path(location: &LogLocation, id: SnapshotId) -> PathBuf {
+    location.dir.join(format!("{}{RECEIVED_SUFFIX}", id.file_name().trim_end_matches(SUFFIX)))
 }
 
-/// After a crash while a snapshot was taken over: where the log begins behind it, it is in force, and else it never was.
-fn settle_received(place: &Place) -> std::io::Result<()> {
-    let names = names(place)?;
-    for name in names.iter().filter(|name| name.ends_with(RECEIVED)) {
-        let Some(id) = SnapshotId::parse(&name.replace(RECEIVED, SUFFIX)) else { continue };
+/// Resolves a snapshot installation that a crash interrupted. The staged snapshot is promoted if the log was already
+/// reset to its end offset, and is deleted otherwise.
+fn recover_staged(location: &LogLocation) -> std::io::Result<()> {
+    let names = list_files(location)?;
+    for name in names.iter().filter(|name| name.ends_with(RECEIVED_SUFFIX)) {
+        let Some(id) = SnapshotId::parse(&name.replace(RECEIVED_SUFFIX, SUFFIX)) else { continue };
         let first = names.iter().filter(|name| name.ends_with(".log")).min();
-        let begins = format!("{:020}.log", id.end_offset);
-        if first == Some(&begins) || names.contains(&format!("{begins}.begin")) {
-            take_over(place, id)?;
+        let reset_segment = format!("{:020}.log", id.end_offset);
+        if first == Some(&reset_segment) || names.contains(&format!("{reset_segment}.begin")) {
+            promote_received(location, id)?;
         } else {
-            place.disk.remove_file(&place.dir.join(name))?;
+            location.disk.remove_file(&location.dir.join(name))?;
         }
     }
     Ok(())
 }
 
-/// Removes the log before a durable snapshot, and the snapshots older than it. Blocks on the disk.
-pub(crate) fn cut_log(place: &Place, log: &mut Log, id: SnapshotId, now_ms: i64) -> Result<(), ChangeError> {
+/// Deletes the log segments and older snapshots that the durable snapshot `id` covers. Blocks on disk I/O.
+pub(crate) fn delete_covered_log(
+    location: &LogLocation,
+    log: &mut Log,
+    id: SnapshotId,
+    now_ms: i64,
+) -> Result<(), ChangeError> {
     log.advance_log_start(id.end_offset);
     while log.apply_retention(now_ms, log.synced_offset())?.removed_segments > 0 {}
-    Ok(remove_older(place, id)?)
+    Ok(remove_older(location, id)?)
 }
 
-/// Removes the snapshots older than `kept`, and unfinished ones. Blocks on the disk.
-pub(crate) fn remove_older(place: &Place, kept: SnapshotId) -> std::io::Result<()> {
-    for name in place.disk.names(&place.dir)? {
-        let older = SnapshotId::parse(&name).is_some_and(|id| id < kept);
-        if older || name.ends_with(UNFINISHED) {
-            place.disk.remove_file(&place.dir.join(name))?;
+/// Deletes incomplete snapshots and those older than `latest`. Blocks on disk I/O.
+pub(crate) fn remove_older(location: &LogLocation, latest: SnapshotId) -> std::io::Result<()> {
+    for name in location.disk.names(&location.dir)? {
+        let older = SnapshotId::parse(&name).is_some_and(|id| id < latest);
+        if older || name.ends_with(TMP_SUFFIX) {
+            location.disk.remove_file(&location.dir.join(name))?;
         }
     }
     Ok(())
@@ -160,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas_and_sort_by_age() {
+    fn file_names_match_kafka_and_ids_sort_by_age() {
         let id = SnapshotId { end_offset: 1234, epoch: 5 };
         assert_eq!(id.file_name(), "00000000000000001234-0000000005.checkpoint");
         assert_eq!(SnapshotId::parse(&id.file_name()), Some(id));

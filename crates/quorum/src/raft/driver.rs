@@ -1,4 +1,5 @@
-//! The task that carries out what the engine asks for: one write at a time, messages to the others, and the image as it is committed.
+//! The task that drives the Raft engine. It flushes the engine's writes one job at a time, sends its messages and
+//! publishes the metadata image as entries commit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_consensus::{
-    Engine, LogEntry, MemberId, MessageError, Options, Outgoing, Progress, Refused, Restored, Snapshot, Vote, Write,
+    Engine, EngineOptions, LogEntry, MemberId, MessageError, OutgoingMessage, Progress, ProposalRejected,
+    RestoredState, Snapshot, Vote, WriteBatch,
 };
 use chronik_env::Env;
 use chronik_metadata::record::QuorumMember;
@@ -21,98 +23,100 @@ use super::disk::{self, StoreError};
 use super::fingerprints::Fingerprints;
 use super::{Peers, elections};
 use crate::local::snapshots::{self, SnapshotId};
-use crate::local::{Input, LocalOptions, Place, Reply, Tail};
-use crate::log::{BarrierError, Leader, MemberProgress, Proposal, ProposeError, TransferError};
-use crate::published::Published;
+use crate::local::{LocalOptions, LogCommand, LogLocation, Reply, SinceSnapshot};
+use crate::log::{BarrierError, LeaderInfo, MemberProgress, Proposal, ProposeError, TransferError};
+use crate::published::PublishedState;
 
-/// The engine's clock, in milliseconds.
+/// The interval between Raft ticks, in milliseconds.
 pub(super) const TICK_MS: u64 = 50;
-/// A member that refuses connections is gone once it has answered none of so many heartbeats: the refusal may be an old one.
-const GONE_HEARTBEATS: u64 = 4;
-/// What came meanwhile is looked at together, so many at most.
-const AT_ONCE: usize = 256;
-/// Ticks after which a read that has no answer is asked for again, or has none where nobody leads.
-const READ_TICKS: u64 = 20;
-/// Ticks after which writes for which there was no room are tried again.
-const PAUSE_TICKS: u64 = 10;
+/// The number of heartbeat intervals without a response after which a member that refuses connections is considered
+/// down. A refused connection is not sufficient, because it may be from an old attempt.
+const MISSED_HEARTBEATS_UNTIL_DOWN: u64 = 4;
+/// The approximate maximum number of queued commands handled before the engine's effects are processed.
+const MAX_COMMANDS_PER_ROUND: usize = 256;
+/// The number of ticks after which a pending read barrier is retried, or fails if no leader is known.
+const READ_RETRY_TICKS: u64 = 20;
+/// The number of ticks to wait before retrying writes that failed for lack of disk space or file descriptors.
+const WRITE_RETRY_TICKS: u64 = 10;
 
 type ReadReply = oneshot::Sender<Result<Offset, BarrierError>>;
 
-/// A proposal that is in the log.
-struct Proposed {
+/// A proposal that has been appended and is waiting to commit.
+struct PendingProposal {
     proposal: Proposal,
     reply: Reply,
 }
 
-/// A read that waits to know from which image on it may be served.
-struct Read {
+/// A read barrier that is waiting for the leader to confirm its read offset.
+struct PendingRead {
     reply: ReadReply,
-    asked: u64,
+    requested_tick: u64,
 }
 
-/// What a thread is done with.
-struct Stored {
+/// The result of a flush job, which also hands the log back to the driver.
+struct FlushResult {
     log: Box<Log>,
-    writes: Vec<Write>,
-    outcome: Result<(), StoreError>,
-    /// A snapshot before which the log could not be removed for lack of room.
-    to_cut: Option<SnapshotId>,
+    writes: Vec<WriteBatch>,
+    result: Result<(), StoreError>,
+    /// A snapshot whose covered log segments could not be deleted, for example because the disk is full.
+    failed_cleanup: Option<SnapshotId>,
 }
 
-/// This node among the others.
+/// This node's identity in the quorum and its means of reaching the other members.
 pub(crate) struct Membership {
-    pub own: MemberId,
-    /// Members of whom the image may not tell yet.
-    pub known: Vec<QuorumMember>,
+    pub member_id: MemberId,
+    /// Members that may not appear in the local metadata image yet.
+    pub known_members: Vec<QuorumMember>,
     pub peers: Arc<dyn Peers>,
 }
 
 impl Membership {
     fn find<'a>(&'a self, image: &'a Image, id: MemberId) -> Option<&'a QuorumMember> {
-        image.quorum().chain(&self.known).find(|member| member.member_id == id)
+        image.quorum().chain(&self.known_members).find(|member| member.member_id == id)
     }
 }
 
-/// This node's copy of the log.
-pub(crate) struct OnDisk {
-    pub place: Place,
+/// This node's open metadata log and its snapshot state.
+pub(crate) struct LogStorage {
+    pub location: LogLocation,
     pub log: Box<Log>,
-    /// Since the newest snapshot.
-    pub tail: Tail,
-    /// A snapshot that is being written.
+    /// The amount of log written since the latest snapshot.
+    pub since_snapshot: SinceSnapshot,
+    /// The result channel of the snapshot being written, if any.
     pub snapshot: Option<oneshot::Receiver<std::io::Result<SnapshotId>>>,
 }
 
 pub(crate) struct Driver {
     env: Env,
-    place: Place,
+    location: LogLocation,
     options: LocalOptions,
     membership: Membership,
-    published: Arc<Published>,
+    published: Arc<PublishedState>,
     engine: Engine,
-    /// While no thread has it.
+    /// The log, or `None` while a flush job owns it.
     log: Option<Box<Log>>,
-    storing: Option<oneshot::Receiver<Stored>>,
-    /// To be stored, in this order.
-    writes: VecDeque<Write>,
-    /// Until this tick there is no room to write.
+    flush_job: Option<oneshot::Receiver<FlushResult>>,
+    /// Write batches that are waiting to be flushed, in order.
+    writes: VecDeque<WriteBatch>,
+    /// The tick before which no write is attempted, after disk space or file descriptors ran out.
     paused_until: u64,
     tick: u64,
-    /// In the order of the log.
-    proposed: VecDeque<Proposed>,
-    /// Committed, and not in the image yet: the rest of a proposal is on its way, whose image has them all.
+    /// Proposals that are waiting to commit, in log order.
+    pending_proposals: VecDeque<PendingProposal>,
+    /// Committed entries that have not been applied yet. The entries of a local proposal wait here until all of them
+    /// are committed, because the proposal's image contains them all.
     committed: VecDeque<LogEntry>,
-    reads: BTreeMap<u64, Read>,
+    reads: BTreeMap<u64, PendingRead>,
     last_read: u64,
-    /// Reads that may be served once the image has this offset.
-    served: Vec<(Offset, ReadReply)>,
-    /// Since the newest snapshot.
-    tail: Tail,
+    /// Read barriers that complete once the metadata image reaches the given offset.
+    confirmed_reads: Vec<(Offset, ReadReply)>,
+    /// The amount of log written since the latest snapshot.
+    since_snapshot: SinceSnapshot,
     snapshot: Option<oneshot::Receiver<std::io::Result<SnapshotId>>>,
-    /// A snapshot that is durable: the log before it may go, now or with the next write.
-    to_cut: Option<SnapshotId>,
-    retry_cut: Option<SnapshotId>,
-    /// An image on its way to bytes, for a follower that lacks much.
+    /// A durable snapshot whose covered log segments the next flush job deletes.
+    pending_cleanup: Option<SnapshotId>,
+    retry_cleanup: Option<SnapshotId>,
+    /// The result channel of a snapshot that is being serialized for a lagging follower.
     encoding: Option<oneshot::Receiver<Snapshot>>,
     fingerprints: Fingerprints,
 }
@@ -120,90 +124,91 @@ pub(crate) struct Driver {
 impl Driver {
     pub fn new(
         env: Env,
-        OnDisk { place, log, tail, snapshot }: OnDisk,
+        LogStorage { location, log, since_snapshot, snapshot }: LogStorage,
         options: LocalOptions,
         membership: Membership,
-        published: Arc<Published>,
-        restored: Restored,
+        published: Arc<PublishedState>,
+        restored: RestoredState,
     ) -> Self {
-        let engine_options = Options {
-            id: membership.own,
+        let engine_options = EngineOptions {
+            id: membership.member_id,
             election_ticks: (options.election_timeout_ms / TICK_MS).max(2) as usize,
             heartbeat_ticks: (options.heartbeat_ms / TICK_MS).max(1) as usize,
-            kept_bytes: options.kept_bytes,
-            change_of: disk::change_of,
+            retained_bytes: options.retained_bytes,
+            parse_change: disk::parse_change,
         };
         let engine = Engine::new(engine_options, restored, env.random.next_u64());
         let fingerprints = Fingerprints::new(&published.image());
-        // Those of before a restart may still be on their way.
+        // Read IDs start at a random value because responses to reads from before a restart may still arrive.
         let last_read = env.random.next_u64();
         Driver {
             env,
-            place,
+            location,
             options,
             membership,
             published,
             engine,
             log: Some(log),
-            storing: None,
+            flush_job: None,
             writes: VecDeque::new(),
             paused_until: 0,
             tick: 0,
-            proposed: VecDeque::new(),
+            pending_proposals: VecDeque::new(),
             committed: VecDeque::new(),
             reads: BTreeMap::new(),
             last_read,
-            served: Vec::new(),
-            tail,
+            confirmed_reads: Vec::new(),
+            since_snapshot,
             snapshot,
-            to_cut: None,
-            retry_cut: None,
+            pending_cleanup: None,
+            retry_cleanup: None,
             encoding: None,
             fingerprints,
         }
     }
 
-    pub async fn run(mut self, mut inbox: mpsc::Receiver<Input>) {
+    pub async fn run(mut self, mut inbox: mpsc::Receiver<LogCommand>) {
         let mut ticks = interval(Duration::from_millis(TICK_MS));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        if self.is_alone() {
+        if self.is_sole_member() {
             self.engine.campaign();
         }
         let done = loop {
-            self.guard(Self::follow);
-            let input = tokio::select! {
+            self.catch_panic(Self::process_effects);
+            let command = tokio::select! {
                 biased;
-                stored = result(&mut self.storing), if self.storing.is_some() => {
-                    self.guard(|driver| driver.stored(stored));
+                flushed = join_job(&mut self.flush_job), if self.flush_job.is_some() => {
+                    self.catch_panic(|driver| driver.on_flush_complete(flushed));
                     continue;
                 }
-                // Nobody else's silence or election is waited for by a member alone.
-                _ = ticks.tick(), if !self.is_alone() || self.is_waiting() => {
-                    self.guard(Self::pass_time);
+                // The only member of a quorum needs no heartbeat or election timer, so it only ticks when it has
+                // something to retry.
+                _ = ticks.tick(), if !self.is_sole_member() || self.has_pending_retry() => {
+                    self.catch_panic(Self::on_tick);
                     continue;
                 }
-                written = result(&mut self.snapshot), if self.snapshot.is_some() => {
+                written = join_job(&mut self.snapshot), if self.snapshot.is_some() => {
                     self.finish_snapshot(written);
                     continue;
                 }
-                encoded = result(&mut self.encoding), if self.encoding.is_some() => {
+                encoded = join_job(&mut self.encoding), if self.encoding.is_some() => {
                     encoded.iter().for_each(|snapshot| self.engine.offer_snapshot(snapshot));
                     continue;
                 }
-                input = inbox.recv() => input,
+                command = inbox.recv() => command,
             };
-            let Some(mut input) = input else { break None };
-            let mut left = AT_ONCE;
+            let Some(mut command) = command else { break None };
+            let mut remaining = MAX_COMMANDS_PER_ROUND;
             let closing = loop {
-                if let Input::Close(done) = input {
+                if let LogCommand::Close(done) = command {
                     break Some(done);
                 }
-                self.guard(|driver| driver.take(input));
-                left -= 1;
+                self.catch_panic(|driver| driver.handle_command(command));
+                remaining -= 1;
                 match inbox.try_recv() {
-                    Ok(next) if left > 0 => input = next,
+                    Ok(next) if remaining > 0 => command = next,
                     Ok(next) => {
-                        self.guard(|driver| driver.take(next));
+                        self.catch_panic(|driver| driver.handle_command(next));
                         break None;
                     }
                     Err(_) => break None,
@@ -216,56 +221,63 @@ impl Driver {
         inbox.close();
         self.close().await;
         if let Some(done) = done {
-            // Nobody may be waiting any more.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         }
     }
 
-    /// The engine panics where other members contradict what is committed here, as when this disk or theirs has lost what was synced.
-    fn guard(&mut self, work: impl FnOnce(&mut Self)) {
+    /// Runs `work` and marks the log as failed if it panics. The engine panics if another member contradicts entries
+    /// committed on this node, for example after a disk has lost flushed data.
+    fn catch_panic(&mut self, work: impl FnOnce(&mut Self)) {
         if catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
-            self.fail("this copy and those of other members contradict each other; see the panic above");
+            self.fail(
+                "Raft processing panicked, which can mean that this node's metadata log conflicts with that of \
+                 another member; see the preceding panic message",
+            );
         }
     }
 
-    fn is_alone(&self) -> bool {
-        self.published.image().quorum().all(|member| member.member_id == self.membership.own)
+    fn is_sole_member(&self) -> bool {
+        self.published.image().quorum().all(|member| member.member_id == self.membership.member_id)
     }
 
-    /// Whether something is to be tried again by the clock.
-    fn is_waiting(&self) -> bool {
-        !self.reads.is_empty() || (self.storing.is_none() && !self.writes.is_empty())
+    /// Returns whether a read or write may need to be retried on a later tick.
+    fn has_pending_retry(&self) -> bool {
+        !self.reads.is_empty() || (self.flush_job.is_none() && !self.writes.is_empty())
     }
 
-    fn take(&mut self, input: Input) {
-        match input {
-            Input::Propose { proposal, reply } => self.propose(proposal, reply),
-            // Whoever asked hears that nobody leads here.
+    fn handle_command(&mut self, command: LogCommand) {
+        match command {
+            LogCommand::Propose { proposal, reply } => self.propose(proposal, reply),
+            // Dropping the command's reply channel tells the caller that no leader is available on this node.
             _ if self.published.has_failed() => {}
-            Input::Receive(message) => match self.engine.receive(&message) {
+            LogCommand::Receive(message) => match self.engine.receive(&message) {
                 Ok(()) => {}
-                Err(error @ MessageError::Forgotten) => {
-                    self.fail(&format!("{error}. Without its __meta-0, and with --join, it has them from the others"));
+                Err(error @ MessageError::LostAcknowledgedEntries) => {
+                    self.fail(&format!(
+                        "{error}. To recover, stop this node, remove only the __meta-0 directory from its data \
+                         directory, and start it with --join; it then copies the metadata from the other nodes"
+                    ));
                 }
-                Err(error) => tracing::warn!(%error, "a message about the metadata log cannot be read"),
+                Err(error) => tracing::warn!(%error, "ignoring a Raft message that cannot be decoded"),
             },
-            Input::SentSnapshot { to, is_sent } => self.engine.sent_snapshot(to, is_sent),
-            Input::Read(reply) => {
+            LogCommand::SnapshotSent { to, is_sent } => self.engine.on_snapshot_sent(to, is_sent),
+            LogCommand::Read(reply) => {
                 self.last_read = self.last_read.wrapping_add(1);
-                self.reads.insert(self.last_read, Read { reply, asked: self.tick });
+                self.reads.insert(self.last_read, PendingRead { reply, requested_tick: self.tick });
                 self.engine.read(self.last_read);
             }
-            Input::Transfer { to, reply } => {
+            LogCommand::Transfer { to, reply } => {
                 let _ = reply.send(self.transfer(to));
             }
-            Input::GiveUp(reason) => self.fail(&reason),
-            Input::Close(done) => drop(done),
+            LogCommand::Fail(reason) => self.fail(&reason),
+            LogCommand::Close(done) => drop(done),
         }
     }
 
     fn propose(&mut self, proposal: Proposal, reply: Reply) {
         if self.published.has_failed() {
-            let reason = "it failed before".to_owned();
+            let reason = "see this node's earlier log messages for the cause".to_owned();
             return drop(reply.send(Err(ProposeError::Failed { reason }.into())));
         }
         let values = proposal.entries.iter().map(|records| {
@@ -280,12 +292,12 @@ impl Driver {
         }
         let (epoch, offset) = (proposal.epoch, proposal.base_offset());
         match self.engine.propose(epoch, offset, &values) {
-            Ok(()) => self.proposed.push_back(Proposed { proposal, reply }),
-            Err(refused) => {
-                let error = match refused {
-                    Refused::NotLeader(epoch) => ProposeError::NotController { epoch },
-                    Refused::Stale(log_end_offset) => ProposeError::Stale { offset, log_end_offset },
-                    Refused::Busy => ProposeError::Busy,
+            Ok(()) => self.pending_proposals.push_back(PendingProposal { proposal, reply }),
+            Err(rejection) => {
+                let error = match rejection {
+                    ProposalRejected::NotLeader(epoch) => ProposeError::NotController { epoch },
+                    ProposalRejected::Stale(log_end_offset) => ProposeError::Stale { offset, log_end_offset },
+                    ProposalRejected::ChangeInProgress => ProposeError::Busy,
                 };
                 let _ = reply.send(Err(error.into()));
             }
@@ -293,8 +305,8 @@ impl Driver {
     }
 
     fn transfer(&mut self, to: BrokerId) -> Result<(), TransferError> {
-        if !self.engine.leadership().is_here {
-            return Err(TransferError::NotLeading);
+        if !self.engine.leadership().is_active_leader {
+            return Err(TransferError::NotLeader);
         }
         let image = self.published.image();
         let voter = image.quorum().find(|member| member.node_id == to && member.role == QuorumMember::VOTER);
@@ -302,42 +314,50 @@ impl Driver {
         Ok(())
     }
 
-    fn pass_time(&mut self) {
+    fn on_tick(&mut self) {
         if self.published.has_failed() {
             return;
         }
         self.tick += 1;
         self.engine.tick();
         let image = self.published.image();
-        let refuses = |id| self.membership.find(&image, id).is_some_and(|member| self.membership.peers.refuses(member));
-        let of = |Progress { member, log_end, silent_ticks }| MemberProgress {
+        let is_connection_refused = |id| {
+            self.membership.find(&image, id).is_some_and(|member| self.membership.peers.is_connection_refused(member))
+        };
+        let to_member_progress = |Progress { member, log_end, silent_ticks }| MemberProgress {
             member_id: member,
             log_end,
             silent_ms: silent_ticks * TICK_MS,
-            is_gone: silent_ticks * TICK_MS >= GONE_HEARTBEATS * self.options.heartbeat_ms && refuses(member),
+            is_down: silent_ticks * TICK_MS >= MISSED_HEARTBEATS_UNTIL_DOWN * self.options.heartbeat_ms
+                && is_connection_refused(member),
             caught_up_ms: -1,
         };
-        self.published.set_progress(self.env.clock.wall_ms(), self.engine.progress().into_iter().map(of));
+        self.published
+            .set_progress(self.env.clock.wall_ms(), self.engine.progress().into_iter().map(to_member_progress));
         self.fingerprints.tick(self.tick, &*self.env.tasks, &self.published);
-        // Where the image stands still they would pile up, though nobody waits for them any more.
+        // Abandoned reads would otherwise accumulate while the metadata image is not advancing.
         self.reads.retain(|_, read| !read.reply.is_closed());
-        self.served.retain(|(_, reply)| !reply.is_closed());
-        let overdue: Vec<_> =
-            self.reads.iter().filter(|(_, read)| read.asked + READ_TICKS <= self.tick).map(|(id, _)| *id).collect();
+        self.confirmed_reads.retain(|(_, reply)| !reply.is_closed());
+        let overdue: Vec<_> = self
+            .reads
+            .iter()
+            .filter(|(_, read)| read.requested_tick + READ_RETRY_TICKS <= self.tick)
+            .map(|(id, _)| *id)
+            .collect();
         for id in overdue {
             if self.engine.leadership().leader.is_none()
                 && let Some(read) = self.reads.remove(&id)
             {
                 let _ = read.reply.send(Err(BarrierError::NoController));
             } else if let Some(read) = self.reads.get_mut(&id) {
-                read.asked = self.tick;
+                read.requested_tick = self.tick;
                 self.engine.read(id);
             }
         }
     }
 
-    /// Carries out what the engine asks for by now.
-    fn follow(&mut self) {
+    /// Processes the engine's pending effects and starts any flush or snapshot that is due.
+    fn process_effects(&mut self) {
         if self.published.has_failed() {
             return;
         }
@@ -346,28 +366,30 @@ impl Driver {
         self.writes.extend(effects.writes);
         self.committed.extend(effects.committed);
         for (id, offset) in effects.reads {
-            self.served.extend(self.reads.remove(&id).map(|read| (offset, read.reply)));
+            self.confirmed_reads.extend(self.reads.remove(&id).map(|read| (offset, read.reply)));
         }
         for cause in effects.elections {
             let node = |id| self.membership.find(&self.published.image(), id).map(|member| member.node_id);
-            elections::tell(cause, &self.published.metrics().elections, node);
+            elections::report(cause, &self.published.metrics().elections, node);
         }
         let leadership = self.engine.leadership();
-        if !leadership.is_here || self.proposed.front().is_some_and(|first| first.proposal.epoch != leadership.epoch) {
-            // Another leader may still commit them.
-            for Proposed { reply, .. } in self.proposed.drain(..) {
+        if !leadership.is_active_leader
+            || self.pending_proposals.front().is_some_and(|first| first.proposal.epoch != leadership.epoch)
+        {
+            // The outcome is unknown because the next leader may still commit these entries.
+            for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
                 let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
             }
         }
         self.publish();
-        self.serve();
-        self.lead(leadership.leader, leadership.epoch, leadership.is_here);
-        self.store();
-        self.begin_snapshot_if_due();
-        self.encode_if_wanted();
+        self.complete_reads();
+        self.publish_leader(leadership.leader, leadership.epoch, leadership.is_active_leader);
+        self.start_flush();
+        self.maybe_start_snapshot();
+        self.maybe_encode_snapshot();
     }
 
-    fn send(&self, messages: Vec<Outgoing>) {
+    fn send(&self, messages: Vec<OutgoingMessage>) {
         if messages.is_empty() {
             return;
         }
@@ -379,163 +401,186 @@ impl Driver {
         }
     }
 
-    /// Shows what is committed. The image of a proposal is the proposer's own, with all its entries.
+    /// Applies and publishes committed entries. For a local proposal, the proposal's own image is published once all of
+    /// its entries are committed.
     fn publish(&mut self) {
         let mut image = self.published.image();
-        let before = image.offset();
+        let previous_offset = image.offset();
         while let Some(next) = self.committed.front().map(|entry| entry.offset) {
-            match self.proposed.front() {
+            match self.pending_proposals.front() {
                 Some(first) if first.proposal.base_offset() <= next => {
                     let last = first.proposal.image.offset();
                     if self.committed.back().is_some_and(|entry| entry.offset < last) {
                         break;
                     }
                     self.committed.drain(..(last - next + 1) as usize);
-                    let Some(Proposed { proposal, reply }) = self.proposed.pop_front() else { break };
+                    let Some(PendingProposal { proposal, reply }) = self.pending_proposals.pop_front() else { break };
                     let (tasks, published) = (&*self.env.tasks, &self.published);
-                    self.fingerprints.committed(&image, proposal.epoch, &proposal.entries, tasks, published);
+                    self.fingerprints.on_proposal_committed(
+                        &image,
+                        proposal.epoch,
+                        &proposal.entries,
+                        tasks,
+                        published,
+                    );
                     image = proposal.image;
                     self.published.publish(Arc::clone(&image));
                     let _ = reply.send(Ok(()));
                 }
                 _ => {
                     let Some(entry) = self.committed.pop_front() else { break };
-                    let records = match disk::decoded(&entry.value) {
+                    let records = match disk::decode_entry(&entry.value) {
                         Ok(records) => records,
-                        Err(error) => return self.fail(&format!("the entry at offset {}: {error}", entry.offset)),
+                        Err(error) => {
+                            return self.fail(&format!(
+                                "cannot decode the committed entry at offset {}: {error}",
+                                entry.offset
+                            ));
+                        }
                     };
                     Arc::make_mut(&mut image).apply(entry.offset, entry.epoch, &records);
-                    self.fingerprints.applied(&image, &*self.env.tasks, &self.published);
+                    self.fingerprints.on_entry_applied(&image, &*self.env.tasks, &self.published);
                 }
             }
         }
-        self.tail.entries += (image.offset() - before).max(0) as u64;
+        self.since_snapshot.entries += (image.offset() - previous_offset).max(0) as u64;
         if !Arc::ptr_eq(&image, &self.published.image()) {
             self.published.publish(image);
         }
     }
 
-    /// Answers the reads for which the image has all that they may ask for.
-    fn serve(&mut self) {
+    /// Completes the read barriers whose offset the metadata image has reached.
+    fn complete_reads(&mut self) {
         let offset = self.published.image().offset();
-        for (at, reply) in self.served.extract_if(.., |(at, _)| *at <= offset) {
+        for (at, reply) in self.confirmed_reads.extract_if(.., |(at, _)| *at <= offset) {
             let _ = reply.send(Ok(at));
         }
     }
 
-    fn lead(&self, leader: Option<MemberId>, epoch: LeaderEpoch, is_here: bool) {
+    fn publish_leader(&self, leader: Option<MemberId>, epoch: LeaderEpoch, is_active_leader: bool) {
         let image = self.published.image();
         let controller = leader.and_then(|id| self.membership.find(&image, id)).map(|member| member.node_id);
-        // Until the image has all that was committed before, nobody decides upon it. Of a proposal that is on its way some may be committed.
-        let first_proposed = self.proposed.front().map(|first| first.proposal.base_offset());
+        // A controller must not start until the image contains all previously committed entries. Committed entries of a
+        // pending local proposal do not count as a backlog.
+        let first_proposed = self.pending_proposals.front().map(|first| first.proposal.base_offset());
         let is_caught_up =
             self.committed.front().is_none_or(|entry| first_proposed.is_some_and(|first| first <= entry.offset));
-        let now = Leader { controller, epoch, is_here: is_here && is_caught_up };
-        let before = self.published.set_leader(now);
-        if before.controller != controller {
+        let current = LeaderInfo { controller, epoch, is_active_leader: is_active_leader && is_caught_up };
+        let previous = self.published.set_leader(current);
+        if previous.controller != controller {
             match controller {
-                Some(node) => tracing::info!(node, epoch, "the metadata log has a leader"),
-                None => tracing::info!(epoch, "the metadata log has no leader that is known here"),
+                Some(node) => tracing::info!(node, epoch, "the metadata quorum has a leader"),
+                None => tracing::info!(epoch, "the metadata quorum has no known leader"),
             }
         }
     }
 
-    /// Hands all that is to be written to a thread, unless one is at it.
-    fn store(&mut self) {
-        if (self.writes.is_empty() && self.to_cut.is_none()) || self.paused_until > self.tick {
+    /// Starts a flush job for all queued writes, unless one is already running or writes are paused.
+    fn start_flush(&mut self) {
+        if (self.writes.is_empty() && self.pending_cleanup.is_none()) || self.paused_until > self.tick {
             return;
         }
         let Some(mut log) = self.log.take() else { return };
-        let (sender, stored) = oneshot::channel();
-        let (writes, place, now_ms) =
-            (Vec::from(std::mem::take(&mut self.writes)), self.place.clone(), self.env.clock.wall_ms());
-        let (to_cut, published) = (self.to_cut.take().or(self.retry_cut.take()), Arc::clone(&self.published));
+        let (sender, flushed) = oneshot::channel();
+        let (writes, location, now_ms) =
+            (Vec::from(std::mem::take(&mut self.writes)), self.location.clone(), self.env.clock.wall_ms());
+        let (pending_cleanup, published) =
+            (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.published));
         self.env.tasks.run_sync(Box::new(move || {
-            // First: it makes room.
-            let cut = to_cut.map(|id| (id, snapshots::cut_log(&place, &mut log, id, now_ms)));
-            let to_cut = cut.and_then(|(id, cut)| cut.err().map(|error| (id, error))).map(|(id, error)| {
-                tracing::warn!(%error, "the metadata log before the snapshot could not be removed");
+            // Deleting old segments first frees disk space for the writes.
+            let cleanup = pending_cleanup.map(|id| (id, snapshots::delete_covered_log(&location, &mut log, id, now_ms)));
+            let failed_cleanup = cleanup.and_then(|(id, cleanup)| cleanup.err().map(|error| (id, error))).map(|(id, error)| {
+                tracing::warn!(%error, "cannot delete the metadata log segments or older snapshots that the latest snapshot covers; \
+                     retrying with the next write");
                 id
             });
-            let outcome = disk::store(&place, &mut log, &writes, now_ms);
-            if let Err(StoreError::NoRoom { is_full: true }) = outcome {
-                published.note_full_disk(&place);
+            let result = disk::store(&location, &mut log, &writes, now_ms);
+            if let Err(StoreError::OutOfResources { is_full: true }) = result {
+                published.record_disk_full(&location);
             }
-            // The driver waits for this as long as the control plane lives.
-            let _ = sender.send(Stored { log, writes, outcome, to_cut });
+            // The receiver is only dropped when the control plane shuts down.
+            let _ = sender.send(FlushResult { log, writes, result, failed_cleanup });
         }));
-        self.storing = Some(stored);
+        self.flush_job = Some(flushed);
     }
 
-    fn stored(&mut self, stored: Option<Stored>) {
-        let Some(Stored { log, writes, outcome, to_cut }) = stored else {
-            return self.fail("the threads that sync are gone");
+    fn on_flush_complete(&mut self, flushed: Option<FlushResult>) {
+        let Some(FlushResult { log, writes, result, failed_cleanup }) = flushed else {
+            return self.fail("the flush thread panicked or was shut down");
         };
         self.log = Some(log);
-        // The next write tries again.
-        self.retry_cut = to_cut;
-        match outcome {
+        // A failed cleanup is retried with the next write.
+        self.retry_cleanup = failed_cleanup;
+        match result {
             Ok(()) => {
                 for write in writes {
                     if let Some(snapshot) = &write.snapshot {
                         match snapshot::decode(&snapshot.bytes) {
                             Ok(image) => self.published.publish(Arc::new(image)),
-                            Err(error) => return self.fail(&format!("the leader's snapshot: {error}")),
+                            Err(error) => {
+                                return self
+                                    .fail(&format!("cannot decode the snapshot received from the leader: {error}"));
+                            }
                         }
                     }
-                    self.tail.bytes += write.entries.iter().map(|entry| entry.value.len() as u64).sum::<u64>();
-                    self.engine.written(&write);
-                    self.send(write.then_send);
+                    self.since_snapshot.bytes +=
+                        write.entries.iter().map(|entry| entry.value.len() as u64).sum::<u64>();
+                    self.engine.on_write_durable(&write);
+                    self.send(write.send_after_flush);
                 }
             }
-            Err(StoreError::NoRoom { is_full }) => {
+            Err(StoreError::OutOfResources { is_full }) => {
                 if is_full {
-                    // The image is no help in this: it stands still, and may not know of those that serve by now.
-                    self.engine.transfer_to_one_ahead();
+                    // The successor is chosen from Raft's progress, because the metadata image cannot advance on a full
+                    // disk and may be outdated.
+                    self.engine.transfer_to_voter_ahead();
                 }
-                self.paused_until = self.tick + PAUSE_TICKS;
+                self.paused_until = self.tick + WRITE_RETRY_TICKS;
                 writes.into_iter().rev().for_each(|write| self.writes.push_front(write));
             }
             Err(StoreError::Failed(reason)) => self.fail(&reason),
         }
     }
 
-    /// This node takes no part any more: what it has on its disk is in doubt.
+    /// Marks the log as failed. This node stops participating in the quorum because its copy of the log can no longer
+    /// be trusted.
     fn fail(&mut self, reason: &str) {
-        tracing::error!(dir = %self.place.dir.display(), %reason, "the metadata log has failed; this node takes no part in the quorum");
+        tracing::error!(dir = %self.location.dir.display(), %reason, "the metadata log has failed; this node has stopped participating in the metadata quorum");
         self.published.fail();
-        for Proposed { reply, .. } in self.proposed.drain(..) {
+        for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
             let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
         }
         self.reads.clear();
-        self.served.clear();
+        self.confirmed_reads.clear();
     }
 
-    fn begin_snapshot_if_due(&mut self) {
+    fn maybe_start_snapshot(&mut self) {
         let LocalOptions { snapshot_entries, snapshot_bytes, .. } = self.options;
-        let is_due = self.tail.entries >= snapshot_entries || self.tail.bytes >= snapshot_bytes;
+        let is_due = self.since_snapshot.entries >= snapshot_entries || self.since_snapshot.bytes >= snapshot_bytes;
         if !is_due || self.snapshot.is_some() {
             return;
         }
-        self.tail = Tail::default();
+        self.since_snapshot = SinceSnapshot::default();
         let (sender, written) = oneshot::channel();
-        let (place, image) = (self.place.clone(), self.published.image());
+        let (location, image) = (self.location.clone(), self.published.image());
         self.env.tasks.run_blocking(Box::new(move || {
-            let _ = sender.send(snapshots::write(&place, &image));
+            let _ = sender.send(snapshots::write(&location, &image));
         }));
         self.snapshot = Some(written);
     }
 
     fn finish_snapshot(&mut self, written: Option<std::io::Result<SnapshotId>>) {
         match written {
-            Some(Ok(id)) => self.to_cut = Some(id),
-            Some(Err(error)) => tracing::warn!(%error, "a metadata snapshot could not be written; the log is kept"),
+            Some(Ok(id)) => self.pending_cleanup = Some(id),
+            Some(Err(error)) => {
+                tracing::warn!(%error, "cannot write a metadata snapshot; keeping the log and retrying at the next snapshot threshold")
+            }
             None => {}
         }
     }
 
-    fn encode_if_wanted(&mut self) {
-        if !self.engine.wants_snapshot() || self.encoding.is_some() {
+    fn maybe_encode_snapshot(&mut self) {
+        if !self.engine.needs_snapshot() || self.encoding.is_some() {
             return;
         }
         let (sender, encoded) = oneshot::channel();
@@ -549,37 +594,38 @@ impl Driver {
     }
 
     async fn close(mut self) {
-        for Proposed { reply, .. } in self.proposed.drain(..) {
+        for PendingProposal { reply, .. } in self.pending_proposals.drain(..) {
             let _ = reply.send(Err(ProposeError::OutcomeUnknown.into()));
         }
-        if self.storing.is_some() {
-            let stored = result(&mut self.storing).await;
-            self.guard(|driver| driver.stored(stored));
+        if self.flush_job.is_some() {
+            let flushed = join_job(&mut self.flush_job).await;
+            self.catch_panic(|driver| driver.on_flush_complete(flushed));
         }
         let Some(mut log) = self.log.take().filter(|_| !self.published.has_failed()) else { return };
-        // What is in the image is durable. The engine may know of more, which is not: where that was to replace other entries, those
-        // are still there.
+        // Only the entries in the image are certain to be durable. The engine's commit offset may cover unflushed
+        // entries, whose offsets on disk can still contain the entries that they replace.
         let vote = Vote { commit_end: self.published.image().offset() + 1, ..self.engine.vote() };
-        let place = self.place.clone();
+        let location = self.location.clone();
         let (sender, closed) = oneshot::channel();
         self.env.tasks.run_blocking(Box::new(move || {
-            // So that the next start knows what is committed before it hears of a leader.
-            let outcome = disk::close(&place, &mut log, &vote);
-            let _ = sender.send(outcome);
+            // Persisting the commit offset lets the next start apply these entries before it has contact with a leader.
+            let result = disk::close(&location, &mut log, &vote);
+            let _ = sender.send(result);
         }));
         if let Ok(Err(error)) = closed.await {
-            tracing::error!(dir = %self.place.dir.display(), ?error, "the metadata log was not closed cleanly");
+            tracing::error!(dir = %self.location.dir.display(), ?error, "cannot close the metadata log cleanly");
             self.published.fail();
         }
     }
 }
 
-/// The result of work on a thread, `None` where the thread is gone. Cancel safe.
-async fn result<T>(waiting: &mut Option<oneshot::Receiver<T>>) -> Option<T> {
-    let outcome = match waiting.as_mut() {
+/// Waits for a background job and clears its slot. Returns `None` if the job was dropped without a result. This
+/// function is cancel safe.
+async fn join_job<T>(job: &mut Option<oneshot::Receiver<T>>) -> Option<T> {
+    let value = match job.as_mut() {
         Some(receiver) => receiver.await.ok(),
         None => std::future::pending().await,
     };
-    *waiting = None;
-    outcome
+    *job = None;
+    value
 }

@@ -1,39 +1,45 @@
-//! Says why elections begin.
+//! Logs and counts the causes of metadata quorum elections.
 
 use std::sync::atomic::Ordering;
 
-use chronik_consensus::{Cause, MemberId};
+use chronik_consensus::{ElectionCause, MemberId};
 use chronik_protocol::types::BrokerId;
 
 use super::driver::TICK_MS;
-use crate::metrics::Elections;
+use crate::metrics::ElectionCounts;
 
-/// `node` knows which node a member is.
-pub(super) fn tell(cause: Cause, elections: &Elections, node: impl Fn(MemberId) -> Option<BrokerId>) {
+/// Logs `cause` and increments its counter. `node` maps a member ID to its node ID.
+pub(super) fn report(cause: ElectionCause, elections: &ElectionCounts, node: impl Fn(MemberId) -> Option<BrokerId>) {
     let name = |member| node(member).map_or_else(|| format!("member {member}"), |id| format!("node {id}"));
     let count = match cause {
-        Cause::Silence { leader, ticks } => {
-            let from = leader.map_or("a controller".to_owned(), |leader| format!("the controller, {},", name(leader)));
+        ElectionCause::LeaderTimeout { leader, ticks } => {
+            let from =
+                leader.map_or("any controller".to_owned(), |leader| format!("the controller ({})", name(leader)));
             let ms = ticks as u64 * TICK_MS;
-            tracing::info!("this node stands for election: no word from {from} for {ms} ms");
-            &elections.silence
+            tracing::info!("starting a metadata quorum election: no message from {from} for {ms} ms");
+            &elections.leader_timeout
         }
-        // Where most of the voters are gone that is so again and again.
-        Cause::NoWinner => {
-            tracing::debug!("this node stands for election again: nobody has won");
+        // This is logged at debug level because it repeats for as long as a majority of voters is unreachable.
+        ElectionCause::NoWinner => {
+            tracing::debug!("retrying the metadata quorum election: the previous attempt produced no leader");
             &elections.no_winner
         }
-        Cause::HandedOver { by } => {
-            tracing::info!("this node stands for election: {} hands over", name(by));
-            &elections.handed_over
+        ElectionCause::LeadershipTransfer { from: previous_leader } => {
+            tracing::info!(
+                "starting a metadata quorum election: {} is transferring leadership to this node",
+                name(previous_leader)
+            );
+            &elections.leadership_transfer
         }
-        Cause::Alone => {
-            tracing::info!("this node leads the metadata log: nobody else has a vote");
-            &elections.alone
+        ElectionCause::SoleVoter => {
+            tracing::info!("this node became the metadata quorum leader because it is the only voter");
+            &elections.sole_voter
         }
-        Cause::LostVoters => {
-            tracing::warn!("this node leads the metadata log no longer: most of the voters do not answer");
-            &elections.lost_voters
+        ElectionCause::LostMajority => {
+            tracing::warn!(
+                "this node resigned as the metadata quorum leader: it lost contact with a majority of voters"
+            );
+            &elections.lost_majority
         }
     };
     count.fetch_add(1, Ordering::Relaxed);

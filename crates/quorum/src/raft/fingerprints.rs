@@ -1,7 +1,8 @@
-//! Which images of the metadata are compared between nodes, and their fingerprints.
+//! Chooses the metadata images whose fingerprints (hashes) nodes compare to detect divergence.
 //!
-//! Nodes publish their images at offsets of their own, so those to compare are agreed on: at multiples of a number that grows with what
-//! an image holds, which bounds what it costs, and the newest one while nothing changes.
+//! Nodes publish images at different offsets, so they need a common rule. A fingerprint is computed at every multiple
+//! of an interval, which grows with the size of the image to bound the cost, and for the latest image when the log is
+//! idle.
 
 use std::sync::Arc;
 
@@ -9,50 +10,53 @@ use chronik_env::task::Tasks;
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
-use crate::published::Published;
+use crate::published::PublishedState;
 
-/// Entries between two images that are compared, at least.
+/// The minimum number of entries between periodic fingerprints.
 const MIN_INTERVAL: u64 = 1024;
-/// So many times what is in the image: a fingerprint looks at all of it.
-const ENTRIES_AN_ITEM: u64 = 4;
-/// Ticks of the driver without a change after which the newest image is compared.
-const QUIET_TICKS: u64 = 20;
+/// The number of log entries between fingerprints for each item in the image. The interval scales this way because a
+/// fingerprint hashes the whole image.
+const ENTRIES_PER_ITEM: u64 = 4;
+/// The number of driver ticks without a new entry after which the latest image is fingerprinted.
+const IDLE_TICKS: u64 = 20;
 
 pub(super) struct Fingerprints {
-    /// A power of two: nodes that know of different ones have many multiples in common.
+    /// The number of entries between fingerprints. It is a power of two, so that nodes with different intervals still
+    /// have offsets in common.
     interval: u64,
-    /// The newest offset that was seen, and since when.
-    seen: (Offset, u64),
+    /// The latest image offset, and the tick at which it was first seen.
+    last_change: (Offset, u64),
 }
 
 impl Fingerprints {
     pub fn new(image: &Image) -> Self {
-        Fingerprints { interval: interval(image), seen: (image.offset(), 0) }
+        Fingerprints { interval: interval(image), last_change: (image.offset(), 0) }
     }
 
-    /// The next offset after this one whose image is to be compared.
-    fn next(&self, after: Offset) -> Offset {
+    /// Returns the first offset greater than `after` at which a fingerprint is due.
+    fn next_offset(&self, after: Offset) -> Offset {
         let interval = self.interval as Offset;
         (after / interval + 1) * interval
     }
 
-    /// An entry was applied on its own.
-    pub fn applied(&mut self, image: &Image, tasks: &dyn Tasks, published: &Arc<Published>) {
-        if image.offset() == self.next(image.offset() - 1) {
-            self.take(image.clone(), tasks, published);
+    /// Computes a fingerprint if one is due after a single entry has been applied to `image`.
+    pub fn on_entry_applied(&mut self, image: &Image, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
+        if image.offset() == self.next_offset(image.offset() - 1) {
+            self.compute(image.clone(), tasks, published);
         }
     }
 
-    /// Entries of this node's controller were committed together. `before` is the image that they follow.
-    pub fn committed(
+    /// Computes a fingerprint if one is due within a committed local proposal. `before` is the image that precedes
+    /// `entries`.
+    pub fn on_proposal_committed(
         &mut self,
         before: &Image,
         epoch: LeaderEpoch,
         entries: &[Vec<Record>],
         tasks: &dyn Tasks,
-        published: &Arc<Published>,
+        published: &Arc<PublishedState>,
     ) {
-        let (base, next) = (before.offset() + 1, self.next(before.offset()));
+        let (base, next) = (before.offset() + 1, self.next_offset(before.offset()));
         if next >= base + entries.len() as Offset {
             return;
         }
@@ -60,20 +64,20 @@ impl Fingerprints {
         for (offset, records) in (base..=next).zip(entries) {
             image.apply(offset, epoch, records);
         }
-        self.take(image, tasks, published);
+        self.compute(image, tasks, published);
     }
 
-    /// Time passes, in ticks of the driver.
-    pub fn tick(&mut self, tick: u64, tasks: &dyn Tasks, published: &Arc<Published>) {
+    /// Computes a fingerprint of the latest image once it has been unchanged for `IDLE_TICKS`.
+    pub fn tick(&mut self, tick: u64, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
         let image = published.image();
-        if image.offset() != self.seen.0 {
-            self.seen = (image.offset(), tick);
-        } else if tick - self.seen.1 == QUIET_TICKS {
-            self.take(Image::clone(&image), tasks, published);
+        if image.offset() != self.last_change.0 {
+            self.last_change = (image.offset(), tick);
+        } else if tick - self.last_change.1 == IDLE_TICKS {
+            self.compute(Image::clone(&image), tasks, published);
         }
     }
 
-    fn take(&mut self, image: Image, tasks: &dyn Tasks, published: &Arc<Published>) {
+    fn compute(&mut self, image: Image, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
         self.interval = interval(&image);
         let published = Arc::clone(published);
         tasks.run_blocking(Box::new(move || published.set_fingerprint(image.fingerprint())));
@@ -82,5 +86,5 @@ impl Fingerprints {
 
 fn interval(image: &Image) -> u64 {
     let items = image.partition_count() + image.group_count() + image.committed_offset_count();
-    (items * ENTRIES_AN_ITEM).max(MIN_INTERVAL).next_power_of_two()
+    (items * ENTRIES_PER_ITEM).max(MIN_INTERVAL).next_power_of_two()
 }

@@ -1,7 +1,8 @@
-//! The metadata log where several nodes share it: each has a copy, and what most of them have is committed (Raft).
+//! The replicated metadata log. Each member has a copy, and an entry is committed once a majority of voters has flushed
+//! it (Raft).
 //!
-//! `driver` carries out what the engine of `chronik_consensus` asks for, and `disk` keeps the copy. How messages reach the other
-//! members is for whoever opens the log to say ([`Peers`]).
+//! `driver` runs the `chronik_consensus` engine, and `disk` stores the local copy. The caller that opens the log
+//! supplies the network transport by implementing [`Peers`].
 
 pub(crate) mod disk;
 mod driver;
@@ -12,16 +13,18 @@ mod recovery;
 
 use chronik_metadata::record::QuorumMember;
 
-pub use chronik_consensus::Outgoing;
-pub(crate) use driver::{Driver, Membership, OnDisk};
+pub use chronik_consensus::OutgoingMessage;
+pub(crate) use driver::{Driver, LogStorage, Membership};
 pub use quorum_state::QuorumStateError;
-pub use recovery::{Reach, Survivor};
+pub use recovery::{LogPosition, SurvivingLog};
 
-/// The way to the other members.
+/// The transport for Raft messages to the other quorum members.
 pub trait Peers: Send + Sync + 'static {
-    /// Sends a message, or loses it; does not wait. Of one with a snapshot [`crate::LocalLog::sent_snapshot`] has to be told what became of it.
-    fn send(&self, to: &QuorumMember, message: Outgoing);
+    /// Sends a message without blocking. The message may be lost. For a snapshot message, the implementation must
+    /// report the result to [`crate::LocalLog::on_snapshot_sent`].
+    fn send(&self, to: &QuorumMember, message: OutgoingMessage);
 
-    /// Whether the last message met a closed port: the member's process is gone, which no silence has to tell.
-    fn refuses(&self, member: &QuorumMember) -> bool;
+    /// Returns whether the last connection attempt to `member` was refused. This detects an exited process sooner than
+    /// a timeout does.
+    fn is_connection_refused(&self, member: &QuorumMember) -> bool;
 }

@@ -1,8 +1,9 @@
-//! What is left once most of the voters are gone for good: one copy of the log, whose node becomes the only member.
+//! Forced recovery after a majority of voters is permanently lost. One surviving node becomes the only member of the
+//! quorum, which may lose committed metadata.
 
-use chronik_consensus::{Snapshot, Vote, Write};
+use chronik_consensus::{Snapshot, Vote, WriteBatch};
 use chronik_env::task::blocking;
-use chronik_metadata::controller::LOST_EPOCHS;
+use chronik_metadata::controller::RECOVERY_EPOCH_BUMP;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::{Image, snapshot};
 use chronik_protocol::types::{LeaderEpoch, Offset};
@@ -10,81 +11,101 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 use super::disk;
 use crate::local::{OpenError, OpenedLog};
 
-/// How many offsets are left out: the others may have given out member ids by them of which nobody who is left knows.
-const LOST_ENTRIES: Offset = 1_000_000;
+/// The number of offsets that forced recovery skips. Member IDs are derived from offsets, so the gap avoids reusing an
+/// ID that the lost voters assigned without the survivor's knowledge.
+const RECOVERY_OFFSET_GAP: Offset = 1_000_000;
 
-/// How far a copy of the log reaches. Of several that are left, the one with the greatest has all that is committed and any of them has.
+/// The end position of one copy of the metadata log. Among the surviving copies, the one with the greatest position
+/// contains every committed entry that any of them has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reach {
-    /// Of the last entry.
+pub struct LogPosition {
+    /// The leader epoch of the last entry.
     pub epoch: LeaderEpoch,
-    /// One past the last entry.
+    /// The log end offset.
     pub log_end: Offset,
 }
 
-/// A copy of the log of a quorum that has no majority any more.
-pub struct Survivor {
+/// A surviving copy of the metadata log from a quorum that has lost its majority.
+pub struct SurvivingLog {
     opened: OpenedLog,
-    /// With all that is in the log: what is not known to be committed may have been acknowledged.
+    /// The image with every log entry applied. Entries that are not known to be committed are included because they may
+    /// have been acknowledged.
     image: Image,
 }
 
-impl Survivor {
+impl SurvivingLog {
+    /// Applies the entries of `opened` that are not known to be committed, in memory only.
+    ///
     /// # Errors
-    /// An entry cannot be applied.
+    ///
+    /// Returns [`OpenError::Batch`] if an entry cannot be decoded.
     pub fn new(opened: OpenedLog) -> Result<Self, OpenError> {
         let mut image = opened.image().clone();
-        let entries = opened.found.restored.iter().flat_map(|restored| &restored.entries);
+        let entries = opened.recovered.restored.iter().flat_map(|restored| &restored.entries);
         let committed = image.offset();
-        disk::apply(&opened.place, &mut image, entries.filter(|entry| entry.offset > committed))?;
-        Ok(Survivor { opened, image })
+        disk::apply(&opened.location, &mut image, entries.filter(|entry| entry.offset > committed))?;
+        Ok(SurvivingLog { opened, image })
     }
 
+    /// Returns the image with every log entry applied, including those not known to be committed.
     pub fn image(&self) -> &Image {
         &self.image
     }
 
-    pub fn reach(&self) -> Reach {
-        Reach { epoch: self.image.epoch(), log_end: self.image.offset() + 1 }
+    /// Returns the last epoch and the end offset of this copy of the log.
+    pub fn log_position(&self) -> LogPosition {
+        LogPosition { epoch: self.image.epoch(), log_end: self.image.offset() + 1 }
     }
 
-    /// Without what is not known to be committed. Its members decide who is elected.
+    /// Returns the image of only the entries that are known to be committed. Its quorum membership is the one that
+    /// applies to elections.
     pub fn committed_image(&self) -> &Image {
         self.opened.image()
     }
 
-    /// One past the last entry that is known to be committed.
+    /// Returns the exclusive end offset of the entries that are known to be committed.
     pub fn committed_end(&self) -> Offset {
         self.opened.image().offset() + 1
     }
 
-    /// Leaves the log as it is.
+    /// Closes the log without changing the quorum.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Write`] if the log cannot be closed, and [`OpenError::Stopped`] if the I/O thread does not
+    /// finish.
     pub async fn close(self) -> Result<(), OpenError> {
         self.write(None).await
     }
 
-    /// Makes this member the only one, durably and at once: a crash leaves the quorum of before, or this one.
-    pub async fn recover(mut self, own: &QuorumMember) -> Result<(), OpenError> {
-        let offset = self.image.offset() + 1 + LOST_ENTRIES;
-        let records = self.image.recover_quorum(own, offset);
-        let seen = self.opened.found.restored.as_ref().map_or(-1, |restored| restored.vote.epoch);
-        // Others may have seen elections that this node has not.
-        let epoch = seen.max(self.image.epoch()).saturating_add(LOST_EPOCHS);
+    /// Durably makes `survivor` the only member of the quorum. The change is atomic: a crash leaves either the old
+    /// quorum or the new one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Write`] if the new snapshot or vote cannot be written, and [`OpenError::Stopped`] if the
+    /// I/O thread does not finish.
+    pub async fn recover(mut self, survivor: &QuorumMember) -> Result<(), OpenError> {
+        let offset = self.image.offset() + 1 + RECOVERY_OFFSET_GAP;
+        let records = self.image.recover_quorum(survivor, offset);
+        let vote_epoch = self.opened.recovered.restored.as_ref().map_or(-1, |restored| restored.vote.epoch);
+        // The epoch jumps ahead because other nodes may have seen elections that this node missed.
+        let epoch = vote_epoch.max(self.image.epoch()).saturating_add(RECOVERY_EPOCH_BUMP);
         self.image.apply(offset, epoch, &records);
         let (members, bytes) = (disk::members(&self.image), snapshot::encode(&self.image).into());
-        let write = Write {
+        let write = WriteBatch {
             snapshot: Some(Snapshot { offset, epoch, members, bytes }),
-            vote: Some(Vote { epoch, member: None, commit_end: offset + 1 }),
-            ..Write::default()
+            vote: Some(Vote { epoch, voted_for: None, commit_end: offset + 1 }),
+            ..WriteBatch::default()
         };
         self.write(Some(write)).await
     }
 
-    async fn write(self, write: Option<Write>) -> Result<(), OpenError> {
-        let OpenedLog { env, place, found, .. } = self.opened;
-        let (mut log, now_ms, dir) = (found.log, env.clock.wall_ms(), place.dir.clone());
+    async fn write(self, write: Option<WriteBatch>) -> Result<(), OpenError> {
+        let OpenedLog { env, location, recovered, .. } = self.opened;
+        let (mut log, now_ms, dir) = (recovered.log, env.clock.wall_ms(), location.dir.clone());
         let written = blocking(&*env.tasks, move || {
-            disk::store(&place, &mut log, write.as_slice(), now_ms)?;
+            disk::store(&location, &mut log, write.as_slice(), now_ms)?;
             Ok::<_, disk::StoreError>(log.close()?)
         });
         let written = written.await.ok_or(OpenError::Stopped)?;

@@ -1,5 +1,5 @@
-//! A world in memory for one node: a disk that forgets, tasks on the test's own event loop, a clock that stands still.
-#![allow(dead_code, reason = "each test file uses a part")]
+//! Test fixtures for a single node: a simulated disk, tasks that run on the test's own runtime, and a fixed clock.
+#![allow(dead_code, reason = "each test file uses only some of these helpers")]
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,19 +17,19 @@ use chronik_metadata::Image;
 use chronik_metadata::record::{Id, PartitionRecord, QuorumMember, Record, TopicRecord};
 use chronik_metadata::request::{Activate, CreateTopicResult, CreateTopics, NewTopic, RegisterBroker, TopicDefaults};
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
-use chronik_quorum::raft::{Outgoing, Peers};
+use chronik_quorum::raft::{OutgoingMessage, Peers};
 use chronik_quorum::{
     ControllerHandle, ControllerOptions, LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal,
     StartError,
 };
-use chronik_storage::Start;
+use chronik_storage::LastShutdown;
 use uuid::Uuid;
 
 pub const DATA_DIR: &str = "/data";
 
-struct StillClock;
+struct FixedClock;
 
-impl Clock for StillClock {
+impl Clock for FixedClock {
     fn wall_ms(&self) -> i64 {
         1_700_000_000_000
     }
@@ -39,10 +39,10 @@ impl Clock for StillClock {
     }
 }
 
-/// Everything on the event loop of the test.
-struct LoopTasks;
+/// A task spawner that runs every task and blocking job on the test's runtime.
+struct TestRuntimeTasks;
 
-impl Tasks for LoopTasks {
+impl Tasks for TestRuntimeTasks {
     fn workers(&self) -> usize {
         1
     }
@@ -72,43 +72,45 @@ impl Net for NoNet {
     }
 }
 
-/// An empty disk with the data directory.
+/// Returns a simulated disk that contains only an empty data directory.
 pub fn new_disk(seed: u64) -> SimDisk {
     let disk = SimDisk::new(seed);
-    disk.create_dir_all(Path::new(DATA_DIR)).and_then(|()| disk.sync_dir(Path::new("/"))).expect("a new disk takes it");
+    disk.create_dir_all(Path::new(DATA_DIR))
+        .and_then(|()| disk.sync_dir(Path::new("/")))
+        .expect("a new disk accepts writes");
     disk
 }
 
 pub fn env_on(disk: &SimDisk) -> Env {
     Env {
-        clock: Arc::new(StillClock),
+        clock: Arc::new(FixedClock),
         random: Random::from_seed(1),
         disk: Arc::new(disk.clone()),
         net: Arc::new(NoNet),
-        tasks: Arc::new(LoopTasks),
+        tasks: Arc::new(TestRuntimeTasks),
     }
 }
 
-/// Small segments, no snapshots unless asked for.
-pub fn options(start: Start) -> LocalOptions {
+/// Returns log options with small segments and the default snapshot thresholds.
+pub fn options(start: LastShutdown) -> LocalOptions {
     LocalOptions { segment_bytes: 4096, ..LocalOptions::new(start) }
 }
 
-/// A node without others.
-pub struct Nobody;
+/// The transport of a standalone node, which drops all messages.
+pub struct NoPeers;
 
-impl Peers for Nobody {
-    fn send(&self, _: &QuorumMember, _: Outgoing) {}
+impl Peers for NoPeers {
+    fn send(&self, _: &QuorumMember, _: OutgoingMessage) {}
 
-    fn refuses(&self, _: &QuorumMember) -> bool {
+    fn is_connection_refused(&self, _: &QuorumMember) -> bool {
         false
     }
 }
 
-/// Opens the log for node 1 to have to itself.
+/// Opens the log and starts it in standalone mode as node 1.
 pub async fn open_on(env: &Env, options: LocalOptions) -> Result<Arc<LocalLog>, OpenError> {
-    let opened = within(OpenedLog::open(env, PathBuf::from(DATA_DIR), options)).await?;
-    Ok(opened.run_alone(1, Arc::new(Nobody)))
+    let opened = with_timeout(OpenedLog::open(env, PathBuf::from(DATA_DIR), options)).await?;
+    Ok(opened.run_standalone(1, Arc::new(NoPeers)))
 }
 
 pub async fn open(disk: &SimDisk, options: LocalOptions) -> Result<Arc<LocalLog>, OpenError> {
@@ -116,15 +118,15 @@ pub async fn open(disk: &SimDisk, options: LocalOptions) -> Result<Arc<LocalLog>
 }
 
 pub async fn open_unclean(disk: &SimDisk) -> Result<Arc<LocalLog>, OpenError> {
-    open(disk, options(Start::Unclean)).await
+    open(disk, options(LastShutdown::Unclean)).await
 }
 
-/// The outcome of a future that must not hang.
-pub async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(60), future).await.expect("done before the deadline")
+/// Awaits `future` and panics if it takes longer than 60 seconds.
+pub async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(60), future).await.expect("timed out after 60 seconds")
 }
 
-/// A topic with one partition: two metadata records, one entry.
+/// Returns the two metadata records that create a topic with one partition.
 pub fn topic_records(number: u64) -> Vec<Record> {
     let topic_id = Id { high: 7, low: number };
     let (leader, log_start_offset) = (1, 0);
@@ -134,13 +136,13 @@ pub fn topic_records(number: u64) -> Vec<Record> {
     vec![Record::Topic(topic), Record::Partition(partition)]
 }
 
-/// A proposal of one entry for the log's next offset.
-pub fn next(log: &dyn MetadataLog, records: Vec<Record>) -> Proposal {
-    after(&log.image(), log.leader().epoch, vec![records])
+/// Returns a proposal with one entry at the log's next offset.
+pub fn next_proposal(log: &dyn MetadataLog, records: Vec<Record>) -> Proposal {
+    proposal_after(&log.image(), log.leader().epoch, vec![records])
 }
 
-/// Entries decided upon an image.
-pub fn after(image: &Image, epoch: LeaderEpoch, entries: Vec<Vec<Record>>) -> Proposal {
+/// Returns a proposal whose entries directly follow `image`.
+pub fn proposal_after(image: &Image, epoch: LeaderEpoch, entries: Vec<Vec<Record>>) -> Proposal {
     let mut image = image.clone();
     for records in &entries {
         image.apply(image.offset() + 1, epoch, records);
@@ -149,11 +151,11 @@ pub fn after(image: &Image, epoch: LeaderEpoch, entries: Vec<Vec<Record>>) -> Pr
 }
 
 pub async fn commit_topic(log: &dyn MetadataLog, number: u64) {
-    within(log.propose(next(log, topic_records(number)))).await.expect("committed");
+    with_timeout(log.propose(next_proposal(log, topic_records(number)))).await.expect("the commit succeeds");
 }
 
-/// Starts node 1 of a cluster.
-pub async fn start_in(
+/// Starts the controller of node 1 in the cluster `cluster_id`.
+pub async fn start_in_cluster(
     disk: &SimDisk,
     cluster_id: &str,
     controller: ControllerOptions,
@@ -166,24 +168,24 @@ pub async fn start_on(
     cluster_id: &str,
     controller: ControllerOptions,
 ) -> Result<ControllerHandle, StartError> {
-    let log = open_on(env, options(Start::Unclean)).await.expect("opens");
+    let log = open_on(env, options(LastShutdown::Unclean)).await.expect("the log opens");
     let activate = Activate {
         node_id: 1,
         cluster_id: cluster_id.to_owned(),
         incarnation_id: uuid::Uuid::from_u128(5),
         ..Activate::default()
     };
-    within(chronik_quorum::start(env, log, activate, controller, None)).await
+    with_timeout(chronik_quorum::start(env, log, activate, controller, None)).await
 }
 
-/// A running controller with broker 1 registered.
+/// Starts a controller and registers broker 1.
 pub async fn start(disk: &SimDisk) -> ControllerHandle {
-    let handle = start_in(disk, "cluster", ControllerOptions::default()).await.expect("starts");
+    let handle = start_in_cluster(disk, "cluster", ControllerOptions::default()).await.expect("the controller starts");
     register(&handle, 1).await;
     handle
 }
 
-/// Registers a broker. Returns its epoch.
+/// Registers a broker and returns its broker epoch.
 pub async fn register(handle: &ControllerHandle, broker_id: BrokerId) -> i64 {
     let broker = RegisterBroker {
         broker_id,
@@ -191,12 +193,16 @@ pub async fn register(handle: &ControllerHandle, broker_id: BrokerId) -> i64 {
         directory_id: Uuid::nil(),
         endpoints: vec![],
         rack: None,
-        replaces: None,
+        previous_epoch: None,
     };
-    within(handle.register_broker(broker)).await.expect("submitted").expect("registered").broker_epoch
+    with_timeout(handle.register_broker(broker))
+        .await
+        .expect("the controller responds")
+        .expect("the broker is registered")
+        .broker_epoch
 }
 
-pub fn create(name: &str) -> CreateTopics {
+pub fn create_request(name: &str) -> CreateTopics {
     let topic = NewTopic { name: name.to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
     CreateTopics {
         topics: vec![topic],
@@ -205,7 +211,7 @@ pub fn create(name: &str) -> CreateTopics {
     }
 }
 
-/// Kafka's error code of the first topic, 0 = made.
-pub fn code(results: &[CreateTopicResult]) -> i16 {
+/// Returns the Kafka error code for the first topic, or 0 if it was created.
+pub fn error_code(results: &[CreateTopicResult]) -> i16 {
     results[0].result.as_ref().map_or_else(|e| e.code().code(), |_| 0)
 }

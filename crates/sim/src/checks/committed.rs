@@ -1,4 +1,5 @@
-//! What is committed to the metadata log of a cluster, entry by entry as the first node to show it has it, and what follows from that.
+//! Reconstructs a cluster's committed metadata log, taking each entry from the first node that publishes it, and checks
+//! invariants M3, M11 and G4 against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,26 +10,27 @@ use chronik_protocol::records::{self, Limits};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_quorum::MetadataLog;
 
-/// More is not read at once, in bytes; nor is an entry larger.
-const READ_BYTES: usize = 16 << 20;
+/// The maximum size in bytes of one read from the metadata log, and of one decompressed batch.
+const MAX_READ_BYTES: usize = 16 << 20;
 
-/// An entry of the log.
+/// A decoded metadata log entry.
 pub struct Entry {
     pub offset: Offset,
     pub epoch: LeaderEpoch,
     pub records: Vec<Record>,
 }
 
-/// The entries of a node's log from an offset on, as far as its image goes. `None`: it has no longer all of them.
-pub fn entries(log: &dyn MetadataLog, from: Offset) -> Option<Vec<Entry>> {
+/// Returns the entries of a node's metadata log from offset `from` through the offset of its current image, or `None`
+/// if some of them can no longer be read.
+pub fn read_entries(log: &dyn MetadataLog, from: Offset) -> Option<Vec<Entry>> {
     let (reader, end) = (log.reader(), log.image().offset() + 1);
     let (mut next, mut entries) = (from, Vec::new());
     while next < end {
-        let mut bytes = reader.read(next, READ_BYTES, true, end).ok().filter(|bytes| !bytes.is_empty())?;
+        let mut bytes = reader.read(next, MAX_READ_BYTES, true, end).ok().filter(|bytes| !bytes.is_empty())?;
         while !bytes.is_empty() {
             let header = BatchHeader::parse(&bytes)?;
             let batch = bytes.split_to(header.size()?);
-            let limits = Limits { max_output_bytes: READ_BYTES };
+            let limits = Limits { max_output_bytes: MAX_READ_BYTES };
             for record in records::iterate(&header, &batch.slice(HEADER_LEN..), limits).ok()? {
                 let record = record.ok()?;
                 let (offset, epoch) = (record.offset, header.partition_leader_epoch);
@@ -41,18 +43,18 @@ pub fn entries(log: &dyn MetadataLog, from: Offset) -> Option<Vec<Entry>> {
     Some(entries)
 }
 
-/// The image after each entry, made of the entries alone.
+/// The metadata image after each committed entry, keyed by offset and built by replaying the entries.
 #[derive(Default)]
-pub struct Committed(BTreeMap<Offset, Image>);
+pub struct CommittedLog(BTreeMap<Offset, Image>);
 
-impl Committed {
-    /// The offset of the next entry.
+impl CommittedLog {
+    /// Returns the offset of the next entry to append.
     pub fn end(&self) -> Offset {
         self.0.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
-    /// What led to this image is not to be had any more.
-    pub fn go_on_from(&mut self, image: &Image) {
+    /// Continues the replay from `image`, because the entries that led to it are no longer available.
+    pub fn skip_to(&mut self, image: &Image) {
         self.0.insert(image.offset(), image.clone());
     }
 
@@ -60,41 +62,52 @@ impl Committed {
         self.0.get(&offset)
     }
 
-    /// The next entry is committed.
-    pub fn add(&mut self, entry: &Entry) -> Vec<String> {
+    /// Appends the next committed entry and returns any violations of M11.
+    pub fn append(&mut self, entry: &Entry) -> Vec<String> {
         let before = self.0.last_key_value().map(|(_, image)| image.clone()).unwrap_or_default();
         let mut image = before.clone();
         image.apply(entry.offset, entry.epoch, &entry.records);
-        let problems = requorumed(&before, &image);
+        let violations = check_voter_change(&before, &image);
         self.0.insert(entry.offset, image);
-        problems
+        violations
     }
 
-    /// Somebody leads under this epoch, and has this image.
-    pub fn leads(&self, epoch: LeaderEpoch, image: &Image) -> Vec<String> {
+    /// Checks that the leader of `epoch`, whose current image is `image`, has all entries committed in earlier epochs
+    /// and has committed one of its own (M3). Returns the violations.
+    pub fn check_leader(&self, epoch: LeaderEpoch, image: &Image) -> Vec<String> {
         let mut later = self.0.range(image.offset() + 1..);
-        let lacking = later.find(|(_, committed)| committed.epoch() < epoch).map(|(offset, committed)| {
-            format!("M3: the leader of epoch {epoch} lacks offset {offset}, committed in epoch {}", committed.epoch())
+        let missing = later.find(|(_, committed)| committed.epoch() < epoch).map(|(offset, committed)| {
+            format!(
+                "M3: the leader of epoch {epoch} is missing offset {offset}, which was committed in epoch {}",
+                committed.epoch()
+            )
         });
-        // A node alone has all that there is.
+        // A single-node quorum is exempt, because its only node always has every committed entry.
         let is_early = image.epoch() != epoch && image.quorum().count() > 1;
-        let early = is_early.then(|| format!("M3: the leader of epoch {epoch} has committed no entry of its own"));
-        lacking.into_iter().chain(early).collect()
+        let early = is_early
+            .then(|| format!("M3: the leader of epoch {epoch} became active before committing an entry in that epoch"));
+        missing.into_iter().chain(early).collect()
     }
 
-    /// A broker has taken something for a group, which was asked for when `asked` was the newest offset that anybody had shown.
-    pub fn coordinated(&self, broker_id: BrokerId, group_id: &str, asked: Offset) -> Option<String> {
-        let mut meanwhile = self.0.range(asked..).map(|(_, image)| image.coordinator_of(group_id)).peekable();
-        let is_known = meanwhile.peek().is_some();
-        let is_other = is_known && meanwhile.all(|coordinator| coordinator != Some(broker_id));
-        is_other.then(|| {
-            format!("G4: broker {broker_id} acted for group {group_id}, which others coordinate since offset {asked}")
+    /// Checks that a broker that accepted a request for `group_id` was the group's coordinator at some point since
+    /// `request_offset`, the highest metadata offset published when the request was sent (G4). Returns the violation,
+    /// if any.
+    pub fn check_coordinator(&self, broker_id: BrokerId, group_id: &str, request_offset: Offset) -> Option<String> {
+        let mut coordinators =
+            self.0.range(request_offset..).map(|(_, image)| image.coordinator_of(group_id)).peekable();
+        let has_images = coordinators.peek().is_some();
+        let was_never_coordinator = has_images && coordinators.all(|coordinator| coordinator != Some(broker_id));
+        was_never_coordinator.then(|| {
+            format!(
+                "G4: broker {broker_id} accepted a request for group {group_id}, but has not been its coordinator at \
+                 any point since metadata offset {request_offset}"
+            )
         })
     }
 }
 
-/// What is wrong with a change of those who vote.
-fn requorumed(before: &Image, after: &Image) -> Vec<String> {
+/// Checks the change of the voter set between two consecutive images (M11) and returns the violations.
+fn check_voter_change(before: &Image, after: &Image) -> Vec<String> {
     let voters = |image: &Image| -> BTreeSet<_> {
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);
         voters.map(|member| member.member_id).collect()
@@ -104,12 +117,18 @@ fn requorumed(before: &Image, after: &Image) -> Vec<String> {
         return Vec::new();
     }
     let (offset, epoch) = (after.offset(), after.epoch());
-    let most = |voters: &BTreeSet<u64>| voters.len() / 2 + 1;
-    let is_split = most(&old) + most(&new) <= old.union(&new).count();
-    let split =
-        is_split.then(|| format!("M11: offset {offset} has {new:?} vote after {old:?}: each may elect a leader"));
-    // Or an earlier change may be under way that this leader knows nothing of.
+    let majority = |voters: &BTreeSet<u64>| voters.len() / 2 + 1;
+    let can_be_disjoint = majority(&old) + majority(&new) <= old.union(&new).count();
+    let split = can_be_disjoint.then(|| {
+        format!(
+            "M11: offset {offset} changes the voters from {old:?} to {new:?}; their majorities need not overlap, so \
+             two leaders could be elected"
+        )
+    });
+    // A leader must commit an entry in its own epoch before it changes the voters, because a change from an earlier
+    // epoch that it has not seen may still be in progress.
     let is_early = before.epoch() != epoch;
-    let early = is_early.then(|| format!("M11: the first entry of epoch {epoch} has {new:?} vote after {old:?}"));
+    let early =
+        is_early.then(|| format!("M11: the first entry of epoch {epoch} changes the voters from {old:?} to {new:?}"));
     split.into_iter().chain(early).collect()
 }

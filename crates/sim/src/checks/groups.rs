@@ -1,4 +1,5 @@
-//! What the members of one group were told: who owned which partition when, and how far each had got.
+//! Checks the consumer group invariants G1 to G3 by tracking the partition assignments and offset commits of one
+//! group's members.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +7,13 @@ use chronik_protocol::types::PartitionId;
 
 use super::register::Register;
 
-/// The offset committed in a partition of which nobody has committed any.
-const NOTHING: i64 = -1;
+/// The committed offset reported for a partition that has no commit.
+const NO_OFFSET: i64 = -1;
 
-/// How long a member may be silent before others get what it owns, in milliseconds.
-pub const SESSION_MS: u64 = 2_000;
+/// The session timeout of group members, in milliseconds.
+pub const SESSION_TIMEOUT_MS: u64 = 2_000;
 
-/// One group. Times are simulated milliseconds.
+/// The assignments and committed offsets of one consumer group. All times are in simulated milliseconds.
 #[derive(Default)]
 pub struct GroupHistory {
     committed: BTreeMap<PartitionId, Register>,
@@ -23,74 +24,85 @@ pub struct GroupHistory {
 struct Owner {
     member_id: String,
     generation: i32,
-    /// When it asked what it was answered last.
-    heard_ms: u64,
-    has_given_up: bool,
+    /// The time at which the member sent its last successful SyncGroup or Heartbeat request.
+    last_heartbeat_ms: u64,
+    has_revoked: bool,
 }
 
 impl GroupHistory {
-    /// The offset committed in a partition.
+    /// Returns the register that tracks the committed offset of `partition`.
     pub fn committed(&mut self, partition: PartitionId) -> &mut Register {
-        let name = || format!("G1: the offset of partition {partition}");
-        self.committed.entry(partition).or_insert_with(|| Register::new(name(), NOTHING))
+        let name = || format!("G1: the committed offset of partition {partition}");
+        self.committed.entry(partition).or_insert_with(|| Register::new(name(), NO_OFFSET))
     }
 
-    /// A member was assigned a partition, by the answer to what it asked at `asked_ms`.
+    /// Records that a member was assigned `partition` in response to a request sent at `sent_ms`.
     ///
     /// # Errors
-    /// Somebody else owns it.
-    pub fn owns(
+    ///
+    /// Returns a G3 violation if another member was assigned the partition in the same generation, or if the previous
+    /// owner has not revoked it and that owner's session has not expired.
+    pub fn record_assignment(
         &mut self,
         partition: PartitionId,
         member_id: &str,
         generation: i32,
-        asked_ms: u64,
+        sent_ms: u64,
         now_ms: u64,
     ) -> Result<(), String> {
         let assigned = self.assigned.entry((generation, partition)).or_insert_with(|| member_id.to_owned());
         if assigned != member_id {
             return Err(format!(
-                "G3: partition {partition} is {assigned}'s and {member_id}'s in generation {generation}"
+                "G3: partition {partition} is assigned to both {assigned} and {member_id} in generation {generation}"
             ));
         }
-        let known = self.owners.get(&partition);
-        if known.is_some_and(|known| known.generation > generation) {
-            // It has been replaced, and learns of it when it commits.
+        let previous = self.owners.get(&partition);
+        if previous.is_some_and(|previous| previous.generation > generation) {
+            // The assignment is already outdated. The member finds out when its next commit is rejected.
             return Ok(());
         }
-        let holds = |known: &&Owner| {
-            known.member_id != member_id && !known.has_given_up && now_ms < known.heard_ms + SESSION_MS
+        let still_owns = |previous: &&Owner| {
+            previous.member_id != member_id
+                && !previous.has_revoked
+                && now_ms < previous.last_heartbeat_ms + SESSION_TIMEOUT_MS
         };
-        let problem = known.filter(holds).map(|known| {
+        let violation = previous.filter(still_owns).map(|previous| {
             format!(
-                "G3: partition {partition} is {member_id}'s at {now_ms}, and {} has not given it up",
-                known.member_id
+                "G3: partition {partition} was assigned to {member_id} at {now_ms} ms, but member {} has not revoked \
+                 it",
+                previous.member_id
             )
         });
-        let owner = Owner { member_id: member_id.to_owned(), generation, heard_ms: asked_ms, has_given_up: false };
+        let owner =
+            Owner { member_id: member_id.to_owned(), generation, last_heartbeat_ms: sent_ms, has_revoked: false };
         self.owners.insert(partition, owner);
-        problem.map_or(Ok(()), Err)
+        violation.map_or(Ok(()), Err)
     }
 
-    /// A member asked then whether all is as it was, and was told so.
-    pub fn heard(&mut self, member_id: &str, asked_ms: u64) {
+    /// Records that a member's heartbeat, sent at `sent_ms`, succeeded.
+    pub fn record_heartbeat(&mut self, member_id: &str, sent_ms: u64) {
         for owner in self.owners.values_mut().filter(|owner| owner.member_id == member_id) {
-            owner.heard_ms = asked_ms;
+            owner.last_heartbeat_ms = sent_ms;
         }
     }
 
-    /// A member goes on with nothing that it owned, and says so from now on.
-    pub fn gives_up(&mut self, member_id: &str) {
+    /// Records that a member has revoked all of its partitions.
+    pub fn record_revocation(&mut self, member_id: &str) {
         for owner in self.owners.values_mut().filter(|owner| owner.member_id == member_id) {
-            owner.has_given_up = true;
+            owner.has_revoked = true;
         }
     }
 }
 
-/// A commit under an earlier generation than the member's own was answered with this error.
+/// Checks the error code returned for an offset commit that was sent with the stale generation `generation`.
 ///
 /// # Errors
-/// It was taken.
-pub fn answered_late(generation: i32, error: i16) -> Result<(), String> {
-    if error == 0 { Err(format!("G2: a commit of generation {generation} was taken after its end")) } else { Ok(()) }
+///
+/// Returns a G2 violation if the commit was accepted.
+pub fn check_stale_commit(generation: i32, error: i16) -> Result<(), String> {
+    if error == 0 {
+        Err(format!("G2: an offset commit with stale generation {generation} was accepted"))
+    } else {
+        Ok(())
+    }
 }

@@ -1,4 +1,5 @@
-//! The metadata that nodes publish: of each cluster one history, whichever node shows it, before or after a restart.
+//! Checks that the metadata images published by the nodes of a cluster form a single consistent history, across nodes
+//! and restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,173 +8,196 @@ use chronik_metadata::Image;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use chronik_quorum::MetadataLog;
 
-use super::committed::{Committed, Entry, entries};
+use super::committed::{CommittedLog, Entry, read_entries};
 
-/// What clients were promised, each with a number that only rises.
+/// A metadata write that was acknowledged to a client. Each variant identifies a number that must never decrease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Promise {
-    /// A topic, of so many partitions.
+pub enum AckedWrite {
+    /// The partition count of the topic with this name.
     Topic(String),
-    /// A config of a topic.
+    /// The value of a numeric topic config.
     Config { topic: String, key: &'static str },
-    /// A group's offset in a partition of a topic.
+    /// A group's committed offset for a partition.
     Committed { group_id: String, topic: String, partition: PartitionId },
 }
 
-impl Promise {
-    fn id(&self) -> &'static str {
-        if matches!(self, Promise::Committed { .. }) { "G1" } else { "M4" }
+impl AckedWrite {
+    fn invariant_id(&self) -> &'static str {
+        if matches!(self, AckedWrite::Committed { .. }) { "G1" } else { "M4" }
     }
 
-    /// The number in an image; `None` where there is nothing.
-    fn found(&self, image: &Image) -> Option<i64> {
+    /// Returns the number's value in `image`, or `None` if the image does not contain it.
+    fn value_in(&self, image: &Image) -> Option<i64> {
         match self {
-            Promise::Topic(name) => Some(image.topic(name)?.partitions().len() as i64),
-            Promise::Config { topic, key } => image.topic_configs(topic).get(*key)?.parse().ok(),
-            Promise::Committed { group_id, topic, partition } => {
+            AckedWrite::Topic(name) => Some(image.topic(name)?.partitions().len() as i64),
+            AckedWrite::Config { topic, key } => image.topic_configs(topic).get(*key)?.parse().ok(),
+            AckedWrite::Committed { group_id, topic, partition } => {
                 Some(image.group(group_id)?.offset(image.topic(topic)?.id, *partition)?.offset)
             }
         }
     }
 }
 
-/// All that is known of what the nodes have published.
+/// The checker for published metadata images. It holds the observed history of every node and cluster.
 #[derive(Default)]
-pub struct Published {
-    clusters: BTreeMap<String, Cluster>,
-    nodes: BTreeMap<String, Node>,
-    /// With how many partitions a topic is asked for, by its name: the same in every cluster.
-    asked: BTreeMap<String, usize>,
+pub struct MetadataChecker {
+    clusters: BTreeMap<String, ClusterHistory>,
+    nodes: BTreeMap<String, NodeState>,
+    /// The partition count requested for each topic name. A name has the same count in every cluster.
+    requested_partitions: BTreeMap<String, usize>,
 }
 
-struct Node {
-    /// Which of its processes.
-    process: u64,
+struct NodeState {
+    /// The incarnation of the node that published `image`, identified by the node's start count.
+    incarnation: u64,
     cluster_id: String,
     image: Arc<Image>,
-    /// Whether it has led the metadata log: then it knew of entries that may never have been committed.
+    /// Whether this incarnation has led the metadata log, and so may have seen entries that were never committed.
     has_led: bool,
 }
 
 #[derive(Default)]
-struct Cluster {
-    committed: Committed,
-    /// Epoch and hash by offset.
+struct ClusterHistory {
+    committed: CommittedLog,
+    /// The epoch and image hash at each offset.
     seen: BTreeMap<Offset, (LeaderEpoch, u128)>,
-    controllers: BTreeMap<LeaderEpoch, Controllers>,
+    controllers: BTreeMap<LeaderEpoch, EpochControllers>,
     leaders: BTreeMap<(TopicId, PartitionId, LeaderEpoch), BrokerId>,
-    /// Every topic that there was.
+    /// The IDs of all topics that have ever existed.
     topics: BTreeSet<TopicId>,
     newest: Option<Arc<Image>>,
-    /// With the offset by which it was kept.
-    promised: BTreeMap<Promise, (i64, Offset)>,
+    /// The highest acknowledged value of each write, and the metadata offset from which images must contain it.
+    acked: BTreeMap<AckedWrite, (i64, Offset)>,
 }
 
-impl Published {
-    /// A topic will be asked for with so many partitions.
-    pub fn asked(&mut self, topic: &str, partitions: usize) {
-        self.asked.insert(topic.to_owned(), partitions);
+impl MetadataChecker {
+    /// Records the partition count that a client is about to request for a new topic, for checking M12.
+    pub fn expect_topic(&mut self, topic: &str, partitions: usize) {
+        self.requested_partitions.insert(topic.to_owned(), partitions);
     }
 
-    /// A node has told a client that this is so.
-    pub fn promised(&mut self, node: &str, promise: Promise, value: i64) -> Vec<String> {
+    /// Records that `node` acknowledged a write of `value`. Returns a violation if the cluster's newest image does not
+    /// contain the write.
+    pub fn record_ack(&mut self, node: &str, write: AckedWrite, value: i64) -> Vec<String> {
         let cluster = self.nodes.get(node).and_then(|node| self.clusters.get_mut(&node.cluster_id));
         let Some((cluster, newest)) =
             cluster.and_then(|cluster| cluster.newest.clone().map(|newest| (cluster, newest)))
         else {
-            return vec![format!("{}: {node} promised {promise:?} before it had published anything", promise.id())];
+            return vec![format!(
+                "{}: {node} acknowledged {write:?} before it published any metadata image",
+                write.invariant_id()
+            )];
         };
-        let broken = broken(&promise, value, &newest);
-        let known = cluster.promised.entry(promise).or_insert((value, newest.offset()));
-        if known.0 < value {
-            *known = (value, newest.offset());
+        let violation = check_acked_write(&write, value, &newest);
+        let highest = cluster.acked.entry(write).or_insert((value, newest.offset()));
+        if highest.0 < value {
+            *highest = (value, newest.offset());
         }
-        broken.into_iter().collect()
+        violation.into_iter().collect()
     }
 
-    /// Reads what a node has of its cluster's log and no other has shown before.
-    pub fn read(&mut self, log: &dyn MetadataLog) -> Vec<String> {
+    /// Reads the committed entries in a node's metadata log that no node of its cluster has supplied yet. Returns any
+    /// violations.
+    pub fn read_log(&mut self, log: &dyn MetadataLog) -> Vec<String> {
         let image = log.image();
         let Some(cluster_id) = image.cluster_id() else { return Vec::new() };
         let end = self.clusters.get(cluster_id).map_or(0, |cluster| cluster.committed.end());
         if image.offset() < end {
             return Vec::new();
         }
-        match entries(log, end) {
-            Some(entries) => self.committed(cluster_id, &entries),
+        match read_entries(log, end) {
+            Some(entries) => self.append_committed(cluster_id, &entries),
             None => {
-                self.clusters.entry(cluster_id.to_owned()).or_default().committed.go_on_from(&image);
+                self.clusters.entry(cluster_id.to_owned()).or_default().committed.skip_to(&image);
                 Vec::new()
             }
         }
     }
 
-    /// These entries follow in the log of a cluster.
-    pub fn committed(&mut self, cluster_id: &str, entries: &[Entry]) -> Vec<String> {
+    /// Appends entries to the reconstructed metadata log of a cluster. Returns any violations.
+    pub fn append_committed(&mut self, cluster_id: &str, entries: &[Entry]) -> Vec<String> {
         let committed = &mut self.clusters.entry(cluster_id.to_owned()).or_default().committed;
-        entries.iter().flat_map(|entry| committed.add(entry)).collect()
+        entries.iter().flat_map(|entry| committed.append(entry)).collect()
     }
 
-    /// A node leads the log under this epoch, and has the image that it showed last.
-    pub fn leads(&mut self, node: &str, epoch: LeaderEpoch) -> Vec<String> {
-        let Some(known) = self.nodes.get_mut(node) else { return Vec::new() };
-        known.has_led = true;
-        let cluster = self.clusters.get(&known.cluster_id);
-        let problems = cluster.map(|cluster| cluster.committed.leads(epoch, &known.image)).unwrap_or_default();
-        problems.iter().map(|problem| format!("{problem} (seen on {node}, {:?})", known.image)).collect()
+    /// Records that `node` is the active leader of the metadata log in `epoch`, and checks M3 against the node's last
+    /// observed image.
+    pub fn observe_leader(&mut self, node: &str, epoch: LeaderEpoch) -> Vec<String> {
+        let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
+        state.has_led = true;
+        let cluster = self.clusters.get(&state.cluster_id);
+        let violations = cluster.map(|cluster| cluster.committed.check_leader(epoch, &state.image)).unwrap_or_default();
+        violations.iter().map(|violation| format!("{violation} (seen on {node}, {:?})", state.image)).collect()
     }
 
-    /// The newest offset that anybody in a node's cluster has shown.
-    pub fn newest(&self, node: &str) -> Offset {
+    /// Returns the highest metadata offset that any node in the cluster of `node` has published, or -1 if there is
+    /// none.
+    pub fn newest_offset(&self, node: &str) -> Offset {
         let cluster = self.nodes.get(node).and_then(|node| self.clusters.get(&node.cluster_id));
         cluster.and_then(|cluster| cluster.newest.as_ref()).map_or(-1, |newest| newest.offset())
     }
 
-    /// See [`Committed::coordinated`].
-    pub fn coordinated(&self, node: &str, broker_id: BrokerId, group_id: &str, asked: Offset) -> Option<String> {
+    /// Checks G4 in the cluster of `node`. See [`CommittedLog::check_coordinator`].
+    pub fn check_coordinator(
+        &self,
+        node: &str,
+        broker_id: BrokerId,
+        group_id: &str,
+        request_offset: Offset,
+    ) -> Option<String> {
         let cluster = self.clusters.get(&self.nodes.get(node)?.cluster_id)?;
-        cluster.committed.coordinated(broker_id, group_id, asked)
+        cluster.committed.check_coordinator(broker_id, group_id, request_offset)
     }
 
-    /// Looks at what a process of a node shows now.
-    pub fn look(&mut self, node: &str, process: u64, image: &Arc<Image>) -> Vec<String> {
-        let earlier = self.nodes.get(node).filter(|earlier| earlier.process == process);
+    /// Records the image that an incarnation of `node` currently publishes. Returns any violations.
+    pub fn observe(&mut self, node: &str, incarnation: u64, image: &Arc<Image>) -> Vec<String> {
+        let earlier = self.nodes.get(node).filter(|earlier| earlier.incarnation == incarnation);
         if earlier.is_some_and(|earlier| Arc::ptr_eq(&earlier.image, image)) {
             return Vec::new();
         }
-        let mut problems = Vec::new();
+        let mut violations = Vec::new();
         if let Some(earlier) = earlier.filter(|earlier| earlier.image.offset() > image.offset()) {
-            problems.push(format!("M13: offset {} follows {}", image.offset(), earlier.image.offset()));
+            violations.push(format!(
+                "M13: the image offset went backward: {} was published after {}",
+                image.offset(),
+                earlier.image.offset()
+            ));
         }
-        // Before its first entry there is no cluster.
-        let Some(cluster_id) = image.cluster_id().map(str::to_owned) else { return problems };
-        problems.extend(malformed(image));
-        problems.extend(self.asked.iter().filter_map(|(name, partitions)| {
-            let found = image.topic(name)?.partitions().len();
-            (found < *partitions).then(|| format!("M12: topic {name} has {found} of {partitions} partitions"))
+        // The cluster ID is unknown until the first log entry is applied.
+        let Some(cluster_id) = image.cluster_id().map(str::to_owned) else { return violations };
+        violations.extend(check_isrs(image));
+        violations.extend(self.requested_partitions.iter().filter_map(|(name, partitions)| {
+            let count = image.topic(name)?.partitions().len();
+            (count < *partitions)
+                .then(|| format!("M12: topic {name} is visible with only {count} of its {partitions} partitions"))
         }));
         let has_led = earlier.is_some_and(|earlier| earlier.has_led);
-        problems.extend(self.clusters.entry(cluster_id.clone()).or_default().look(image, has_led));
-        self.nodes.insert(node.to_owned(), Node { process, cluster_id, image: image.clone(), has_led });
-        problems.iter().map(|problem| format!("{problem} (seen on {node}, {image:?})")).collect()
+        violations.extend(self.clusters.entry(cluster_id.clone()).or_default().observe(image, has_led));
+        self.nodes.insert(node.to_owned(), NodeState { incarnation, cluster_id, image: image.clone(), has_led });
+        violations.iter().map(|violation| format!("{violation} (seen on {node}, {image:?})")).collect()
     }
 
-    /// All faults are over: the node must have caught up with the newest that any node of its cluster has ever shown.
-    pub fn settled(&self, node: &str) -> Vec<String> {
-        let Some(node_now) = self.nodes.get(node) else { return vec![format!("M4: {node} has published nothing")] };
-        let newest = self.clusters.get(&node_now.cluster_id).and_then(|cluster| cluster.newest.as_ref());
-        let behind = newest.filter(|newest| newest.offset() > node_now.image.offset());
-        let text =
-            |newest: &Arc<Image>| format!("M4: {node} ends at {:?}, but {newest:?} was published", node_now.image);
+    /// Checks that `node` has caught up with the newest image that any node of its cluster has published (M4). Call
+    /// this after all faults have ended.
+    pub fn check_caught_up(&self, node: &str) -> Vec<String> {
+        let Some(state) = self.nodes.get(node) else {
+            return vec![format!("M4: {node} has not published any metadata image")];
+        };
+        let newest = self.clusters.get(&state.cluster_id).and_then(|cluster| cluster.newest.as_ref());
+        let behind = newest.filter(|newest| newest.offset() > state.image.offset());
+        let text = |newest: &Arc<Image>| {
+            format!("M4: {node} has not caught up: its last image is {:?}, but {newest:?} was published", state.image)
+        };
         behind.map(text).into_iter().collect()
     }
 
-    /// The disk of one node of several was taken back to an earlier state: it may show less than it did.
+    /// Forgets the state of one cluster member whose disk was replaced, so that it may publish older images again.
     pub fn forget_node(&mut self, node: &str) {
         self.nodes.remove(node);
     }
 
-    /// The only disk of a node's cluster was taken back to an earlier state: what it showed and promised since is forgotten.
+    /// Forgets all images and acknowledged writes of the cluster of `node`. Used when a standalone broker's disk is
+    /// replaced.
     pub fn forget_cluster_of(&mut self, node: &str) {
         if let Some(node) = self.nodes.remove(node) {
             self.clusters.remove(&node.cluster_id);
@@ -181,59 +205,69 @@ impl Published {
     }
 }
 
-/// Who was the controller in one epoch, and from which offset to which: at the first ones perhaps still that of the epoch before.
+/// The controllers seen in one epoch, each with the first and last offset at which it was seen. The first images of an
+/// epoch may still name the previous epoch's controller.
 #[derive(Default)]
-struct Controllers(BTreeMap<Option<BrokerId>, (Offset, Offset)>);
+struct EpochControllers(BTreeMap<Option<BrokerId>, (Offset, Offset)>);
 
-impl Controllers {
-    fn is_one(&mut self, offset: Offset, controller: Option<BrokerId>) -> bool {
-        let known = self.0.entry(controller).or_insert((offset, offset));
-        *known = (known.0.min(offset), known.1.max(offset));
+impl EpochControllers {
+    /// Records that the image at `offset` names `controller`. Returns whether the controller has changed at most once
+    /// in this epoch.
+    fn record(&mut self, offset: Offset, controller: Option<BrokerId>) -> bool {
+        let range = self.0.entry(controller).or_insert((offset, offset));
+        *range = (range.0.min(offset), range.1.max(offset));
         let mut ranges: Vec<_> = self.0.values().collect();
         ranges.sort_unstable();
         ranges.len() <= 2 && ranges.windows(2).all(|pair| pair[0].1 < pair[1].0)
     }
 }
 
-impl Cluster {
-    fn look(&mut self, image: &Arc<Image>, has_led: bool) -> Vec<String> {
-        let mut problems = Vec::new();
+impl ClusterHistory {
+    fn observe(&mut self, image: &Arc<Image>, has_led: bool) -> Vec<String> {
+        let mut violations = Vec::new();
         let (offset, epoch) = (image.offset(), image.epoch());
-        let found = (epoch, image.hash());
-        let replayed = || self.committed.image(offset).map_or(found, |replayed| (replayed.epoch(), replayed.hash()));
-        let known = *self.seen.entry(offset).or_insert_with(replayed);
-        if known.0 != epoch {
-            problems.push(format!("M2: offset {offset} was of epoch {}, now of {epoch}", known.0));
+        let actual = (epoch, image.hash());
+        let replayed = || self.committed.image(offset).map_or(actual, |replayed| (replayed.epoch(), replayed.hash()));
+        let expected = *self.seen.entry(offset).or_insert_with(replayed);
+        if expected.0 != epoch {
+            violations.push(format!(
+                "M2: offset {offset} was first seen in epoch {}, but is now in epoch {epoch}",
+                expected.0
+            ));
         }
-        if known.1 != found.1 {
+        if expected.1 != actual.1 {
             let id = if has_led { "M6" } else { "M5" };
-            problems.push(format!("{id}: offset {offset} made the image {:032x}, now {:032x}", known.1, found.1));
+            violations.push(format!(
+                "{id}: the image at offset {offset} should have hash {:032x}, but has hash {:032x}",
+                expected.1, actual.1
+            ));
         }
-        if !self.controllers.entry(epoch).or_default().is_one(offset, image.controller()) {
-            problems.push(format!("M1: epoch {epoch} has several controllers: {:?}", self.controllers[&epoch].0));
+        if !self.controllers.entry(epoch).or_default().record(offset, image.controller()) {
+            violations
+                .push(format!("M1: epoch {epoch} has more than one controller: {:?}", self.controllers[&epoch].0));
         }
         for topic in image.topics() {
-            self.look_at_topic(topic, offset, &mut problems);
+            self.check_topic(topic, offset, &mut violations);
         }
         match self.newest.clone() {
-            Some(newest) if newest.offset() >= offset => problems.extend(gone_back(image, &newest)),
+            Some(newest) if newest.offset() >= offset => violations.extend(check_monotonic(image, &newest)),
             newest => {
-                problems.extend(newest.iter().flat_map(|newest| gone_back(newest, image)));
+                violations.extend(newest.iter().flat_map(|newest| check_monotonic(newest, image)));
                 self.newest = Some(image.clone());
             }
         }
-        let due = self.promised.iter().filter(|(_, (_, since))| *since <= offset);
-        problems.extend(due.filter_map(|(promise, (value, _))| broken(promise, *value, image)));
-        problems
+        let due = self.acked.iter().filter(|(_, (_, since))| *since <= offset);
+        violations.extend(due.filter_map(|(write, (value, _))| check_acked_write(write, *value, image)));
+        violations
     }
 
-    fn look_at_topic(&mut self, topic: &chronik_metadata::Topic, offset: Offset, problems: &mut Vec<String>) {
+    fn check_topic(&mut self, topic: &chronik_metadata::Topic, offset: Offset, violations: &mut Vec<String>) {
         for (index, partition) in (0..).zip(topic.partitions()).filter(|(_, partition)| partition.leader >= 0) {
             let key = (topic.id, index, partition.leader_epoch);
             let leader = *self.leaders.entry(key).or_insert(partition.leader);
             if leader != partition.leader {
-                problems.push(format!(
-                    "M8: {}-{index} has the leaders {leader} and {} in epoch {}",
+                violations.push(format!(
+                    "M8: {}-{index} has two leaders, {leader} and {}, in leader epoch {}",
                     topic.name(),
                     partition.leader,
                     partition.leader_epoch
@@ -241,46 +275,47 @@ impl Cluster {
             }
         }
         let is_new = self.topics.insert(topic.id);
-        let was_gone = |newest: &Arc<Image>| newest.offset() < offset && newest.topic_by_id(topic.id).is_none();
-        if !is_new && self.newest.as_ref().is_some_and(was_gone) {
-            problems.push(format!("M8: the id of the deleted topic {} is used again", topic.name()));
+        let was_deleted = |newest: &Arc<Image>| newest.offset() < offset && newest.topic_by_id(topic.id).is_none();
+        if !is_new && self.newest.as_ref().is_some_and(was_deleted) {
+            violations.push(format!("M8: topic {} reuses the ID of a deleted topic", topic.name()));
         }
     }
 }
 
-/// What is wrong with an image, whatever came before it.
-fn malformed(image: &Image) -> Vec<String> {
+/// Checks the leader and ISR of every partition in `image` (M9) and returns the violations.
+fn check_isrs(image: &Image) -> Vec<String> {
     let is_fenced = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.fenced);
-    let mut problems = Vec::new();
+    let mut violations = Vec::new();
     for topic in image.topics() {
         for (index, partition) in topic.partitions().iter().enumerate() {
             let (replicas, isr) = (partition.replicas(), partition.isr());
-            let is_led_in_sync = partition.leader < 0 || isr.contains(&partition.leader);
-            if !is_led_in_sync || !isr.iter().all(|id| replicas.contains(id)) || isr.iter().any(is_fenced) {
-                problems.push(format!("M9: {}-{index} is {partition:?}", topic.name()));
+            let is_leader_in_isr = partition.leader < 0 || isr.contains(&partition.leader);
+            if !is_leader_in_isr || !isr.iter().all(|id| replicas.contains(id)) || isr.iter().any(is_fenced) {
+                violations.push(format!("M9: {}-{index} has an invalid leader or ISR: {partition:?}", topic.name()));
             }
         }
     }
-    problems
+    violations
 }
 
-fn broken(promise: &Promise, value: i64, image: &Image) -> Option<String> {
-    let found = promise.found(image);
-    let id = promise.id();
-    (found < Some(value))
-        .then(|| format!("{id}: {promise:?} was acknowledged as {value}, and is {found:?} in {image:?}"))
+fn check_acked_write(write: &AckedWrite, value: i64, image: &Image) -> Option<String> {
+    let actual = write.value_in(image);
+    let id = write.invariant_id();
+    (actual < Some(value))
+        .then(|| format!("{id}: {write:?} was acknowledged with value {value}, but has value {actual:?} in {image:?}"))
 }
 
-/// What is lower in the later of two images of a cluster than in the earlier.
-fn gone_back(earlier: &Image, later: &Image) -> Vec<String> {
-    let mut problems = Vec::new();
+/// Returns a violation for each epoch, ID, offset or count that is lower in `later` than in `earlier`. Both images must
+/// come from the same cluster.
+fn check_monotonic(earlier: &Image, later: &Image) -> Vec<String> {
+    let mut violations = Vec::new();
     let mut check = |id: &str, what: &dyn Fn() -> String, before: i64, after: i64| {
         if after < before {
-            problems.push(format!("{id}: {} goes back from {before} to {after}", what()));
+            violations.push(format!("{id}: {} decreased from {before} to {after}", what()));
         }
     };
     check("M8", &|| "the controller epoch".into(), earlier.epoch().into(), later.epoch().into());
-    check("M8", &|| "the next producer id".into(), earlier.next_producer_id(), later.next_producer_id());
+    check("M8", &|| "the next producer ID".into(), earlier.next_producer_id(), later.next_producer_id());
     for broker in earlier.brokers() {
         let epoch = later.broker(broker.id).map_or(broker.epoch, |broker| broker.epoch);
         check("M8", &|| format!("the epoch of broker {}", broker.id), broker.epoch, epoch);
@@ -291,10 +326,10 @@ fn gone_back(earlier: &Image, later: &Image) -> Vec<String> {
         let (before, after) = (topic.partitions().len(), now.partitions().len());
         check("M4", &|| format!("the number of partitions of {name}"), before as i64, after as i64);
         for (index, (before, after)) in topic.partitions().iter().zip(now.partitions()).enumerate() {
-            let of = |what: &str| format!("the {what} of {name}-{index}");
-            check("M8", &|| of("leader epoch"), before.leader_epoch.into(), after.leader_epoch.into());
-            check("M8", &|| of("partition epoch"), before.partition_epoch.into(), after.partition_epoch.into());
-            check("D8", &|| of("log start"), before.log_start_offset, after.log_start_offset);
+            let label = |what: &str| format!("the {what} of {name}-{index}");
+            check("M8", &|| label("leader epoch"), before.leader_epoch.into(), after.leader_epoch.into());
+            check("M8", &|| label("partition epoch"), before.partition_epoch.into(), after.partition_epoch.into());
+            check("D8", &|| label("log start offset"), before.log_start_offset, after.log_start_offset);
         }
     }
     for (group_id, group) in earlier.groups() {
@@ -304,5 +339,5 @@ fn gone_back(earlier: &Image, later: &Image) -> Vec<String> {
             check("M8", &|| format!("the generation of group {group_id}"), before, after);
         }
     }
-    problems
+    violations
 }

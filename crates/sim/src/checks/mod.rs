@@ -1,29 +1,30 @@
-//! What must hold of the metadata and of groups whatever goes wrong, and who looks after it. No node sees any of this.
+//! Checkers for the invariants that must hold under any fault. They observe from outside, so brokers cannot see them.
 //!
-//! [`metadata`] looks at the images that all nodes publish, once a simulated millisecond, and compares them by cluster id: nodes of one
-//! cluster with each other, before and after restarts. The others are told what the clients of a cluster were told.
+//! [`metadata`] inspects the metadata image of every node once per simulated millisecond. It compares the images of all
+//! nodes that have the same cluster ID, including across restarts. The other checkers examine the responses that
+//! clients receive.
 //!
-//! | id | what must hold | judged by |
+//! | ID | invariant | checked by |
 //! |---|---|---|
-//! | M1 | an epoch has one controller | [`metadata`]; votes: the worlds of `chronik-consensus` |
-//! | M2 | an offset of the metadata log has one epoch | [`metadata`] |
-//! | M3 | a leader has all that is committed, and commits by entries of its own epoch | [`committed`] |
-//! | M4 | what was published or acknowledged is there ever after | [`metadata`] |
-//! | M5 | equal images at equal offsets, whatever the path | [`metadata`] |
-//! | M6 | what was not committed is gone with the leadership | [`metadata`], by a replay of [`committed`] |
-//! | M7 | who reads finds what was answered before | [`register`] |
-//! | M8 | epochs and ids never go back, and a leader epoch has one leader | [`metadata`] |
-//! | M9 | the leader is in the ISR, the ISR among the replicas, nobody fenced in it | [`metadata`] |
-//! | M10 | a request of an earlier process of a broker changes nothing | [`processes`] |
-//! | M11 | majorities of successive sets of voters intersect, and a leader changes them after an entry of its own epoch | [`committed`] |
-//! | M12 | what was asked for at once is there at once | [`metadata`] |
-//! | M13 | the metadata that a process shows never go back | [`metadata`] |
-//! | G1 | an acknowledged offset is never lost and never goes back | [`metadata`], [`register`] |
-//! | G2 | an earlier generation changes nothing | [`groups`] |
-//! | G3 | a partition has one owner at a time | [`groups`] |
-//! | G4 | a group has one coordinator | [`committed`] |
+//! | M1 | Each epoch has at most one controller | [`metadata`]; votes: the `chronik-consensus` simulation |
+//! | M2 | Each metadata log offset belongs to one epoch | [`metadata`] |
+//! | M3 | A leader has all committed entries, and commits only through an entry of its own epoch | [`committed`] |
+//! | M4 | Published or acknowledged metadata is never lost | [`metadata`] |
+//! | M5 | Images at the same offset are identical, however they were built | [`metadata`] |
+//! | M6 | A leader discards uncommitted state when it loses leadership | [`metadata`], by replaying [`committed`] |
+//! | M7 | A read reflects all writes that were acknowledged before it started | [`register`] |
+//! | M8 | Epochs and IDs never decrease, and each leader epoch has one leader | [`metadata`] |
+//! | M9 | The leader is in the ISR, and the ISR contains only unfenced replicas | [`metadata`] |
+//! | M10 | Requests from a previous incarnation of a broker have no effect | [`processes`] |
+//! | M11 | Majorities of successive voter sets overlap, and no epoch starts with a voter change | [`committed`] |
+//! | M12 | The changes made by one request become visible atomically | [`metadata`] |
+//! | M13 | The offset of the image that a process publishes never decreases | [`metadata`] |
+//! | G1 | An acknowledged offset commit is never lost or rolled back | [`metadata`], [`register`] |
+//! | G2 | Requests from a stale group generation have no effect | [`groups`] |
+//! | G3 | A partition is owned by at most one group member at a time | [`groups`] |
+//! | G4 | A group has one coordinator at a time | [`committed`] |
 //!
-//! [`records`] judges D1 to D5, D8 and D12 of docs/testing.md.
+//! [`records`] checks the data invariants D1 to D5, D8 and D12, which are listed in docs/testing.md.
 
 pub mod committed;
 pub mod groups;

@@ -1,30 +1,32 @@
-//! What an earlier process of a broker had on its way to the controller, and what may come of it once another one has its place: nothing.
+//! Checks that the controller rejects delayed requests from a broker's previous incarnation once a new incarnation has
+//! registered (M10).
 
 use chronik_metadata::Response;
 use chronik_metadata::request::HeartbeatResponse;
 
-/// A request of an earlier process was answered so.
+/// Checks the controller's response to a request from a broker's previous incarnation.
 ///
 /// # Errors
-/// It was taken.
-pub fn decided_late(response: &Response) -> Result<(), String> {
-    let is_taken = match response {
-        Response::RegisterBroker(outcome) => outcome.is_ok(),
-        Response::AllocateProducerIds(outcome) => outcome.is_ok(),
-        Response::AlterPartition(outcome) => outcome.is_ok(),
-        Response::RaiseLeaderEpochs(outcome) => *outcome != Ok(0),
-        Response::CommitOffsets(outcome) => outcome.is_ok(),
-        // No process speaks for its broker with any other.
+///
+/// Returns an M10 violation if the request was accepted.
+pub fn check_stale_response(response: &Response) -> Result<(), String> {
+    let is_accepted = match response {
+        Response::RegisterBroker(result) => result.is_ok(),
+        Response::AllocateProducerIds(result) => result.is_ok(),
+        Response::AlterPartition(result) => result.is_ok(),
+        Response::RaiseLeaderEpochs(result) => *result != Ok(0),
+        Response::CommitOffsets(result) => result.is_ok(),
+        // A broker incarnation sends no other request types on its own behalf, so any other response is a violation.
         _ => true,
     };
-    if is_taken {
-        Err(format!("M10: an earlier process of a broker has asked, and is answered {response:?}"))
+    if is_accepted {
+        Err(format!("M10: the controller accepted a request from a broker's previous incarnation: {response:?}"))
     } else {
         Ok(())
     }
 }
 
-/// A heartbeat of an earlier process was answered, and not with an error.
-pub fn lives_on(response: &HeartbeatResponse) -> String {
-    format!("M10: an earlier process of a broker is taken for alive: {response:?}")
+/// Returns the M10 violation to report when the controller accepts a heartbeat from a broker's previous incarnation.
+pub fn stale_heartbeat_violation(response: &HeartbeatResponse) -> String {
+    format!("M10: the controller accepted a heartbeat from a broker's previous incarnation: {response:?}")
 }

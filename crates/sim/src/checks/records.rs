@@ -1,151 +1,173 @@
-//! The records of one topic: where each was acknowledged, what every read found, and what a last one must find.
+//! Checks the data invariants of one topic by comparing acknowledged writes and earlier reads with a final read of the
+//! whole topic.
 
 use std::collections::BTreeMap;
 
 use super::register::Register;
 
-/// One record as a client knows it: who wrote it and its number among that writer's records of the partition.
+/// The identity of a record: its producer and its sequence number among that producer's records in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Value {
+pub struct RecordId {
     pub producer: u32,
     pub number: u64,
 }
 
-/// A position in a partition.
-pub type At = (i32, i64);
+/// The position of a record, as (partition, offset).
+pub type Position = (i32, i64);
 
+/// The acknowledged writes, observed reads and log start offsets of one topic.
 #[derive(Default)]
-pub struct Records {
-    acked: BTreeMap<Value, At>,
-    /// By producer: whether it is idempotent.
+pub struct RecordChecker {
+    acked: BTreeMap<RecordId, Position>,
+    /// Whether each registered producer is idempotent.
     idempotent: BTreeMap<u32, bool>,
-    /// Everything any read returned.
-    seen: BTreeMap<At, Value>,
-    /// By partition: where the log starts, which whoever deletes records raises.
+    /// Every record that any read has returned.
+    seen: BTreeMap<Position, RecordId>,
+    /// The log start offset of each partition, which DeleteRecords requests advance.
     starts: BTreeMap<i32, Register>,
 }
 
-impl Records {
-    pub fn producer(&mut self, producer: u32, idempotent: bool) {
-        self.idempotent.insert(producer, idempotent);
+impl RecordChecker {
+    pub fn register_producer(&mut self, register_producer: u32, idempotent: bool) {
+        self.idempotent.insert(register_producer, idempotent);
     }
 
+    /// Records that a write was acknowledged at `position`.
+    ///
     /// # Errors
-    /// It was acknowledged elsewhere.
-    pub fn acked(&mut self, value: Value, at: At) -> Result<(), String> {
-        match self.acked.insert(value, at) {
-            Some(earlier) if earlier != at => {
-                Err(format!("D5: {value:?} was acknowledged at {earlier:?} and at {at:?}"))
+    ///
+    /// Returns a D5 violation if the same record was already acknowledged at a different position.
+    pub fn record_ack(&mut self, record: RecordId, position: Position) -> Result<(), String> {
+        match self.acked.insert(record, position) {
+            Some(earlier) if earlier != position => {
+                Err(format!("D5: {record:?} was acknowledged at two positions, {earlier:?} and {position:?}"))
             }
             _ => Ok(()),
         }
     }
 
-    /// One past the last record that is known to be in a partition.
+    /// Returns the offset after the last record that was acknowledged or read in `partition`, or 0 if there is none.
     pub fn end(&self, partition: i32) -> i64 {
-        let acked = self.acked.values().filter(|at| at.0 == partition).map(|at| at.1 + 1).max();
-        let seen = self.seen.range((partition, 0)..(partition + 1, 0)).next_back().map(|(at, _)| at.1 + 1);
+        let acked = self.acked.values().filter(|position| position.0 == partition).map(|position| position.1 + 1).max();
+        let seen = self.seen.range((partition, 0)..(partition + 1, 0)).next_back().map(|(position, _)| position.1 + 1);
         acked.max(seen).unwrap_or(0)
     }
 
-    /// Where the log of a partition starts: see [`Register`].
-    pub fn start(&mut self, partition: i32) -> &mut Register {
-        let new = || Register::new(format!("D8: the log start of partition {partition}"), 0);
+    /// Returns the [`Register`] that tracks the log start offset of `partition`.
+    pub fn log_start(&mut self, partition: i32) -> &mut Register {
+        let new = || Register::new(format!("D8: the log start offset of partition {partition}"), 0);
         self.starts.entry(partition).or_insert_with(new)
     }
 
-    /// Whether somebody may have deleted what was here.
-    pub fn may_be_deleted(&mut self, (partition, offset): At) -> bool {
-        self.start(partition).attempted() > offset
+    /// Returns whether a DeleteRecords request may have deleted the record at this position.
+    pub fn may_be_deleted(&mut self, (partition, offset): Position) -> bool {
+        self.log_start(partition).upper_bound() > offset
     }
 
-    /// Nothing fails any more, and a log begins there.
+    /// Checks the log start offset that a partition reports after all faults have ended.
     ///
     /// # Errors
-    /// Records are back that were deleted, or others are gone.
-    pub fn begins_at(&mut self, (partition, offset): At) -> Result<(), String> {
-        let start = self.start(partition);
-        start.read(start.known(), offset)
+    ///
+    /// Returns a D8 violation if deleted records have reappeared, or if records are missing that no request deleted.
+    pub fn check_log_start(&mut self, (partition, offset): Position) -> Result<(), String> {
+        let start = self.log_start(partition);
+        start.check_read(start.lower_bound(), offset)
     }
 
+    /// Records that a fetch returned `record` at `position`.
+    ///
     /// # Errors
-    /// Something else was read there, or what nobody wrote to this topic.
-    pub fn read(&mut self, at: At, value: Value) -> Result<(), String> {
-        self.is_of_this_topic(at, value)?;
-        let earlier = *self.seen.entry(at).or_insert(value);
-        if earlier == value {
+    ///
+    /// Returns a D2 violation if a different record was read at that position before, or a D12 violation if the
+    /// record's producer never wrote to this topic.
+    pub fn record_read(&mut self, position: Position, record: RecordId) -> Result<(), String> {
+        self.check_topic(position, record)?;
+        let earlier = *self.seen.entry(position).or_insert(record);
+        if earlier == record {
             return Ok(());
         }
-        Err(format!("D2: {at:?} was read as {earlier:?} and later as {value:?}"))
+        Err(format!("D2: {position:?} was read as {earlier:?} and later as {record:?}"))
     }
 
-    fn is_of_this_topic(&self, at: At, value: Value) -> Result<(), String> {
-        let is_known = self.idempotent.contains_key(&value.producer);
-        is_known.then_some(()).ok_or_else(|| format!("D12: {value:?}, read at {at:?}, was written to another topic"))
+    fn check_topic(&self, position: Position, record: RecordId) -> Result<(), String> {
+        let is_registered = self.idempotent.contains_key(&record.producer);
+        is_registered
+            .then_some(())
+            .ok_or_else(|| format!("D12: {record:?}, read at {position:?}, was produced to a different topic"))
     }
 
-    /// Compares everything with what a last, complete read of the healed broker returned.
-    pub fn check(&self, last: &BTreeMap<At, Value>) -> Vec<String> {
-        let mut problems: Vec<_> =
-            last.iter().filter_map(|(at, value)| self.is_of_this_topic(*at, *value).err()).collect();
-        let start = |partition: i32| self.starts.get(&partition).map_or(0, Register::known);
-        let is_due = |at: &At| at.1 >= start(at.0);
-        for (value, at) in self.acked.iter().filter(|(_, at)| is_due(at)) {
-            if last.get(at) != Some(value) {
-                problems.push(format!("D1: {value:?}, acknowledged at {at:?}, reads as {:?}", last.get(at)));
-            }
-        }
-        for (at, value) in self.seen.iter().filter(|(at, _)| is_due(at)) {
-            if last.get(at) != Some(value) {
-                problems.push(format!("D2: {value:?}, once read at {at:?}, reads as {:?}", last.get(at)));
-            }
-        }
-        let mut places: BTreeMap<(i32, Value), Vec<i64>> = BTreeMap::new();
-        for (&(partition, offset), &value) in last {
-            places.entry((partition, value)).or_default().push(offset);
-        }
-        for ((_, value), offsets) in &places {
-            if self.idempotent.get(&value.producer) == Some(&true) && offsets.len() > 1 {
-                problems.push(format!("D5: {value:?} of an idempotent producer is at {offsets:?}"));
-            }
-        }
-        problems.extend(self.out_of_order(&places));
-        problems.extend(gaps(last, start));
-        problems
-    }
-
-    /// The acknowledged records of a producer stand in the order it sent them.
-    fn out_of_order(&self, places: &BTreeMap<(i32, Value), Vec<i64>>) -> Vec<String> {
-        let mut problems = Vec::new();
-        let mut previous: BTreeMap<(i32, u32), (u64, i64)> = BTreeMap::new();
-        // Ascending by partition, producer, number.
-        for ((partition, value), offsets) in places {
-            if !self.acked.contains_key(value) {
-                continue;
-            }
-            let first = offsets[0];
-            if let Some((number, offset)) = previous.insert((*partition, value.producer), (value.number, first))
-                && offset >= first
-            {
-                problems.push(format!(
-                    "D4: record {number} of producer {} is at {offset}, after record {} at {first}",
-                    value.producer, value.number
+    /// Compares all acknowledgments and reads with `final_read`, a complete read of the topic after all faults have
+    /// ended. Returns the violations.
+    pub fn check(&self, final_read: &BTreeMap<Position, RecordId>) -> Vec<String> {
+        let mut violations: Vec<_> =
+            final_read.iter().filter_map(|(position, record)| self.check_topic(*position, *record).err()).collect();
+        let start = |partition: i32| self.starts.get(&partition).map_or(0, Register::lower_bound);
+        let is_retained = |position: &Position| position.1 >= start(position.0);
+        for (record, position) in self.acked.iter().filter(|(_, position)| is_retained(position)) {
+            if final_read.get(position) != Some(record) {
+                violations.push(format!(
+                    "D1: {record:?} was acknowledged at {position:?}, but the final read returned {:?} there",
+                    final_read.get(position)
                 ));
             }
         }
-        problems
+        for (position, record) in self.seen.iter().filter(|(position, _)| is_retained(position)) {
+            if final_read.get(position) != Some(record) {
+                violations.push(format!(
+                    "D2: {record:?} was read at {position:?}, but the final read returned {:?} there",
+                    final_read.get(position)
+                ));
+            }
+        }
+        let mut offsets_by_record: BTreeMap<(i32, RecordId), Vec<i64>> = BTreeMap::new();
+        for (&(partition, offset), &record) in final_read {
+            offsets_by_record.entry((partition, record)).or_default().push(offset);
+        }
+        for ((_, record), offsets) in &offsets_by_record {
+            if self.idempotent.get(&record.producer) == Some(&true) && offsets.len() > 1 {
+                violations
+                    .push(format!("D5: {record:?} from an idempotent producer is duplicated at offsets {offsets:?}"));
+            }
+        }
+        violations.extend(self.check_order(&offsets_by_record));
+        violations.extend(check_gaps(final_read, start));
+        violations
+    }
+
+    /// Checks that each producer's acknowledged records are stored in the order in which they were sent (D4).
+    fn check_order(&self, offsets_by_record: &BTreeMap<(i32, RecordId), Vec<i64>>) -> Vec<String> {
+        let mut violations = Vec::new();
+        let mut previous: BTreeMap<(i32, u32), (u64, i64)> = BTreeMap::new();
+        // The map iterates in ascending order of partition, producer and record number.
+        for ((partition, record), offsets) in offsets_by_record {
+            if !self.acked.contains_key(record) {
+                continue;
+            }
+            let first = offsets[0];
+            if let Some((number, offset)) = previous.insert((*partition, record.producer), (record.number, first))
+                && offset >= first
+            {
+                violations.push(format!(
+                    "D4: record {number} of producer {} is at offset {offset}, after the later record {} at offset \
+                     {first}",
+                    record.producer, record.number
+                ));
+            }
+        }
+        violations
     }
 }
 
-/// Offsets are dense.
-fn gaps(last: &BTreeMap<At, Value>, start: impl Fn(i32) -> i64) -> Vec<String> {
+/// Checks that the offsets of each partition are consecutive from its log start offset (D3).
+fn check_gaps(final_read: &BTreeMap<Position, RecordId>, start: impl Fn(i32) -> i64) -> Vec<String> {
     let mut next: BTreeMap<i32, i64> = BTreeMap::new();
-    let mut problems = Vec::new();
-    for &(partition, offset) in last.keys() {
+    let mut violations = Vec::new();
+    for &(partition, offset) in final_read.keys() {
         let expected = next.insert(partition, offset + 1).unwrap_or_else(|| start(partition));
         if offset != expected {
-            problems.push(format!("D3: partition {partition} goes from {} to {offset}", expected - 1));
+            violations
+                .push(format!("D3: partition {partition} has a gap: offset {} is followed by {offset}", expected - 1));
         }
     }
-    problems
+    violations
 }

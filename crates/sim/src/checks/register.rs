@@ -1,54 +1,61 @@
-//! A number that one client at a time sets, higher each time, and that others read.
+//! Checks linearizability for an increasing number that has one writer at a time and any number of readers.
 
-/// Readers must find what they would if every call took effect at one moment between its question and its answer.
+/// A model of a linearizable register whose value only increases. Each read and write must appear to take effect at a
+/// single instant between its request and its response.
 #[derive(Clone, Debug)]
 pub struct Register {
-    /// With the id of the invariant that it is there for.
+    /// The name used in violation messages. It starts with the ID of the invariant being checked.
     name: String,
-    /// The highest that anybody has tried to set.
-    attempted: i64,
-    /// The highest that is known to be set: acknowledged, or read.
-    known: i64,
+    /// The highest value that any client has tried to write.
+    upper_bound: i64,
+    /// The highest value that has been acknowledged or read.
+    lower_bound: i64,
 }
 
 impl Register {
-    /// With the value that it has when nobody has set it.
+    /// Creates a register with the initial value `value`.
     pub fn new(name: String, value: i64) -> Self {
-        Register { name, attempted: value, known: value }
+        Register { name, upper_bound: value, lower_bound: value }
     }
 
-    /// Somebody is about to set it. Who does not learn whether that was done must see to it that it is not done later than what
-    /// others set then.
-    pub fn setting(&mut self, value: i64) {
-        self.attempted = self.attempted.max(value);
+    /// Records that a client is about to write `value`. If the client never learns the result, it must ensure that its
+    /// write cannot take effect after a later write.
+    pub fn begin_write(&mut self, value: i64) {
+        self.upper_bound = self.upper_bound.max(value);
     }
 
-    pub fn set(&mut self, value: i64) {
-        self.known = self.known.max(value);
+    /// Records that a write of `value` has taken effect.
+    pub fn confirm_write(&mut self, value: i64) {
+        self.lower_bound = self.lower_bound.max(value);
     }
 
-    /// The most that it can be by now.
-    pub fn attempted(&self) -> i64 {
-        self.attempted
+    /// Returns the highest value that the register can currently have.
+    pub fn upper_bound(&self) -> i64 {
+        self.upper_bound
     }
 
-    /// The least that somebody may be answered who asks now.
-    pub fn known(&self) -> i64 {
-        self.known
+    /// Returns the lowest value that a read starting now may return.
+    pub fn lower_bound(&self) -> i64 {
+        self.lower_bound
     }
 
-    /// Takes an answer; `known` is what [`Register::known`] was when it was asked for.
+    /// Checks and records the result of a read. `lower_bound` is the value of [`Register::lower_bound`] when the read
+    /// was sent.
     ///
     /// # Errors
-    /// It cannot be.
-    pub fn read(&mut self, known: i64, value: i64) -> Result<(), String> {
-        if value < known {
-            return Err(format!("{} was read as {value}, after it was {known}", self.name));
+    ///
+    /// Returns a violation if `value` is stale or higher than any attempted write.
+    pub fn check_read(&mut self, lower_bound: i64, value: i64) -> Result<(), String> {
+        if value < lower_bound {
+            return Err(format!("{} was read as {value}, but had already reached {lower_bound}", self.name));
         }
-        if value > self.attempted {
-            return Err(format!("{} was read as {value}, and nobody has set more than {}", self.name, self.attempted));
+        if value > self.upper_bound {
+            return Err(format!(
+                "{} was read as {value}, but the highest value written is {}",
+                self.name, self.upper_bound
+            ));
         }
-        self.set(value);
+        self.confirm_write(value);
         Ok(())
     }
 }
@@ -58,17 +65,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_finds_no_less_than_was_there_and_no_more_than_was_tried() {
+    fn read_must_be_between_confirmed_and_attempted_writes() {
         let mut register = Register::new("a number".to_owned(), 0);
-        register.setting(1);
-        register.set(1);
-        register.setting(2);
-        let known = register.known();
-        assert_eq!(register.read(known, 1), Ok(()), "2 may come later");
-        assert_eq!(register.read(known, 2), Ok(()), "or be there");
-        assert_eq!(register.read(known, 1), Ok(()), "who asked before that was known may have been answered first");
-        assert!(register.read(register.known(), 1).is_err());
-        assert!(register.read(register.known(), 3).is_err());
-        assert!(register.read(register.known(), 0).is_err());
+        register.begin_write(1);
+        register.confirm_write(1);
+        register.begin_write(2);
+        let lower_bound = register.lower_bound();
+        assert_eq!(register.check_read(lower_bound, 1), Ok(()), "the write of 2 may not have taken effect yet");
+        assert_eq!(register.check_read(lower_bound, 2), Ok(()), "the write of 2 may already have taken effect");
+        assert_eq!(
+            register.check_read(lower_bound, 1),
+            Ok(()),
+            "a read that started before 2 was confirmed may still return 1"
+        );
+        assert!(register.check_read(register.lower_bound(), 1).is_err());
+        assert!(register.check_read(register.lower_bound(), 3).is_err());
+        assert!(register.check_read(register.lower_bound(), 0).is_err());
     }
 }

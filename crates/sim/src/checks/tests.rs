@@ -1,4 +1,4 @@
-//! Each checker finds what it is there to find, and nothing where nothing is wrong.
+//! Tests that each checker detects violations of its invariants and accepts valid histories.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use chronik_metadata::{Image, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use super::committed::Entry;
-use super::groups::{GroupHistory, answered_late};
-use super::metadata::{Promise, Published};
-use super::processes::{decided_late, lives_on};
-use super::records::{Records, Value};
+use super::groups::{GroupHistory, check_stale_commit};
+use super::metadata::{AckedWrite, MetadataChecker};
+use super::processes::{check_stale_response, stale_heartbeat_violation};
+use super::records::{RecordChecker, RecordId};
 use super::register::Register;
 
 const NODE: &str = "broker-1";
 const OTHER: &str = "broker-2";
 
-/// A log of metadata as it should be, entry by entry.
+/// Returns a valid metadata log as (epoch, records) entries.
 fn log() -> Vec<(i32, Vec<Record>)> {
     let created = ClusterCreated { cluster_id: "cluster".into(), created_ms: 1 };
     let elected = |controller_id| ControllerElected { controller_id, elected_ms: 1 };
@@ -55,7 +55,7 @@ fn register(broker_id: i32, broker_epoch: i64) -> Record {
         rack,
         fenced,
         registered_ms,
-        moved_at: 0,
+        state_change_offset: 0,
     })
 }
 
@@ -92,7 +92,7 @@ fn commit(offset: i64) -> Record {
     Record::OffsetCommit(OffsetCommit { group_id: "g".into(), topics })
 }
 
-/// The image after each entry.
+/// Returns the image after each entry of `log`.
 fn images(log: &[(i32, Vec<Record>)]) -> Vec<Arc<Image>> {
     let mut image = Image::default();
     let after = |(offset, (epoch, records)): (usize, &(i32, Vec<Record>))| {
@@ -102,45 +102,46 @@ fn images(log: &[(i32, Vec<Record>)]) -> Vec<Arc<Image>> {
     log.iter().enumerate().map(after).collect()
 }
 
-/// Two nodes show the images of one log each. The first has made its promises by offset 3.
-fn shown(one: &[Arc<Image>], two: &[Arc<Image>]) -> Vec<String> {
-    let mut published = Published::default();
-    published.asked("t", 2);
-    let mut found = Vec::new();
+/// Returns the violations found when two nodes publish the images `one` and `two`. The first node acknowledges an
+/// offset commit and a config change at offset 3.
+fn check_images(one: &[Arc<Image>], two: &[Arc<Image>]) -> Vec<String> {
+    let mut checker = MetadataChecker::default();
+    checker.expect_topic("t", 2);
+    let mut violations = Vec::new();
     for (node, images) in [(NODE, one), (OTHER, two)] {
         for image in images {
-            found.extend(published.look(node, 1, image));
+            violations.extend(checker.observe(node, 1, image));
             if node == NODE && image.offset() == 3 {
-                let committed = Promise::Committed { group_id: "g".into(), topic: "t".into(), partition: 0 };
-                found.extend(published.promised(node, committed, 5));
-                let config = Promise::Config { topic: "t".into(), key: "retention.ms" };
-                found.extend(published.promised(node, config, 100));
+                let committed = AckedWrite::Committed { group_id: "g".into(), topic: "t".into(), partition: 0 };
+                violations.extend(checker.record_ack(node, committed, 5));
+                let config = AckedWrite::Config { topic: "t".into(), key: "retention.ms" };
+                violations.extend(checker.record_ack(node, config, 100));
             }
         }
-        found.extend(published.settled(node));
+        violations.extend(checker.check_caught_up(node));
     }
-    found
+    violations
 }
 
-/// What is found when the log of the second node differs from the first one's by `plant`.
-fn differs(plant: impl Fn(&mut Vec<(i32, Vec<Record>)>)) -> Vec<String> {
+/// Returns the violations found when `inject` modifies the second node's log.
+fn check_diverged_log(inject: impl Fn(&mut Vec<(i32, Vec<Record>)>)) -> Vec<String> {
     let mut other = log();
-    plant(&mut other);
-    shown(&images(&log()), &images(&other))
+    inject(&mut other);
+    check_images(&images(&log()), &images(&other))
 }
 
-/// What is found when the log of both goes on with entries of these records.
-fn goes_on_with(entries: Vec<Vec<Record>>) -> Vec<String> {
+/// Returns the violations found when `entries` are appended to the logs of both nodes.
+fn check_appended(entries: Vec<Vec<Record>>) -> Vec<String> {
     let mut log = log();
     log.extend(entries.into_iter().map(|records| (2, records)));
-    shown(&images(&log), &images(&log))
+    check_images(&images(&log), &images(&log))
 }
 
-/// All of the log is committed. Finds nothing yet.
-fn committed(log: &[(i32, Vec<Record>)]) -> Published {
-    let mut published = Published::default();
-    assert_eq!(published.committed("cluster", &entries(log)), [""; 0]);
-    published
+/// Returns a checker in which all of `log` is committed without violations.
+fn checker_with_log(log: &[(i32, Vec<Record>)]) -> MetadataChecker {
+    let mut checker = MetadataChecker::default();
+    assert_eq!(checker.append_committed("cluster", &entries(log)), [""; 0]);
+    checker
 }
 
 fn entries(log: &[(i32, Vec<Record>)]) -> Vec<Entry> {
@@ -152,33 +153,38 @@ fn entries(log: &[(i32, Vec<Record>)]) -> Vec<Entry> {
     (0..).zip(log).map(entry).collect()
 }
 
-/// What is found when all of a log is committed, and a node that has its first entries leads under this epoch.
-fn led(log: &[(i32, Vec<Record>)], first: usize, epoch: LeaderEpoch) -> Vec<String> {
-    let mut published = committed(log);
-    let mut found: Vec<_> = images(&log[..first]).iter().flat_map(|image| published.look(NODE, 1, image)).collect();
-    found.extend(published.leads(NODE, epoch));
-    found
+/// Returns the violations found when all of `log` is committed, and a node that has only the first `applied` entries
+/// leads in `epoch`.
+fn check_leader_with_prefix(log: &[(i32, Vec<Record>)], applied: usize, epoch: LeaderEpoch) -> Vec<String> {
+    let mut checker = checker_with_log(log);
+    let mut violations: Vec<_> =
+        images(&log[..applied]).iter().flat_map(|image| checker.observe(NODE, 1, image)).collect();
+    violations.extend(checker.observe_leader(NODE, epoch));
+    violations
 }
 
-/// What is found when a node that has led shows an entry that is not the one that was committed there.
-fn keeps_what_it_decided() -> Vec<String> {
-    let mut published = committed(&log());
+/// Returns the violations found when a former leader publishes an entry that differs from the committed entry at that
+/// offset.
+fn check_uncommitted_entry() -> Vec<String> {
+    let mut checker = checker_with_log(&log());
     let mut own = log();
     own[4] = (2, vec![Record::ControllerElected(ControllerElected { controller_id: 2, elected_ms: 1 }), config("101")]);
     let images = images(&own);
-    images[..4].iter().for_each(|image| assert_eq!(published.look(NODE, 1, image), [""; 0]));
-    assert_eq!(published.leads(NODE, 1), [""; 0]);
-    published.look(NODE, 1, &images[4])
+    images[..4].iter().for_each(|image| assert_eq!(checker.observe(NODE, 1, image), [""; 0]));
+    assert_eq!(checker.observe_leader(NODE, 1), [""; 0]);
+    checker.observe(NODE, 1, &images[4])
 }
 
-/// What is found when a broker has taken something for a group that was asked for when this was the newest offset.
-fn coordinates(broker_id: BrokerId, asked: Offset) -> Vec<String> {
-    let mut published = committed(&log());
-    images(&log()).iter().for_each(|image| assert_eq!(published.look(NODE, 1, image), [""; 0]));
-    published.coordinated(NODE, broker_id, "g", asked).into_iter().collect()
+/// Returns the violations found when `broker_id` accepts a group request that was sent at metadata offset
+/// `request_offset`.
+fn check_group_request(broker_id: BrokerId, request_offset: Offset) -> Vec<String> {
+    let mut checker = checker_with_log(&log());
+    images(&log()).iter().for_each(|image| assert_eq!(checker.observe(NODE, 1, image), [""; 0]));
+    checker.check_coordinator(NODE, broker_id, "g", request_offset).into_iter().collect()
 }
 
-/// A log in which these members begin to vote, those of an entry together; each with the epoch of the entry.
+/// Returns a log that adds voters. Each element of `entries` gives an epoch and the members that become voters in one
+/// log entry.
 fn voters(entries: &[(i32, &[u64])]) -> Vec<(i32, Vec<Record>)> {
     let voter = |member_id: &u64| {
         let (node_id, role) = (*member_id as i32, QuorumMember::VOTER);
@@ -188,122 +194,130 @@ fn voters(entries: &[(i32, &[u64])]) -> Vec<(i32, Vec<Record>)> {
     log()[..1].iter().cloned().chain(entries.iter().map(entry)).collect()
 }
 
-fn vote(changes: &[(i32, &[u64])]) -> Vec<String> {
-    Published::default().committed("cluster", &entries(&voters(changes)))
+fn check_voter_changes(changes: &[(i32, &[u64])]) -> Vec<String> {
+    MetadataChecker::default().append_committed("cluster", &entries(&voters(changes)))
 }
 
-fn value(number: u64) -> Value {
-    Value { producer: 1, number }
+fn record_id(number: u64) -> RecordId {
+    RecordId { producer: 1, number }
 }
 
-/// What the records of an idempotent producer show when the last read finds `last`.
-fn read(prepare: impl Fn(&mut Records) -> Result<(), String>, last: &[(i64, u64)]) -> Vec<String> {
-    let mut records = Records::default();
-    records.producer(1, true);
-    let mut found: Vec<_> = prepare(&mut records).err().into_iter().collect();
-    found.extend(records.check(&last.iter().map(|(offset, number)| ((0, *offset), value(*number))).collect()));
-    found
+/// Returns the violations found for an idempotent producer when the final read returns `final_read`, given as (offset,
+/// record number) pairs.
+fn check_records(prepare: impl Fn(&mut RecordChecker) -> Result<(), String>, final_read: &[(i64, u64)]) -> Vec<String> {
+    let mut records = RecordChecker::default();
+    records.register_producer(1, true);
+    let mut violations: Vec<_> = prepare(&mut records).err().into_iter().collect();
+    violations
+        .extend(records.check(&final_read.iter().map(|(offset, number)| ((0, *offset), record_id(*number))).collect()));
+    violations
 }
 
-/// Somebody has deleted the records before an offset, and at last the log begins at another.
-fn deleted(records: &mut Records, before: i64, found: i64) -> Result<(), String> {
-    records.start(0).setting(before);
-    records.start(0).set(before);
-    records.begins_at((0, found))
+/// Records a deletion of the records below offset `before`, then checks the final log start offset `log_start`.
+fn delete_records(records: &mut RecordChecker, before: i64, log_start: i64) -> Result<(), String> {
+    records.log_start(0).begin_write(before);
+    records.log_start(0).confirm_write(before);
+    records.check_log_start((0, log_start))
 }
 
-/// What is found when a group goes on so that has committed 5, and whose one member was heard at 500 ms.
-fn group(plant: impl Fn(&mut GroupHistory) -> Result<(), String>) -> Vec<String> {
+/// Returns the violations that `inject` causes in a group that has committed offset 5 and whose only member last sent a
+/// heartbeat at 500 ms.
+fn check_group(inject: impl Fn(&mut GroupHistory) -> Result<(), String>) -> Vec<String> {
     let mut group = GroupHistory::default();
-    group.committed(0).setting(5);
-    group.committed(0).set(5);
-    group.owns(0, "one", 1, 100, 110).expect("nobody has it");
-    group.heard("one", 500);
-    plant(&mut group).err().into_iter().collect()
+    group.committed(0).begin_write(5);
+    group.committed(0).confirm_write(5);
+    group.record_assignment(0, "one", 1, 100, 110).expect("the partition should have no owner yet");
+    group.record_heartbeat("one", 500);
+    inject(&mut group).err().into_iter().collect()
 }
 
-/// By the id of a row: a history in which it does not hold.
+/// Returns pairs of an invariant ID and the violations reported for a history that breaks that invariant.
 #[rustfmt::skip]
-fn planted() -> Vec<(&'static str, Vec<String>)> {
+fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
     let good = [(0, 0), (1, 1)];
     let elected = |controller_id| Record::ControllerElected(ControllerElected { controller_id, elected_ms: 1 });
     let brokers = |ids: &[i32]| Some(BrokerList { ids: ids.to_vec() });
-    let swapped = |records: &mut Records| records.acked(value(0), (0, 1)).and(records.acked(value(1), (0, 0)));
+    let swapped = |records: &mut RecordChecker| records.record_ack(record_id(0), (0, 1)).and(records.record_ack(record_id(1), (0, 0)));
     let backwards: Vec<_> = images(&log()).into_iter().rev().collect();
     vec![
-        ("M1", differs(|log| log[4].1 = vec![elected(3)])),
-        ("M2", differs(|log| log[3].0 = 2)),
-        ("M3", led(&log(), 3, 2)),
-        ("M3", led(&voters(&[(1, &[1]), (1, &[2])]), 3, 2)),
-        ("M4", goes_on_with(vec![vec![config("99")]])),
-        ("M4", goes_on_with(vec![vec![remove()]])),
-        ("M4", shown(&images(&log()), &images(&log()[..3]))),
-        ("M5", differs(|log| log[3].1.push(register(2, 3)))),
-        ("M6", keeps_what_it_decided()),
-        ("M7", Register::new("M7: a config".to_owned(), 5).read(5, 4).err().into_iter().collect()),
-        ("M8", goes_on_with(vec![vec![change(|c| c.leader_epoch = Some(0))]])),
-        ("M8", goes_on_with(vec![vec![change(|c| c.partition_epoch = Some(0))]])),
-        ("M8", goes_on_with(vec![vec![change(|c| c.leader = Some(1))]])),
-        ("M8", goes_on_with(vec![vec![register(1, 0)]])),
-        ("M8", goes_on_with(vec![vec![remove()], vec![topic(1)]])),
-        ("M8", differs(|log| log.push((1, vec![])))),
-        ("M9", goes_on_with(vec![vec![change(|c| c.isr = brokers(&[1]))]])),
-        ("M9", goes_on_with(vec![vec![change(|c| c.replicas = brokers(&[2]))]])),
-        ("M10", decided_late(&Response::RegisterBroker(Ok(RegisteredBroker { broker_epoch: 5 }))).err().into_iter().collect()),
-        ("M10", vec![lives_on(&HeartbeatResponse { is_caught_up: true, is_fenced: false, should_shut_down: false, differs_from: None, is_relieved: false })]),
-        ("M11", vote(&[(1, &[1]), (1, &[2]), (1, &[3]), (1, &[4, 5])])),
-        ("M11", vote(&[(1, &[1]), (1, &[2]), (2, &[3])])),
-        ("M12", goes_on_with(vec![vec![remove(), topic(2)]])),
-        ("M13", shown(&backwards, &[])),
-        ("G1", goes_on_with(vec![vec![commit(4)]])),
-        ("G1", group(|group| group.committed(0).read(5, 4))),
-        ("G2", group(|_| answered_late(1, 0))),
-        ("G3", group(|group| group.owns(0, "two", 1, 5_000, 5_010))),
-        ("G3", group(|group| group.owns(0, "two", 2, 2_400, 2_499))),
-        ("G4", coordinates(2, 1)),
-        ("D1", read(|records| records.acked(value(2), (0, 2)), &good)),
-        ("D2", read(|records| records.read((0, 0), value(9)), &good)),
-        ("D3", read(|_| Ok(()), &[(0, 0), (2, 1)])),
-        ("D4", read(swapped, &[(0, 1), (1, 0)])),
-        ("D5", read(|_| Ok(()), &[(0, 0), (1, 0)])),
-        ("D8", read(|records| deleted(records, 2, 1), &[(1, 1)])),
-        ("D8", read(|records| deleted(records, 0, 1), &[(1, 1)])),
-        ("D12", read(|records| records.read((0, 0), Value { producer: 2, number: 0 }), &good)),
-        ("D12", Records::default().check(&[((0, 0), value(0))].into())),
+        ("M1", check_diverged_log(|log| log[4].1 = vec![elected(3)])),
+        ("M2", check_diverged_log(|log| log[3].0 = 2)),
+        ("M3", check_leader_with_prefix(&log(), 3, 2)),
+        ("M3", check_leader_with_prefix(&voters(&[(1, &[1]), (1, &[2])]), 3, 2)),
+        ("M4", check_appended(vec![vec![config("99")]])),
+        ("M4", check_appended(vec![vec![remove()]])),
+        ("M4", check_images(&images(&log()), &images(&log()[..3]))),
+        ("M5", check_diverged_log(|log| log[3].1.push(register(2, 3)))),
+        ("M6", check_uncommitted_entry()),
+        ("M7", Register::new("M7: a config".to_owned(), 5).check_read(5, 4).err().into_iter().collect()),
+        ("M8", check_appended(vec![vec![change(|c| c.leader_epoch = Some(0))]])),
+        ("M8", check_appended(vec![vec![change(|c| c.partition_epoch = Some(0))]])),
+        ("M8", check_appended(vec![vec![change(|c| c.leader = Some(1))]])),
+        ("M8", check_appended(vec![vec![register(1, 0)]])),
+        ("M8", check_appended(vec![vec![remove()], vec![topic(1)]])),
+        ("M8", check_diverged_log(|log| log.push((1, vec![])))),
+        ("M9", check_appended(vec![vec![change(|c| c.isr = brokers(&[1]))]])),
+        ("M9", check_appended(vec![vec![change(|c| c.replicas = brokers(&[2]))]])),
+        ("M10", check_stale_response(&Response::RegisterBroker(Ok(RegisteredBroker { broker_epoch: 5 }))).err().into_iter().collect()),
+        ("M10", vec![stale_heartbeat_violation(&HeartbeatResponse { is_caught_up: true, is_fenced: false, should_shut_down: false, majority_fingerprint: None, is_fenced_for_disk: false })]),
+        ("M11", check_voter_changes(&[(1, &[1]), (1, &[2]), (1, &[3]), (1, &[4, 5])])),
+        ("M11", check_voter_changes(&[(1, &[1]), (1, &[2]), (2, &[3])])),
+        ("M12", check_appended(vec![vec![remove(), topic(2)]])),
+        ("M13", check_images(&backwards, &[])),
+        ("G1", check_appended(vec![vec![commit(4)]])),
+        ("G1", check_group(|group| group.committed(0).check_read(5, 4))),
+        ("G2", check_group(|_| check_stale_commit(1, 0))),
+        ("G3", check_group(|group| group.record_assignment(0, "two", 1, 5_000, 5_010))),
+        ("G3", check_group(|group| group.record_assignment(0, "two", 2, 2_400, 2_499))),
+        ("G4", check_group_request(2, 1)),
+        ("D1", check_records(|records| records.record_ack(record_id(2), (0, 2)), &good)),
+        ("D2", check_records(|records| records.record_read((0, 0), record_id(9)), &good)),
+        ("D3", check_records(|_| Ok(()), &[(0, 0), (2, 1)])),
+        ("D4", check_records(swapped, &[(0, 1), (1, 0)])),
+        ("D5", check_records(|_| Ok(()), &[(0, 0), (1, 0)])),
+        ("D8", check_records(|records| delete_records(records, 2, 1), &[(1, 1)])),
+        ("D8", check_records(|records| delete_records(records, 0, 1), &[(1, 1)])),
+        ("D12", check_records(|records| records.record_read((0, 0), RecordId { producer: 2, number: 0 }), &good)),
+        ("D12", RecordChecker::default().check(&[((0, 0), record_id(0))].into())),
     ]
 }
 
 #[test]
-fn nothing_is_found_where_nothing_is_wrong() {
-    assert_eq!(shown(&images(&log()), &images(&log())), [""; 0]);
-    assert_eq!(read(|records| records.acked(value(1), (0, 1)), &[(0, 0), (1, 1)]), [""; 0]);
-    let first_deleted = |records: &mut Records| records.acked(value(0), (0, 0)).and(deleted(records, 1, 1));
-    assert_eq!(read(first_deleted, &[(1, 1)]), [""; 0]);
-    assert_eq!(group(|group| group.committed(0).read(5, 5)), [""; 0]);
-    assert_eq!(group(|_| answered_late(1, 22)), [""; 0]);
-    assert_eq!(led(&log(), 4, 2), [""; 0], "what follows is of its own epoch");
-    assert_eq!(decided_late(&Response::RegisterBroker(Err(RegisterBrokerError::Duplicate(1)))), Ok(()));
-    assert_eq!(vote(&[(1, &[1]), (1, &[2]), (1, &[3]), (2, &[]), (2, &[4])]), [""; 0]);
-    assert_eq!(coordinates(1, 1), [""; 0]);
-    assert_eq!(group(|group| group.owns(0, "two", 2, 2_400, 2_500)), [""; 0], "the session has ended");
-    let given_up = |group: &mut GroupHistory| {
-        group.gives_up("one");
-        group.owns(0, "two", 2, 600, 610)
+fn valid_histories_have_no_violations() {
+    assert_eq!(check_images(&images(&log()), &images(&log())), [""; 0]);
+    assert_eq!(check_records(|records| records.record_ack(record_id(1), (0, 1)), &[(0, 0), (1, 1)]), [""; 0]);
+    let first_deleted =
+        |records: &mut RecordChecker| records.record_ack(record_id(0), (0, 0)).and(delete_records(records, 1, 1));
+    assert_eq!(check_records(first_deleted, &[(1, 1)]), [""; 0]);
+    assert_eq!(check_group(|group| group.committed(0).check_read(5, 5)), [""; 0]);
+    assert_eq!(check_group(|_| check_stale_commit(1, 22)), [""; 0]);
+    assert_eq!(check_leader_with_prefix(&log(), 4, 2), [""; 0], "the missing entries belong to the leader's own epoch");
+    assert_eq!(check_stale_response(&Response::RegisterBroker(Err(RegisterBrokerError::Duplicate(1)))), Ok(()));
+    assert_eq!(check_voter_changes(&[(1, &[1]), (1, &[2]), (1, &[3]), (2, &[]), (2, &[4])]), [""; 0]);
+    assert_eq!(check_group_request(1, 1), [""; 0]);
+    assert_eq!(
+        check_group(|group| group.record_assignment(0, "two", 2, 2_400, 2_500)),
+        [""; 0],
+        "the previous owner's session has expired"
+    );
+    let revoked = |group: &mut GroupHistory| {
+        group.record_revocation("one");
+        group.record_assignment(0, "two", 2, 600, 610)
     };
-    assert_eq!(group(given_up), [""; 0]);
+    assert_eq!(check_group(revoked), [""; 0]);
 }
 
 #[test]
-fn each_row_of_the_table_that_is_judged_has_its_proof() {
+fn each_invariant_in_the_table_has_a_violation_test() {
     let rows = include_str!("mod.rs").lines().filter_map(|line| line.strip_prefix("//! | ")?.split_once(" | "));
-    let judged = rows.filter(|(_, row)| row.contains("| [`")).map(|(id, _)| id);
-    let proven = planted().into_iter().map(|(id, _)| id).filter(|id| !id.starts_with('D'));
-    assert_eq!(judged.collect::<BTreeSet<_>>(), proven.collect());
+    let checked = rows.filter(|(_, row)| row.contains("| [`")).map(|(id, _)| id);
+    let tested = injected_violations().into_iter().map(|(id, _)| id).filter(|id| !id.starts_with('D'));
+    assert_eq!(checked.collect::<BTreeSet<_>>(), tested.collect());
 }
 
 #[test]
-fn each_planted_violation_is_found() {
-    for (id, found) in planted() {
-        assert!(found.iter().any(|text| text.starts_with(&format!("{id}: "))), "{id}: {found:?}");
+fn each_injected_violation_is_detected() {
+    for (id, violations) in injected_violations() {
+        assert!(violations.iter().any(|text| text.starts_with(&format!("{id}: "))), "{id}: {violations:?}");
     }
 }

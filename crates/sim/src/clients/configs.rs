@@ -1,4 +1,4 @@
-//! Clients that raise a config of a topic, and those that read it.
+//! Workloads that repeatedly increase and read a topic's `retention.ms` to check that reads are linearizable (M7).
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigs
 use tokio::time::sleep;
 
 use super::topics::create;
-use super::{Client, Run};
-use crate::checks::metadata::Promise;
+use super::{Client, RunContext};
+use crate::checks::metadata::AckedWrite;
 use crate::checks::register::Register;
 
 const KEY: &str = "retention.ms";
-/// What it is where nobody has set it.
+/// The default value of `retention.ms`: 7 days.
 const DEFAULT: i64 = 7 * 24 * 3600 * 1000;
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE: i8 = 2;
 
-/// Raises the config of a topic until it does not learn whether that was done: what may be done later must not undo what came after
-/// it, so it goes on with another topic.
-pub async fn raise(run: Run) {
+/// Increases a topic's config in a loop. If the result of a request is unknown, moves on to a new topic, because the
+/// delayed request could otherwise overwrite a later value.
+pub async fn increment(run: RunContext) {
     let mut client = Client::new(&run, "configurer");
     for number in 0.. {
         let topic = format!("configured-{number}");
@@ -31,13 +31,15 @@ pub async fn raise(run: Run) {
             if run.is_over() {
                 return;
             }
-            change(&run, &topic, |register| register.setting(value));
+            update_register(&run, &topic, |register| register.begin_write(value));
             match set(&mut client, &topic, value).await {
                 Some(0) => {
-                    change(&run, &topic, |register| register.set(value));
-                    run.promised(Promise::Config { topic: topic.clone(), key: KEY }, value);
+                    update_register(&run, &topic, |register| register.confirm_write(value));
+                    run.record_ack(AckedWrite::Config { topic: topic.clone(), key: KEY }, value);
                 }
-                Some(error) => run.trace.note(format_args!("{topic} was not changed: {error}")),
+                Some(error) => {
+                    run.trace.note(format_args!("config change for topic {topic} was rejected with error code {error}"))
+                }
                 None => break,
             }
             sleep(Duration::from_millis(run.random.next_u64() % 400)).await;
@@ -45,8 +47,8 @@ pub async fn raise(run: Run) {
     }
 }
 
-/// Reads the newest of these configs until the time is over.
-pub async fn watch(run: Run) {
+/// Reads the config of the last topic, in name order, in a loop until the run ends.
+pub async fn watch(run: RunContext) {
     let mut client = Client::new(&run, "watcher");
     while !run.is_over() {
         let newest = run.history.lock().configs.keys().next_back().cloned();
@@ -57,8 +59,8 @@ pub async fn watch(run: Run) {
     }
 }
 
-/// After all faults: whatever was set must still be.
-pub async fn audit(run: &Run) {
+/// Checks, after all faults have ended, that no acknowledged config change was lost.
+pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run, "auditor");
     let topics: Vec<_> = run.history.lock().configs.keys().cloned().collect();
     for topic in topics {
@@ -66,11 +68,11 @@ pub async fn audit(run: &Run) {
     }
 }
 
-fn change(run: &Run, topic: &str, how: impl FnMut(&mut Register)) {
-    run.history.lock().configs.get_mut(topic).into_iter().for_each(how);
+fn update_register(run: &RunContext, topic: &str, update: impl FnMut(&mut Register)) {
+    run.history.lock().configs.get_mut(topic).into_iter().for_each(update);
 }
 
-/// The error code.
+/// Sets the config and returns the error code, or `None` if there was no response.
 async fn set(client: &mut Client, topic: &str, value: i64) -> Option<i16> {
     const SET: i8 = 0;
     let config = AlterableConfig::default()
@@ -78,7 +80,7 @@ async fn set(client: &mut Client, topic: &str, value: i64) -> Option<i16> {
         .with_config_operation(SET)
         .with_value(Some(StrBytes::from_string(value.to_string())));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC)
+        .with_resource_type(TOPIC_RESOURCE)
         .with_resource_name(StrBytes::from_string(topic.to_owned()))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
@@ -86,14 +88,14 @@ async fn set(client: &mut Client, topic: &str, value: i64) -> Option<i16> {
 }
 
 async fn read(client: &mut Client, topic: &str) -> Option<()> {
-    let known = client.run.history.lock().configs.get(topic)?.known();
+    let lower_bound = client.run.history.lock().configs.get(topic)?.lower_bound();
     let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC)
+        .with_resource_type(TOPIC_RESOURCE)
         .with_resource_name(StrBytes::from_string(topic.to_owned()))
         .with_configuration_keys(Some(vec![StrBytes::from_static_str(KEY)]));
     let response = client.call(&DescribeConfigsRequest::default().with_resources(vec![resource]), 4).await?;
     let value = response.results.first()?.configs.first()?.value.as_deref()?.parse().ok()?;
-    let found = client.run.history.lock().configs.get_mut(topic)?.read(known, value);
-    client.run.expect(found);
+    let result = client.run.history.lock().configs.get_mut(topic)?.check_read(lower_bound, value);
+    client.run.report(result);
     Some(())
 }

@@ -1,4 +1,5 @@
-//! Clients that are the members of one group: they share the audited topic, and each raises the offsets of what it owns.
+//! A classic consumer group workload. The members share the audited topic, and each commits increasing offsets for its
+//! assigned partitions.
 
 use std::time::Duration;
 
@@ -15,94 +16,96 @@ use chronik_protocol::messages::{
 };
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_AFTER, Run};
-use crate::checks::groups::{self, SESSION_MS};
-use crate::checks::metadata::Promise;
-use crate::world::elapsed_ms;
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext};
+use crate::checks::groups::{self, SESSION_TIMEOUT_MS};
+use crate::checks::metadata::AckedWrite;
+use crate::sim_env::elapsed_ms;
 
 const GROUP: &str = "readers";
-/// To the audited topic.
+/// A serialized consumer protocol subscription to the audited topic.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x07audited\xff\xff\xff\xff";
-/// A join is answered when all others have joined as well, or are given up.
-const JOIN_PATIENCE: Duration = Duration::from_millis(3 * SESSION_MS);
-/// Of so many offsets committed, one is a member's last.
-const COMMITS_A_LIFE: u64 = 60;
+/// The JoinGroup request timeout. It is long because the coordinator responds only after all other members have
+/// rejoined or timed out.
+const JOIN_TIMEOUT: Duration = Duration::from_millis(3 * SESSION_TIMEOUT_MS);
+/// The average number of commit rounds after which a member voluntarily leaves the group.
+const MEAN_ROUNDS_BEFORE_LEAVE: u64 = 60;
 
 struct Member {
-    run: Run,
+    run: RunContext,
     client: Client,
-    /// Empty before it is given one.
+    /// The member ID. Empty until the coordinator assigns one.
     id: StrBytes,
     generation: i32,
 }
 
-/// Why a member goes no further in its generation.
-enum Ended {
-    /// It is told to join again, or that it is no member any more.
-    Refused,
-    /// It does not know whether its last commit was taken, or wants to go: as somebody else it may come back.
-    Leaves,
+/// The reason why a member stopped working in its current generation.
+enum StopReason {
+    /// A request failed, typically because of a rebalance or an unknown member ID, so the member must rejoin.
+    Rejoin,
+    /// The member leaves the group, voluntarily or because the result of its last commit is unknown. It may rejoin with
+    /// a new member ID.
+    Leave,
 }
 
 fn group_id() -> GroupId {
     GroupId(StrBytes::from_static_str(GROUP))
 }
 
-/// Is a member until the time is over, now and then another one.
-pub async fn take_part(run: Run, number: u32) {
+/// Runs a group member until the run ends. The member occasionally leaves and rejoins with a new member ID.
+pub async fn run_member(run: RunContext, number: u32) {
     let client = Client::new(&run, &format!("member-{number}"));
     let mut member = Member { run: run.clone(), client, id: StrBytes::default(), generation: -1 };
     while !run.is_over() {
         let earlier = (member.id.clone(), member.generation);
         let Some(owned) = member.join().await else {
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
             continue;
         };
         if earlier.0 == member.id && earlier.1 < member.generation {
-            member.commit_late(earlier.1).await;
+            member.commit_stale(earlier.1).await;
         }
-        let ended = member.work(&owned).await;
-        run.history.lock().group.gives_up(&member.id);
-        if matches!(ended, Ended::Leaves) {
+        let reason = member.commit_loop(&owned).await;
+        run.history.lock().group.record_revocation(&member.id);
+        if matches!(reason, StopReason::Leave) {
             member.leave().await;
         }
     }
     member.leave().await;
 }
 
-/// After all faults: whatever was committed must still be.
-pub async fn audit(run: &Run) {
+/// Checks, after all faults have ended, that no acknowledged offset commit was lost.
+pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run, "auditor");
     for partition in 0..PARTITIONS {
-        client.go_to_coordinator(GROUP).await;
-        while fetch(&mut client, partition).await.is_none() {
-            client.go_to_coordinator(GROUP).await;
+        client.use_coordinator(GROUP).await;
+        while fetch_offset(&mut client, partition).await.is_none() {
+            client.use_coordinator(GROUP).await;
         }
     }
 }
 
 impl Member {
-    /// The partitions that it owns; `None` when there is no generation that it is in.
+    /// Joins and syncs the group. Returns the assigned partitions, or `None` if either request fails.
     async fn join(&mut self) -> Option<Vec<i32>> {
-        self.client.go_to_coordinator(GROUP).await;
+        self.client.use_coordinator(GROUP).await;
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str("range"))
             .with_metadata(Bytes::from_static(SUBSCRIPTION));
         let request = JoinGroupRequest::default()
             .with_group_id(group_id())
-            .with_session_timeout_ms(SESSION_MS as i32)
-            .with_rebalance_timeout_ms(SESSION_MS as i32)
+            .with_session_timeout_ms(SESSION_TIMEOUT_MS as i32)
+            .with_rebalance_timeout_ms(SESSION_TIMEOUT_MS as i32)
             .with_member_id(self.id.clone())
             .with_protocol_type(StrBytes::from_static_str("consumer"))
             .with_protocols(vec![protocol]);
-        // The last version that needs no member id first.
-        let joined = self.client.call_within(JOIN_PATIENCE, &request, 3).await;
+        // Version 3 is the last that does not require a member ID for the first join (KIP-394).
+        let joined = self.client.call_with_timeout(JOIN_TIMEOUT, &request, 3).await;
         let Some(joined) = joined.filter(|joined| joined.error_code == 0) else {
             self.id = StrBytes::default();
             return None;
         };
         (self.id, self.generation) = (joined.member_id, joined.generation_id);
-        let asked_ms = elapsed_ms();
+        let sent_ms = elapsed_ms();
         let request = SyncGroupRequest::default()
             .with_group_id(group_id())
             .with_generation_id(self.generation)
@@ -114,46 +117,47 @@ impl Member {
         self.run.trace.note(format_args!("{id} owns {owned:?} in generation {generation}"));
         let mut history = self.run.history.lock();
         for partition in &owned {
-            self.run.expect(history.group.owns(*partition, &id, generation, asked_ms, elapsed_ms()));
+            self.run.report(history.group.record_assignment(*partition, &id, generation, sent_ms, elapsed_ms()));
         }
         Some(owned)
     }
 
-    /// Goes on from where the last owner was, offset by offset, until the generation ends.
-    async fn work(&mut self, owned: &[i32]) -> Ended {
-        let mut reached = Vec::new();
+    /// Fetches the committed offsets of the owned partitions, then increments and commits them until the generation
+    /// ends.
+    async fn commit_loop(&mut self, owned: &[i32]) -> StopReason {
+        let mut positions = Vec::new();
         for partition in owned {
-            match fetch(&mut self.client, *partition).await {
-                Some(offset) => reached.push((*partition, offset)),
-                None => return Ended::Refused,
+            match fetch_offset(&mut self.client, *partition).await {
+                Some(offset) => positions.push((*partition, offset)),
+                None => return StopReason::Rejoin,
             }
         }
         while !self.run.is_over() {
-            for (partition, offset) in &mut reached {
+            for (partition, offset) in &mut positions {
                 *offset += 1;
-                self.run.history.lock().group.committed(*partition).setting(*offset);
+                self.run.history.lock().group.committed(*partition).begin_write(*offset);
                 match self.commit(*partition, *offset, self.generation).await {
                     Some(0) => {
-                        self.run.history.lock().group.committed(*partition).set(*offset);
+                        self.run.history.lock().group.committed(*partition).confirm_write(*offset);
                         let (group_id, topic) = (GROUP.to_owned(), self.run.topic.to_owned());
-                        self.run.promised(Promise::Committed { group_id, topic, partition: *partition }, *offset);
+                        self.run.record_ack(AckedWrite::Committed { group_id, topic, partition: *partition }, *offset);
                     }
-                    Some(_) => return Ended::Refused,
-                    None => return Ended::Leaves,
+                    Some(_) => return StopReason::Rejoin,
+                    None => return StopReason::Leave,
                 }
             }
             if self.heartbeat().await != Some(0) {
-                return Ended::Refused;
+                return StopReason::Rejoin;
             }
-            if self.run.random.next_u64().is_multiple_of(COMMITS_A_LIFE) {
-                return Ended::Leaves;
+            if self.run.random.next_u64().is_multiple_of(MEAN_ROUNDS_BEFORE_LEAVE) {
+                return StopReason::Leave;
             }
             sleep(Duration::from_millis(20 + self.run.random.next_u64() % 200)).await;
         }
-        Ended::Leaves
+        StopReason::Leave
     }
 
-    /// The error code.
+    /// Commits an offset and returns the error code, or `None` if there was no response.
     async fn commit(&mut self, partition: i32, offset: i64, generation: i32) -> Option<i16> {
         let one = OffsetCommitRequestPartition::default().with_partition_index(partition).with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default().with_name(self.run.topic_name()).with_partitions(vec![one]);
@@ -162,19 +166,20 @@ impl Member {
             .with_generation_id_or_member_epoch(generation)
             .with_member_id(self.id.clone())
             .with_topics(vec![topic]);
-        let asked = self.run.newest();
+        let request_offset = self.run.newest_offset();
         let response = self.client.call(&request, 6).await?;
         let error = response.topics.first()?.partitions.first()?.error_code;
         if error == 0 {
-            self.run.expect(self.client.is_coordinated(GROUP, asked));
+            self.run.report(self.client.check_coordinator(GROUP, request_offset));
         }
         Some(error)
     }
 
-    /// What it may have sent in a generation that is over, and what was held up until now.
-    async fn commit_late(&mut self, generation: i32) {
+    /// Sends a commit with a stale generation, as if it had been delayed in the network, and checks that it is rejected
+    /// (G2).
+    async fn commit_stale(&mut self, generation: i32) {
         if let Some(error) = self.commit(0, 0, generation).await {
-            self.run.expect(groups::answered_late(generation, error));
+            self.run.report(groups::check_stale_commit(generation, error));
         }
     }
 
@@ -183,16 +188,17 @@ impl Member {
             .with_group_id(group_id())
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone());
-        let (asked_ms, asked) = (elapsed_ms(), self.run.newest());
+        let (sent_ms, request_offset) = (elapsed_ms(), self.run.newest_offset());
         let error = self.client.call(&request, 2).await?.error_code;
-        // Who has been replaced and does not know yet says so as well. It does not count: others have the members' sessions.
-        if error == 0 && self.client.is_coordinated(GROUP, asked).is_ok() {
-            self.run.history.lock().group.heard(&self.id, asked_ms);
+        // A former coordinator that has not yet learned of its replacement also responds with success. Such a heartbeat
+        // is ignored, because it does not extend the session on the new coordinator.
+        if error == 0 && self.client.check_coordinator(GROUP, request_offset).is_ok() {
+            self.run.history.lock().group.record_heartbeat(&self.id, sent_ms);
         }
         Some(error)
     }
 
-    /// Where nobody hears of it, its session ends.
+    /// Leaves the group. The result is ignored, because the session expires if the request is lost.
     async fn leave(&mut self) {
         if !self.id.is_empty() {
             let request = LeaveGroupRequest::default().with_group_id(group_id()).with_member_id(self.id.clone());
@@ -202,26 +208,27 @@ impl Member {
     }
 }
 
-/// Partitions go round, one byte each. Only the leader of a group is told of its members.
+/// Assigns partitions round-robin, encoding each as one byte. `members` is empty unless the caller is the group leader.
 fn assignments(members: &[JoinGroupResponseMember]) -> Vec<SyncGroupRequestAssignment> {
-    let of = |(number, member): (usize, &JoinGroupResponseMember)| {
+    let assign = |(number, member): (usize, &JoinGroupResponseMember)| {
         let owned = (0..PARTITIONS as u8).filter(|partition| usize::from(*partition) % members.len() == number);
         SyncGroupRequestAssignment::default()
             .with_member_id(member.member_id.clone())
             .with_assignment(Bytes::from_iter(owned))
     };
-    members.iter().enumerate().map(of).collect()
+    members.iter().enumerate().map(assign).collect()
 }
 
-/// The committed offset; -1 where there is none.
-async fn fetch(client: &mut Client, partition: i32) -> Option<i64> {
-    let known = client.run.history.lock().group.committed(partition).known();
+/// Fetches and checks the committed offset of `partition`, which is -1 if there is none. Returns `None` if the request
+/// fails.
+async fn fetch_offset(client: &mut Client, partition: i32) -> Option<i64> {
+    let lower_bound = client.run.history.lock().group.committed(partition).lower_bound();
     let topic =
         OffsetFetchRequestTopic::default().with_name(client.run.topic_name()).with_partition_indexes(vec![partition]);
     let request = OffsetFetchRequest::default().with_group_id(group_id()).with_topics(Some(vec![topic]));
     let response = client.call(&request, 5).await.filter(|response| response.error_code == 0)?;
-    let answer = response.topics.first()?.partitions.first().filter(|answer| answer.error_code == 0)?;
-    let found = client.run.history.lock().group.committed(partition).read(known, answer.committed_offset);
-    client.run.expect(found);
-    Some(answer.committed_offset)
+    let fetched = response.topics.first()?.partitions.first().filter(|fetched| fetched.error_code == 0)?;
+    let result = client.run.history.lock().group.committed(partition).check_read(lower_bound, fetched.committed_offset);
+    client.run.report(result);
+    Some(fetched.committed_offset)
 }

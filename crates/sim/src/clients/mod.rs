@@ -1,12 +1,13 @@
-//! What the clients of a cluster do, each over and over again until the faults are over, and what they check when they are.
+//! Simulated client workloads. Each runs in a loop while faults are injected, and most verify the final state in an
+//! audit afterward.
 
 pub mod cluster_wide;
 pub mod configs;
-pub mod latecomer;
 pub mod members;
-pub mod moves;
-pub mod namesakes;
+pub mod reassignments;
 pub mod records;
+pub mod recreated_topics;
+pub mod stale_requests;
 pub mod topics;
 
 use std::net::SocketAddr;
@@ -22,51 +23,52 @@ use chronik_protocol::{StrBytes, Uuid};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::checks::metadata::{Promise, Published};
+use crate::checks::metadata::{AckedWrite, MetadataChecker};
 use crate::cluster::{self, Cluster, PORT};
-use crate::faults::FAULTS_MS;
+use crate::faults::FAULT_PHASE_MS;
 use crate::history::History;
+use crate::sim_env::{SimNet, elapsed_ms};
 use crate::trace::Trace;
-use crate::world::{SimNet, elapsed_ms};
 
-/// The topic that all runs have.
+/// The audited topic, which every run creates.
 pub(crate) const TOPIC: &str = "audited";
 pub const PARTITIONS: i32 = 2;
-const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What the clients of one cluster share.
+/// The state shared by the clients of one cluster during a simulation run.
 #[derive(Clone)]
-pub struct Run {
-    /// The broker that they know.
+pub struct RunContext {
+    /// The host name of the broker that the client sends requests to.
     pub broker: String,
-    /// All brokers, where partitions are led now by one of them and now by another.
+    /// The host names of all brokers, used to find partition leaders and group coordinators. Empty if the client only
+    /// uses `broker`.
     pub peers: Arc<[String]>,
-    /// The topic whose records are followed from their producers to their readers.
+    /// The topic whose records are checked from producer to consumer.
     pub topic: &'static str,
-    /// Where it has namesakes, its id, by which it is asked for.
+    /// The topic ID, if requests must use it because the topic is deleted and recreated under the same name.
     pub topic_id: Option<Uuid>,
     pub trace: Trace,
     pub history: Arc<Mutex<History>>,
-    pub published: Arc<Mutex<Published>>,
+    pub checker: Arc<Mutex<MetadataChecker>>,
     pub random: Random,
-    /// When faults end and producers stop, in simulated milliseconds.
+    /// The simulated time in milliseconds at which faults end and producers stop.
     pub until_ms: u64,
 }
 
-impl Run {
-    /// Of the clients of one broker.
-    pub fn of(cluster: &Cluster, node: usize, random: &Random) -> Self {
-        Run {
+impl RunContext {
+    /// Creates the context for the clients of broker `node`.
+    pub fn new(cluster: &Cluster, node: usize, random: &Random) -> Self {
+        RunContext {
             broker: cluster::name(node),
             peers: Arc::default(),
             topic: TOPIC,
             topic_id: None,
             trace: cluster.trace().clone(),
             history: Arc::default(),
-            published: cluster.published().clone(),
+            checker: cluster.checker().clone(),
             random: random.clone(),
-            until_ms: FAULTS_MS,
+            until_ms: FAULT_PHASE_MS,
         }
     }
 
@@ -78,105 +80,124 @@ impl Run {
         elapsed_ms() >= self.until_ms
     }
 
-    /// Notes what cannot be.
-    fn expect(&self, found: Result<(), String>) {
-        if let Err(problem) = found {
-            self.trace.violate(format!("{problem} (seen by clients of {})", self.broker));
+    /// Reports a violation if `result` is an error.
+    fn report(&self, result: Result<(), String>) {
+        if let Err(violation) = result {
+            self.trace.report_violation(format!("{violation} (seen by clients of {})", self.broker));
         }
     }
 
-    /// The newest offset of the metadata that anybody has shown.
-    fn newest(&self) -> Offset {
-        self.published.lock().newest(&self.broker)
+    /// Returns the highest metadata offset that any node of the cluster has published.
+    fn newest_offset(&self) -> Offset {
+        self.checker.lock().newest_offset(&self.broker)
     }
 
-    /// The broker has answered that this is so.
-    fn promised(&self, promise: Promise, value: i64) {
-        let problems = self.published.lock().promised(&self.broker, promise, value);
-        problems.into_iter().for_each(|problem| self.trace.violate(problem));
+    /// Records that the broker acknowledged a metadata write, and reports a violation if the write is not published.
+    fn record_ack(&self, write: AckedWrite, value: i64) {
+        let violations = self.checker.lock().record_ack(&self.broker, write, value);
+        violations.into_iter().for_each(|violation| self.trace.report_violation(violation));
     }
 }
 
-/// As a client is known to the network and to its broker.
-pub fn name_of(role: &str, broker: &str) -> String {
+/// Returns a client's name, which serves as both its simulated host name and its client ID.
+pub fn client_name(role: &str, broker: &str) -> String {
     format!("{role}.{broker}")
 }
 
-/// A connection that is made anew after each failure.
+/// A Kafka client with a single connection, which is reopened after each failure.
 struct Client {
-    run: Run,
+    run: RunContext,
     name: String,
     connection: Option<Connection>,
-    /// The partition of the run's topic that the broker leads, as far as is known.
-    leads: Option<i32>,
-    /// The broker's id, where it was named as the coordinator of a group.
+    /// The partition of the run's topic that the current broker is believed to lead.
+    led_partition: Option<i32>,
+    /// The broker ID from the last successful FindCoordinator response.
     coordinator: Option<BrokerId>,
 }
 
 impl Client {
-    fn new(run: &Run, role: &str) -> Self {
-        Client { run: run.clone(), name: name_of(role, &run.broker), connection: None, leads: None, coordinator: None }
+    fn new(run: &RunContext, role: &str) -> Self {
+        Client {
+            run: run.clone(),
+            name: client_name(role, &run.broker),
+            connection: None,
+            led_partition: None,
+            coordinator: None,
+        }
     }
 
-    /// Turns to any broker.
-    fn go_to_any(&mut self) {
+    /// Switches to a random broker.
+    fn use_random_broker(&mut self) {
         let peers = self.run.peers.clone();
         self.run.broker = peers[(self.run.random.next_u64() % peers.len() as u64) as usize].clone();
-        (self.connection, self.leads) = (None, None);
+        (self.connection, self.led_partition) = (None, None);
     }
 
-    /// Looks for the broker that leads a partition, where that may be another one by now.
-    async fn go_to_leader(&mut self, partition: i32) {
-        if self.run.peers.is_empty() || (self.connection.is_some() && self.leads == Some(partition)) {
+    /// Switches to the leader of `partition`, retrying until one is found. Does nothing if the client uses a fixed
+    /// broker or is already connected to the leader.
+    async fn use_leader(&mut self, partition: i32) {
+        if self.run.peers.is_empty() || (self.connection.is_some() && self.led_partition == Some(partition)) {
             return;
         }
         loop {
-            self.go_to_any();
-            if let Some(leader) = topics::holders(self, partition).await.and_then(|holders| holders.leader) {
-                (self.run.broker, self.connection, self.leads) = (leader, None, Some(partition));
+            self.use_random_broker();
+            if let Some(leader) = topics::partition_info(self, partition).await.and_then(|info| info.leader) {
+                (self.run.broker, self.connection, self.led_partition) = (leader, None, Some(partition));
                 return;
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// Goes to whomever one of the brokers names as the coordinator of a group, where that may be another one by now.
-    async fn go_to_coordinator(&mut self, group_id: &str) {
+    /// Switches to the coordinator of `group_id`, querying random brokers until one identifies it. Does nothing if the
+    /// client uses a fixed broker.
+    async fn use_coordinator(&mut self, group_id: &str) {
         while !self.run.peers.is_empty() {
-            self.go_to_any();
-            if self.turn_to_coordinator(group_id).await {
+            self.use_random_broker();
+            if self.find_coordinator(group_id).await {
                 return;
             }
-            sleep(RETRY_AFTER).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// Whether the broker names the coordinator of a group; then that one is asked from now on.
-    async fn turn_to_coordinator(&mut self, group_id: &str) -> bool {
+    /// Sends FindCoordinator to the current broker and switches to the coordinator. Returns `false` if the request
+    /// fails.
+    async fn find_coordinator(&mut self, group_id: &str) -> bool {
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_string(group_id.to_owned()));
-        let Some(found) = self.call(&request, 3).await.filter(|found| found.error_code == 0) else { return false };
-        (self.run.broker, self.connection) = (found.host.to_string(), None);
-        self.coordinator = Some(found.node_id.0);
+        let Some(response) = self.call(&request, 3).await.filter(|response| response.error_code == 0) else {
+            return false;
+        };
+        (self.run.broker, self.connection) = (response.host.to_string(), None);
+        self.coordinator = Some(response.node_id.0);
         true
     }
 
-    /// Whether the coordinator that has just answered was still the one after `asked`, the newest offset when it was asked.
-    fn is_coordinated(&self, group_id: &str, asked: Offset) -> Result<(), String> {
+    /// Checks that the broker that just responded was the group's coordinator at some point since `request_offset`, the
+    /// newest metadata offset when the request was sent (G4).
+    fn check_coordinator(&self, group_id: &str, request_offset: Offset) -> Result<(), String> {
         let Some(coordinator) = self.coordinator else { return Ok(()) };
-        let problem = self.run.published.lock().coordinated(&self.run.broker, coordinator, group_id, asked);
-        problem.map_or(Ok(()), Err)
+        let violation =
+            self.run.checker.lock().check_coordinator(&self.run.broker, coordinator, group_id, request_offset);
+        violation.map_or(Ok(()), Err)
     }
 
     async fn call<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
-        self.call_within(CALL_TIMEOUT, request, version).await
+        self.call_with_timeout(REQUEST_TIMEOUT, request, version).await
     }
 
-    /// `None` when it failed, or there was no answer in time: then nobody knows whether it was done.
-    async fn call_within<R: Request>(&mut self, patience: Duration, request: &R, version: i16) -> Option<R::Response> {
-        let question = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
-        self.run.history.lock().asks(&self.name, question);
-        let result = timeout(patience, self.try_call(request, version)).await;
-        self.run.history.lock().was_answered(&self.name);
+    /// Sends a request and waits for the response. Returns `None` after a connection error or timeout, in which case
+    /// the request may or may not have taken effect.
+    async fn call_with_timeout<R: Request>(
+        &mut self,
+        request_timeout: Duration,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
+        let request_name = std::any::type_name::<R>().rsplit("::").next().unwrap_or_default();
+        self.run.history.lock().begin_request(&self.name, request_name);
+        let result = timeout(request_timeout, self.try_call(request, version)).await;
+        self.run.history.lock().end_request(&self.name);
         let error = match result {
             Ok(Ok(response)) => return Some(response),
             Ok(Err(e)) => e.to_string(),
@@ -184,8 +205,8 @@ impl Client {
         };
         self.connection = None;
         self.run.history.lock().failed_calls += 1;
-        self.run.trace.note(format_args!("{} failed: {error}", self.name));
-        sleep(RETRY_AFTER).await;
+        self.run.trace.note(format_args!("{} request failed: {error}", self.name));
+        sleep(RETRY_BACKOFF).await;
         None
     }
 
@@ -196,7 +217,7 @@ impl Client {
         }
         match &mut self.connection {
             Some(connection) => connection.call(request, version).await,
-            None => Err(CallError::NothingAsked),
+            None => Err(CallError::NoRequestInFlight),
         }
     }
 }

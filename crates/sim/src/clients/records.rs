@@ -1,4 +1,4 @@
-//! Clients that write numbered records to the topic of a run, and those that read them.
+//! Producer and consumer workloads that write numbered records to the run's topic and check what is read back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,51 +16,56 @@ use chronik_protocol::messages::{BrokerId, FetchRequest, InitProducerIdRequest, 
 use chronik_protocol::{StrBytes, records};
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_AFTER, Run, name_of, topics};
-use crate::checks::records::{At, Value};
-use crate::world::wall_ms;
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, client_name, topics};
+use crate::checks::records::{Position, RecordId};
+use crate::sim_env::wall_ms;
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const REQUEST_TIMED_OUT: i16 = 7;
-/// The time that stands for the log start.
+/// The ListOffsets timestamp that requests the log start offset.
 const EARLIEST: i64 = -2;
 
-/// Writes numbered records to one partition until the time is over, one batch at a time. An idempotent producer repeats a batch whose
-/// outcome it does not know until it does; another goes on with the next numbers.
-pub async fn produce(run: Run, producer: u32, partition: i32, idempotent: bool) {
-    run.history.lock().records.producer(producer, idempotent);
+/// Produces numbered records to one partition, one batch at a time, until the run ends. An idempotent producer retries
+/// each batch until it is acknowledged. A non-idempotent producer never retries.
+pub async fn produce(run: RunContext, producer: u32, partition: i32, idempotent: bool) {
+    run.history.lock().records.register_producer(producer, idempotent);
     let mut client = Client::new(&run, &format!("producer-{producer}"));
     let producer_id = if idempotent { Some(init_producer_id(&mut client).await) } else { None };
     let (mut number, mut sequence) = (0u64, 0i32);
     while !run.is_over() {
         let count = 1 + run.random.next_u64() % 5;
-        // The leader alone may take its word with it.
-        let is_alone = run.peers.is_empty();
-        let acks = if is_alone && run.random.next_u64().is_multiple_of(2) { 1 } else { -1 };
+        // With replication, a write acknowledged with `acks=1` can be lost with its leader, so only standalone runs use
+        // it.
+        let is_standalone = run.peers.is_empty();
+        let acks = if is_standalone && run.random.next_u64().is_multiple_of(2) { 1 } else { -1 };
         let batch = batch(producer, number, count, producer_id, sequence, run.random.next_u64() % 400);
         loop {
             match send(&mut client, partition, acks, &batch).await {
-                Sent::Acked(base) => {
+                ProduceResult::Acked(base) => {
                     let mut history = run.history.lock();
                     history.acked_batches += 1;
-                    let who = name_of("producer", &run.broker);
-                    run.trace.note(format_args!("{who} acked {producer}:{number}+{count} at {partition}@{base}"));
+                    let producer_name = client_name("producer", &run.broker);
+                    run.trace
+                        .note(format_args!("{producer_name} acked {producer}:{number}+{count} at {partition}@{base}"));
                     for i in 0..count {
-                        let value = Value { producer, number: number + i };
-                        run.expect(history.records.acked(value, (partition, base + i as i64)));
+                        let record_id = RecordId { producer, number: number + i };
+                        run.report(history.records.record_ack(record_id, (partition, base + i as i64)));
                     }
                     break;
                 }
-                Sent::Refused(OUT_OF_ORDER_SEQUENCE_NUMBER) => {
-                    run.expect(Err(format!("D4: producer {producer} was told that record {number} is out of order")));
+                ProduceResult::Rejected(OUT_OF_ORDER_SEQUENCE_NUMBER) => {
+                    run.report(Err(format!(
+                        "D4: producer {producer} received OUT_OF_ORDER_SEQUENCE_NUMBER for record {number}"
+                    )));
                     return;
                 }
-                Sent::Refused(error) => {
-                    run.trace.note(format_args!("{} refused: {error}", client.name));
-                    sleep(RETRY_AFTER).await;
+                ProduceResult::Rejected(error) => {
+                    run.trace
+                        .note(format_args!("{} produce request was rejected with error code {error}", client.name));
+                    sleep(RETRY_BACKOFF).await;
                 }
-                Sent::Unknown => {}
+                ProduceResult::Unknown => {}
             }
             if !idempotent {
                 break;
@@ -79,7 +84,7 @@ async fn init_producer_id(client: &mut Client) -> i64 {
         {
             return response.producer_id.0;
         }
-        sleep(RETRY_AFTER).await;
+        sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -93,16 +98,16 @@ fn batch(producer: u32, number: u64, count: u64, producer_id: Option<i64>, seque
         let key = format!("{producer}:{}", number + i);
         builder.push(wall_ms(), Some(key.as_bytes()), Some(&padding), &[]);
     }
-    builder.build().expect("a batch of a few records fits")
+    builder.build().expect("a batch of a few records should fit")
 }
 
-enum Sent {
+enum ProduceResult {
     Acked(i64),
-    Refused(i16),
+    Rejected(i16),
     Unknown,
 }
 
-async fn send(client: &mut Client, partition: i32, acks: i16, batch: &Bytes) -> Sent {
+async fn send(client: &mut Client, partition: i32, acks: i16, batch: &Bytes) -> ProduceResult {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch.clone()));
     let topic = TopicProduceData::default().with_partition_data(vec![data]);
     let (topic, version) = match client.run.topic_id {
@@ -110,94 +115,106 @@ async fn send(client: &mut Client, partition: i32, acks: i16, batch: &Bytes) -> 
         None => (topic.with_name(client.run.topic_name()), 9),
     };
     let request = ProduceRequest::default().with_acks(acks).with_timeout_ms(2_000).with_topic_data(vec![topic]);
-    client.go_to_leader(partition).await;
-    let Some(response) = client.call(&request, version).await else { return Sent::Unknown };
+    client.use_leader(partition).await;
+    let Some(response) = client.call(&request, version).await else { return ProduceResult::Unknown };
     match response.responses.first().and_then(|t| t.partition_responses.first()) {
-        Some(answer) if answer.error_code == 0 => Sent::Acked(answer.base_offset),
-        // It may have them already, and others not yet.
-        Some(answer) if answer.error_code == REQUEST_TIMED_OUT => Sent::Unknown,
-        Some(answer) => {
-            client.leads = None;
-            Sent::Refused(answer.error_code)
+        Some(result) if result.error_code == 0 => ProduceResult::Acked(result.base_offset),
+        // The leader may have appended the batch without replicating it in time, so the result is unknown.
+        Some(result) if result.error_code == REQUEST_TIMED_OUT => ProduceResult::Unknown,
+        Some(result) => {
+            client.led_partition = None;
+            ProduceResult::Rejected(result.error_code)
         }
-        None => Sent::Unknown,
+        None => ProduceResult::Unknown,
     }
 }
 
-/// Follows one partition until the time is over and notes all it sees.
-pub async fn follow(run: Run, partition: i32) {
+/// Consumes one partition until the run ends, passing every record to the checker.
+pub async fn consume(run: RunContext, partition: i32) {
     let mut client = Client::new(&run, &format!("reader-{partition}"));
     let mut offset = 0;
     while !run.is_over() {
         if let Some(records) = fetch(&mut client, partition, &mut offset, 500).await {
             let mut history = run.history.lock();
-            for (at, value) in records {
-                run.expect(history.records.read(at, value));
+            for (position, record_id) in records {
+                run.report(history.records.record_read(position, record_id));
             }
         }
     }
 }
 
-/// Reads the first records of a partition over and over again from any broker that has them, be it a follower.
-pub async fn glance(run: Run, partition: i32) {
+/// Repeatedly reads the first records of a partition from a random broker, which may be a follower, until the run ends.
+pub async fn sample_replicas(run: RunContext, partition: i32) {
     while !run.is_over() {
         let broker = run.peers[(run.random.next_u64() % run.peers.len() as u64) as usize].clone();
-        let mut client = Client::new(&Run { broker, peers: Arc::default(), ..run.clone() }, "glancer");
-        let start = run.history.lock().records.start(partition).known();
-        if let Some(data) = ask_for_records(&mut client, partition, start, 0).await.filter(|data| data.error_code == 0)
-        {
-            let found = decode(partition, &data.records.unwrap_or_default());
-            for (at, value) in found.unwrap_or_default() {
-                client.run.expect(run.history.lock().records.read(at, value));
+        let mut client = Client::new(&RunContext { broker, peers: Arc::default(), ..run.clone() }, "glancer");
+        let start = run.history.lock().records.log_start(partition).lower_bound();
+        if let Some(data) = send_fetch(&mut client, partition, start, 0).await.filter(|data| data.error_code == 0) {
+            let decoded = decode(partition, &data.records.unwrap_or_default());
+            for (position, record_id) in decoded.unwrap_or_default() {
+                client.run.report(run.history.lock().records.record_read(position, record_id));
             }
         }
         sleep(Duration::from_millis(run.random.next_u64() % 200)).await;
     }
 }
 
-/// Records from `offset` on, which is where the next ones are then; `None` when the call failed or was refused.
-async fn fetch(client: &mut Client, partition: i32, offset: &mut i64, max_wait_ms: i32) -> Option<Vec<(At, Value)>> {
-    client.go_to_leader(partition).await;
-    let data = ask_for_records(client, partition, *offset, max_wait_ms).await?;
+/// Fetches records from the leader, starting at `offset`, and advances `offset` past them. Returns `None` if the
+/// request fails or returns an error.
+async fn fetch(
+    client: &mut Client,
+    partition: i32,
+    offset: &mut i64,
+    max_wait_ms: i32,
+) -> Option<Vec<(Position, RecordId)>> {
+    client.use_leader(partition).await;
+    let data = send_fetch(client, partition, *offset, max_wait_ms).await?;
     if data.error_code == OFFSET_OUT_OF_RANGE {
         if client.run.history.lock().records.may_be_deleted((partition, *offset)) {
             *offset = log_start(client, partition).await?.max(*offset);
             return None;
         }
-        client.run.expect(Err(format!(
-            "D2: offset {offset} of partition {partition} went out of range, high watermark {}",
+        client.run.report(Err(format!(
+            "D2: fetching offset {offset} of partition {partition} returned OFFSET_OUT_OF_RANGE although no request \
+             deleted it (high watermark {})",
             data.high_watermark
         )));
     }
     if data.error_code != 0 {
-        client.leads = None;
-        client.run.trace.note(format_args!("{} refused: {}", client.name, data.error_code));
-        sleep(RETRY_AFTER).await;
+        client.led_partition = None;
+        client
+            .run
+            .trace
+            .note(format_args!("{} fetch request was rejected with error code {}", client.name, data.error_code));
+        sleep(RETRY_BACKOFF).await;
         return None;
     }
     let records = data.records.unwrap_or_default();
     match decode(partition, &records) {
-        Ok(found) => {
-            let found: Vec<_> = found.into_iter().filter(|((_, at), _)| at >= offset).collect();
-            *offset = found.last().map_or(*offset, |((_, last), _)| last + 1);
-            Some(found)
+        Ok(fetched) => {
+            let fetched: Vec<_> =
+                fetched.into_iter().filter(|((_, record_offset), _)| record_offset >= offset).collect();
+            *offset = fetched.last().map_or(*offset, |((_, last), _)| last + 1);
+            Some(fetched)
         }
-        Err(problem) => {
-            client.run.expect(Err(format!("D11: partition {partition} from {offset}: {problem}")));
+        Err(error) => {
+            client.run.report(Err(format!(
+                "D11: fetching partition {partition} from offset {offset} returned invalid data: {error}"
+            )));
             None
         }
     }
 }
 
-async fn ask_for_records(client: &mut Client, partition: i32, offset: i64, max_wait_ms: i32) -> Option<PartitionData> {
-    let asked =
+async fn send_fetch(client: &mut Client, partition: i32, offset: i64, max_wait_ms: i32) -> Option<PartitionData> {
+    let request_partition =
         FetchPartition::default().with_partition(partition).with_fetch_offset(offset).with_partition_max_bytes(4_096);
-    let topic = FetchTopic::default().with_partitions(vec![asked]);
+    let topic = FetchTopic::default().with_partitions(vec![request_partition]);
     let (topic, version) = match client.run.topic_id {
         Some(id) => (topic.with_topic_id(id), 13),
         None => (topic.with_topic(client.run.topic_name()), 11),
     };
-    // Who stays with one broker reads there also from a follower.
+    // A client that uses a fixed broker sets a rack ID, so that the broker also serves it as a follower (KIP-392).
     let rack = if client.run.peers.is_empty() { "any" } else { "" };
     let request = FetchRequest::default()
         .with_max_wait_ms(max_wait_ms)
@@ -209,71 +226,72 @@ async fn ask_for_records(client: &mut Client, partition: i32, offset: i64, max_w
     client.call(&request, version).await?.responses.into_iter().next()?.partitions.into_iter().next()
 }
 
-/// Where the leader's log begins.
+/// Returns the leader's log start offset, or `None` if the request fails.
 async fn log_start(client: &mut Client, partition: i32) -> Option<i64> {
-    let asked = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(EARLIEST);
-    let topic = ListOffsetsTopic::default().with_name(client.run.topic_name()).with_partitions(vec![asked]);
+    let request_partition = ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(EARLIEST);
+    let topic = ListOffsetsTopic::default().with_name(client.run.topic_name()).with_partitions(vec![request_partition]);
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    client.go_to_leader(partition).await;
+    client.use_leader(partition).await;
     let response = client.call(&request, 7).await?;
-    let found = response.topics.into_iter().next()?.partitions.into_iter().next()?;
-    if found.error_code != 0 {
-        client.leads = None;
-        sleep(RETRY_AFTER).await;
+    let result = response.topics.into_iter().next()?.partitions.into_iter().next()?;
+    if result.error_code != 0 {
+        client.led_partition = None;
+        sleep(RETRY_BACKOFF).await;
         return None;
     }
-    Some(found.offset)
+    Some(result.offset)
 }
 
-pub fn decode(partition: i32, mut batches: &[u8]) -> Result<Vec<(At, Value)>, String> {
-    let mut found = Vec::new();
+pub fn decode(partition: i32, mut batches: &[u8]) -> Result<Vec<(Position, RecordId)>, String> {
+    let mut decoded = Vec::new();
     while !batches.is_empty() {
-        let header = BatchHeader::parse(batches).ok_or("a short batch header")?;
-        let size = header.size().filter(|size| *size <= batches.len()).ok_or("a short batch")?;
+        let header = BatchHeader::parse(batches).ok_or("truncated batch header")?;
+        let size = header.size().filter(|size| *size <= batches.len()).ok_or("truncated batch")?;
         let (batch, rest) = batches.split_at(size);
         if chronik_protocol::batch::crc_of(batch) != header.crc {
-            return Err(format!("a wrong CRC at {}", header.base_offset));
+            return Err(format!("CRC mismatch in the batch at offset {}", header.base_offset));
         }
         let body = Bytes::copy_from_slice(&batch[HEADER_LEN..]);
         let limits = Limits { max_output_bytes: 1 << 20 };
         for record in records::iterate(&header, &body, limits).map_err(|e| e.to_string())? {
             let record = record.map_err(|e| e.to_string())?;
             let key = record.key.as_deref().and_then(|k| std::str::from_utf8(k).ok()).unwrap_or_default();
-            let (producer, number) = key.split_once(':').ok_or("a foreign key")?;
-            let value = Value {
-                producer: producer.parse().map_err(|_| "a foreign key")?,
-                number: number.parse().map_err(|_| "a foreign key")?,
+            let (producer, number) = key.split_once(':').ok_or("unexpected record key format")?;
+            let record_id = RecordId {
+                producer: producer.parse().map_err(|_| "invalid producer number in record key")?,
+                number: number.parse().map_err(|_| "invalid record number in record key")?,
             };
-            found.push(((partition, record.offset), value));
+            decoded.push(((partition, record.offset), record_id));
         }
         batches = rest;
     }
-    Ok(found)
+    Ok(decoded)
 }
 
-/// After all faults: reads everything and compares it with what was promised, and the replicas with each other.
-pub async fn audit(run: &Run) {
+/// Reads the whole topic after all faults have ended. Compares it with the acknowledged writes and earlier reads, and
+/// compares each replica with the leader.
+pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run, "auditor");
-    let mut last = BTreeMap::new();
+    let mut final_read = BTreeMap::new();
     for partition in 0..PARTITIONS {
         let start = loop {
             if let Some(start) = log_start(&mut client, partition).await {
                 break start;
             }
         };
-        run.expect(run.history.lock().records.begins_at((partition, start)));
-        let found = read_all(&mut client, partition, start).await;
+        run.report(run.history.lock().records.check_log_start((partition, start)));
+        let on_leader = read_all(&mut client, partition, start).await;
         if !run.peers.is_empty() {
-            compare(run, partition, start, &found).await;
+            compare_replicas(run, partition, start, &on_leader).await;
         }
-        last.extend(found);
+        final_read.extend(on_leader);
     }
-    let problems = run.history.lock().records.check(&last);
-    problems.into_iter().for_each(|problem| run.expect(Err(problem)));
-    run.trace.note(format_args!("{} audited {} records", client.name, last.len()));
+    let violations = run.history.lock().records.check(&final_read);
+    violations.into_iter().for_each(|violation| run.report(Err(violation)));
+    run.trace.note(format_args!("{} audited {} records", client.name, final_read.len()));
 }
 
-async fn read_all(client: &mut Client, partition: i32, mut offset: i64) -> BTreeMap<At, Value> {
+async fn read_all(client: &mut Client, partition: i32, mut offset: i64) -> BTreeMap<Position, RecordId> {
     let mut all = BTreeMap::new();
     loop {
         match fetch(client, partition, &mut offset, 0).await {
@@ -284,26 +302,30 @@ async fn read_all(client: &mut Client, partition: i32, mut offset: i64) -> BTree
     }
 }
 
-/// Every replica shows what the leader does.
-async fn compare(run: &Run, partition: i32, start: i64, of_leader: &BTreeMap<At, Value>) {
-    let holders = loop {
-        if let Some(holders) = topics::holders(&mut Client::new(run, "auditor"), partition).await {
-            break holders;
+/// Checks that every replica has the same records (D6) and log start offset (D8) as the leader.
+async fn compare_replicas(run: &RunContext, partition: i32, start: i64, on_leader: &BTreeMap<Position, RecordId>) {
+    let info = loop {
+        if let Some(info) = topics::partition_info(&mut Client::new(run, "auditor"), partition).await {
+            break info;
         }
     };
-    for replica in holders.replicas {
-        let mut client = Client::new(&Run { broker: replica, peers: Arc::default(), ..run.clone() }, "auditor");
-        let found = read_all(&mut client, partition, start).await;
-        if found != *of_leader {
-            let (there, here) = (found.last_key_value(), of_leader.last_key_value());
-            client
-                .run
-                .expect(Err(format!("D6: partition {partition} ends with {there:?}, at its leader with {here:?}")));
+    for replica in info.replicas {
+        let mut client = Client::new(&RunContext { broker: replica, peers: Arc::default(), ..run.clone() }, "auditor");
+        let on_replica = read_all(&mut client, partition, start).await;
+        if on_replica != *on_leader {
+            let (replica_last, leader_last) = (on_replica.last_key_value(), on_leader.last_key_value());
+            client.run.report(Err(format!(
+                "D6: a replica of partition {partition} differs from the leader: its last record is \
+                     {replica_last:?}, and the leader's is {leader_last:?}"
+            )));
         }
-        let known = ask_for_records(&mut client, partition, start, 0).await;
-        if let Some(data) = known.filter(|data| data.log_start_offset != start) {
-            let found = data.log_start_offset;
-            client.run.expect(Err(format!("D8: partition {partition} begins at {found}, at its leader at {start}")));
+        let response = send_fetch(&mut client, partition, start, 0).await;
+        if let Some(data) = response.filter(|data| data.log_start_offset != start) {
+            let replica_start = data.log_start_offset;
+            client.run.report(Err(format!(
+                "D8: a replica of partition {partition} has log start offset {replica_start}, but the leader has \
+                 {start}"
+            )));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Clients that create topics, wait for them, and look at the end whether all are there.
+//! Workloads and helpers that create topics, wait for them to exist, and check at the end that none was lost.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::{BrokerId, CreateTopicsRequest, MetadataRequest, MetadataResponse, TopicName};
 use tokio::time::sleep;
 
-use super::{Client, PARTITIONS, RETRY_AFTER, Run};
-use crate::checks::metadata::Promise;
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext};
+use crate::checks::metadata::AckedWrite;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
-/// Creates the audited topic and then, now and then, another one.
-pub async fn administrate(run: Run) {
+/// Creates the audited topic, then creates more topics at random intervals until the run ends.
+pub async fn run_admin(run: RunContext) {
     let mut client = Client::new(&run, "admin");
     create(&mut client, run.topic, PARTITIONS).await;
     let mut count = 0;
@@ -31,58 +31,58 @@ pub async fn administrate(run: Run) {
     }
 }
 
-/// Creates the audited topic with so many replicas.
-pub async fn create_replicated(run: Run, replicas: i16) {
+/// Creates the audited topic with replication factor `replicas`.
+pub async fn create_replicated(run: RunContext, replicas: i16) {
     create_with(&mut Client::new(&run, "creator-of-replicas"), run.topic, PARTITIONS, replicas).await;
 }
 
-/// Who holds a partition of the run's topic, by the names of the brokers, as the one that is asked has it.
+/// The leader, replicas and ISR of a partition as reported by one broker. Brokers are identified by host name.
 #[derive(Debug)]
-pub(super) struct Holders {
+pub(super) struct PartitionInfo {
     pub(super) leader: Option<String>,
     pub(super) replicas: Vec<String>,
     pub(super) in_sync: Vec<String>,
 }
 
-pub(super) async fn holders(client: &mut Client, partition: i32) -> Option<Holders> {
+pub(super) async fn partition_info(client: &mut Client, partition: i32) -> Option<PartitionInfo> {
     let response = describe(client, &[client.run.topic.to_owned()]).await?;
-    let known = response.topics.first()?.partitions.iter().find(|known| known.partition_index == partition)?;
+    let metadata = response.topics.first()?.partitions.iter().find(|metadata| metadata.partition_index == partition)?;
     let name = |id: &BrokerId| Some(response.brokers.iter().find(|broker| broker.node_id == *id)?.host.to_string());
     let names = |ids: &[BrokerId]| ids.iter().filter_map(name).collect();
-    Some(Holders {
-        leader: name(&known.leader_id),
-        replicas: names(&known.replica_nodes),
-        in_sync: names(&known.isr_nodes),
+    Some(PartitionInfo {
+        leader: name(&metadata.leader_id),
+        replicas: names(&metadata.replica_nodes),
+        in_sync: names(&metadata.isr_nodes),
     })
 }
 
-/// Creates a topic, however often it has to ask.
+/// Creates a topic with one replica, retrying until it succeeds.
 pub(super) async fn create(client: &mut Client, name: &str, partitions: i32) {
     create_with(client, name, partitions, 1).await;
 }
 
 async fn create_with(client: &mut Client, name: &str, partitions: i32, replicas: i16) {
     while !try_create(client, name, partitions, replicas).await {
-        sleep(RETRY_AFTER).await;
+        sleep(RETRY_BACKOFF).await;
     }
-    client.run.promised(Promise::Topic(name.to_owned()), partitions.into());
+    client.run.record_ack(AckedWrite::Topic(name.to_owned()), partitions.into());
 }
 
-/// Whether the topic is there then.
+/// Sends one CreateTopics request. Returns whether the topic was created or already exists.
 pub(super) async fn try_create(client: &mut Client, name: &str, partitions: i32, replicas: i16) -> bool {
-    client.run.published.lock().asked(name, partitions as usize);
+    client.run.checker.lock().expect_topic(name, partitions as usize);
     let topic = CreatableTopic::default()
         .with_name(TopicName(StrBytes::from_string(name.to_owned())))
         .with_num_partitions(partitions)
         .with_replication_factor(replicas);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(2_000);
     let response = client.call(&request, 5).await;
-    let made = response.and_then(|response| response.topics.into_iter().next());
-    made.is_some_and(|topic| matches!(topic.error_code, 0 | TOPIC_ALREADY_EXISTS))
+    let result = response.and_then(|response| response.topics.into_iter().next());
+    result.is_some_and(|topic| matches!(topic.error_code, 0 | TOPIC_ALREADY_EXISTS))
 }
 
-/// Waits until the topic of the run is there.
-pub async fn exists(run: &Run) {
+/// Waits until the run's topic exists.
+pub async fn wait_for_topic(run: &RunContext) {
     let mut client = Client::new(run, "waiter");
     loop {
         if let Some(response) = describe(&mut client, &[run.topic.to_owned()]).await
@@ -90,12 +90,12 @@ pub async fn exists(run: &Run) {
         {
             return;
         }
-        sleep(RETRY_AFTER).await;
+        sleep(RETRY_BACKOFF).await;
     }
 }
 
-/// After all faults: whatever was created must still be.
-pub async fn audit(run: &Run) {
+/// Checks, after all faults have ended, that every created topic still exists (M4).
+pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run, "auditor");
     let created = run.history.lock().topics_created.clone();
     let response = loop {
@@ -104,12 +104,15 @@ pub async fn audit(run: &Run) {
         }
     };
     for topic in response.topics.iter().filter(|t| t.error_code != 0) {
-        run.expect(Err(format!("M4: topic {:?} was created and is gone: {}", topic.name, topic.error_code)));
+        run.report(Err(format!(
+            "M4: topic {:?} was created but is missing: error code {}",
+            topic.name, topic.error_code
+        )));
     }
 }
 
-/// A newcomer is served, whatever became of those before it.
-pub async fn is_served(run: &Run) {
+/// Checks that a new client can create a topic. This is the only audit for a broker whose disk was replaced.
+pub async fn audit_availability(run: &RunContext) {
     let mut client = Client::new(run, "newcomer");
     create(&mut client, "new", 1).await;
 }

@@ -1,4 +1,4 @@
-//! What goes wrong with brokers that share their metadata, and when.
+//! Generates and applies the fault schedules for multi-node cluster simulations.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,193 +6,211 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Call, Cut, Failure, Rule, SimDisk};
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::batch::BatchHeader;
 
 use crate::clients::{self, PARTITIONS};
 use crate::cluster::{self, Cluster};
-use crate::faults::FAULTS_MS;
+use crate::faults::FAULT_PHASE_MS;
 use crate::files::read_files;
 
-/// Something that goes wrong with one broker, or between two.
+/// A fault that affects one broker, or the link between two brokers.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Crash {
-        cut: Cut,
+        cut: CrashMode,
     },
-    /// Its process ends, and a bit of the last records that it wrote is another one when it is back.
-    Rot,
-    /// Its disk holds so many bytes: less is free than is to be, or nothing.
+    /// The process crashes, and one bit near the end of each audited partition's log is flipped before it restarts.
+    Corrupt,
+    /// The disk capacity drops to `capacity` bytes, so that free space is below the configured minimum or zero.
     Shrink {
         capacity: u64,
     },
-    /// Its disk fails at each such call, until the machine is started again.
+    /// Every disk call of this type fails until the broker restarts.
     Fail {
-        call: Call,
+        call: DiskCall,
     },
-    /// Its power fails while all others are in sync: records that it has acknowledged without a sync go.
-    PowerCut {
-        cut: Cut,
+    /// The machine loses power while all replicas are in sync. Records that were acknowledged but not flushed can be
+    /// lost.
+    PowerLoss {
+        cut: CrashMode,
     },
-    /// It comes back with an empty disk.
+    /// The broker restarts with an empty disk.
     Wipe,
-    /// Its disk says that it has synced records, until the power fails.
-    Lie,
-    /// Its disk does not read records. Where an append needs some its process ends, and is started again once they can be read.
+    /// The disk reports successful fsyncs of the audited logs without flushing them. The fault ends with a power loss.
+    FakeFsync,
+    /// Reads of the audited partitions fail. If an append needs such a read, the broker exits and is restarted after
+    /// the fault ends.
     Unreadable,
-    /// Its disk takes so much longer for everything.
+    /// Every blocking disk job takes an extra `delay_ms` milliseconds.
     Slow {
         delay_ms: u64,
     },
-    /// Its wall clock is off by so much.
-    Jump {
+    /// The wall clock jumps by `by_ms` milliseconds.
+    ClockJump {
         by_ms: i64,
     },
     Stop,
     Pause,
-    /// Nobody hears it, and it hears nobody.
+    /// The broker is partitioned from all other brokers and clients.
     Isolate,
-    /// It does not hear this one.
-    Deafen {
-        to: usize,
+    /// All traffic from broker `from` to this broker is dropped.
+    DropInbound {
+        from: usize,
     },
-    /// It and this one do not hear each other.
-    Part {
+    /// All traffic between this broker and broker `from` is dropped.
+    Partition {
         from: usize,
     },
 }
 
-pub(super) struct Planned {
+pub(super) struct ScheduledFault {
     at: u64,
     node: usize,
     fault: Fault,
-    for_ms: u64,
+    duration_ms: u64,
 }
 
-/// When what goes wrong, in order.
-pub(super) fn plan(brokers: usize, random: &Random) -> Vec<Planned> {
+/// Returns a random schedule of crashes, shutdowns, pauses and network partitions, in time order.
+pub(super) fn schedule(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
     let pick = |n: u64| random.next_u64() % n;
-    let (mut faults, mut at, pace) = (Vec::new(), 1_000, 300 + pick(4_000));
+    let (mut faults, mut at, max_interval_ms) = (Vec::new(), 1_000, 300 + pick(4_000));
     loop {
-        at += 100 + pick(pace);
-        if at >= FAULTS_MS {
+        at += 100 + pick(max_interval_ms);
+        if at >= FAULT_PHASE_MS {
             return faults;
         }
         let node = pick(brokers as u64) as usize;
         let other = (node + 1 + pick(brokers as u64 - 1) as usize) % brokers;
         let fault = match pick(12) {
             0..=3 => {
-                let cuts: Vec<_> = [Cut::Process, Cut::Mixed].into_iter().chain(Cut::POWER).collect();
+                let cuts: Vec<_> =
+                    [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).collect();
                 Fault::Crash { cut: cuts[pick(cuts.len() as u64) as usize] }
             }
             4 => Fault::Stop,
             5..=6 => Fault::Pause,
             7..=8 => Fault::Isolate,
-            9 => Fault::Deafen { to: other },
-            _ => Fault::Part { from: other },
+            9 => Fault::DropInbound { from: other },
+            _ => Fault::Partition { from: other },
         };
-        faults.push(Planned { at, node, fault, for_ms: 100 + pick(3_000) });
+        faults.push(ScheduledFault { at, node, fault, duration_ms: 100 + pick(3_000) });
     }
 }
 
-/// Nothing but damage, now and then: what one replica has lost the others have. It is back before they miss it, or soon after.
-pub(super) fn plan_rot(brokers: usize, random: &Random) -> Vec<Planned> {
+/// Returns a schedule that contains only log corruption, on one broker every 3 seconds, so that other replicas still
+/// have the records. The broker restarts within 400 ms, before or soon after its failure is detected.
+pub(super) fn schedule_corruption(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
     let pick = |n: u64| random.next_u64() % n;
-    let times = (1_500..FAULTS_MS).step_by(3_000);
-    times.map(|at| Planned { at, node: pick(brokers as u64) as usize, fault: Fault::Rot, for_ms: pick(400) }).collect()
+    let times = (1_500..FAULT_PHASE_MS).step_by(3_000);
+    times
+        .map(|at| ScheduledFault {
+            at,
+            node: pick(brokers as u64) as usize,
+            fault: Fault::Corrupt,
+            duration_ms: pick(400),
+        })
+        .collect()
 }
 
-/// The usual faults, and for each second one a disk that is short of room, full or failing, long enough for others to take over.
-pub(super) fn plan_bad_disks(brokers: usize, random: &Random) -> Vec<Planned> {
+/// Returns the base schedule with every second fault replaced by a low-space, full or failing disk that lasts long
+/// enough for a failover.
+pub(super) fn schedule_bad_disks(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
     let bad = [
         Fault::Shrink { capacity: 100 << 20 },
         Fault::Shrink { capacity: 0 },
-        Fault::Fail { call: Call::SyncData },
-        Fault::Fail { call: Call::Write },
+        Fault::Fail { call: DiskCall::SyncData },
+        Fault::Fail { call: DiskCall::Write },
     ];
-    let mut faults = plan(brokers, random);
-    for planned in faults.iter_mut().step_by(2) {
-        planned.fault = bad[random.next_u64() as usize % bad.len()];
-        planned.for_ms += 1_500;
+    let mut faults = schedule(brokers, random);
+    for scheduled in faults.iter_mut().step_by(2) {
+        scheduled.fault = bad[random.next_u64() as usize % bad.len()];
+        scheduled.duration_ms += 1_500;
     }
     faults
 }
 
-/// The usual faults, and for each second one a clock or a disk that is strange, though nothing is lost by it.
-pub(super) fn plan_strains(brokers: usize, random: &Random) -> Vec<Planned> {
-    /// Beyond an hour, as `log.message.timestamp.after.max.ms` comes, records are refused.
-    const MOST_JUMP_MS: u64 = 3_000_000;
+/// Returns the base schedule with every second fault replaced by a clock jump, a slow disk or read errors. None of
+/// these loses data.
+pub(super) fn schedule_degraded(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
+    /// The maximum clock jump. It is below one hour, the default `log.message.timestamp.after.max.ms`, beyond which
+    /// records are rejected.
+    const MAX_JUMP_MS: u64 = 3_000_000;
     let pick = |n: u64| random.next_u64() % n;
-    let mut faults = plan(brokers, random);
-    for planned in faults.iter_mut().step_by(2) {
-        planned.fault = match pick(3) {
+    let mut faults = schedule(brokers, random);
+    for scheduled in faults.iter_mut().step_by(2) {
+        scheduled.fault = match pick(3) {
             0 => Fault::Unreadable,
             1 => Fault::Slow { delay_ms: 10 << pick(9) },
-            _ => Fault::Jump { by_ms: pick(2 * MOST_JUMP_MS) as i64 - MOST_JUMP_MS as i64 },
+            _ => Fault::ClockJump { by_ms: pick(2 * MAX_JUMP_MS) as i64 - MAX_JUMP_MS as i64 },
         };
     }
     faults
 }
 
-/// One loss at a time, and nothing else.
-pub(super) fn plan_losses(brokers: usize, random: &Random) -> Vec<Planned> {
+/// Returns a schedule that contains only data loss faults, on one broker at a time.
+pub(super) fn schedule_data_loss(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
     let pick = |n: u64| random.next_u64() % n;
     let loss = |at| {
         let fault = match pick(4) {
             0 => Fault::Wipe,
-            1 => Fault::Lie,
-            _ => Fault::PowerCut { cut: Cut::POWER[pick(Cut::POWER.len() as u64) as usize] },
+            1 => Fault::FakeFsync,
+            _ => Fault::PowerLoss { cut: CrashMode::POWER_LOSS[pick(CrashMode::POWER_LOSS.len() as u64) as usize] },
         };
-        Planned { at, node: pick(brokers as u64) as usize, fault, for_ms: pick(1_000) }
+        ScheduledFault { at, node: pick(brokers as u64) as usize, fault, duration_ms: pick(1_000) }
     };
-    (2_000..FAULTS_MS).step_by(3_000).map(loss).collect()
+    (2_000..FAULT_PHASE_MS).step_by(3_000).map(loss).collect()
 }
 
-/// Lets time pass, and things go wrong, until all clients are done.
-pub(super) fn suffer(cluster: &mut Cluster, brokers: usize, faults: Vec<Planned>) -> Result<(), String> {
+/// Steps the simulation until all clients finish, injecting and reverting the scheduled faults. Returns an error if the
+/// simulation stalls or a broker fails to start.
+pub(super) fn run_schedule(cluster: &mut Cluster, brokers: usize, faults: Vec<ScheduledFault>) -> Result<(), String> {
     let mut faults = faults.into_iter().peekable();
-    let mut over: Vec<(u64, usize, Fault)> = Vec::new();
+    let mut active: Vec<(u64, usize, Fault)> = Vec::new();
     let (mut healed, mut was_unreadable) = (false, BTreeSet::new());
     loop {
         let now = cluster.now_ms();
-        while let Some(Planned { node, fault, for_ms, .. }) = faults.next_if(|planned| planned.at <= now) {
-            // One thing at a time is wrong with a broker.
-            if over.iter().all(|(_, struck, _)| *struck != node) {
-                cluster.trace().note(format_args!("{} {fault:?} for {for_ms} ms", cluster::name(node)));
-                strike(cluster, brokers, node, fault);
-                over.push((now + for_ms, node, fault));
+        while let Some(ScheduledFault { node, fault, duration_ms, .. }) =
+            faults.next_if(|scheduled| scheduled.at <= now)
+        {
+            // A broker has at most one active fault, so an overlapping fault is skipped.
+            if active.iter().all(|(_, affected, _)| *affected != node) {
+                cluster.trace().note(format_args!("{} {fault:?} for {duration_ms} ms", cluster::name(node)));
+                inject(cluster, brokers, node, fault);
+                active.push((now + duration_ms, node, fault));
             }
         }
-        let due: Vec<_> = over.extract_if(.., |(at, ..)| *at <= now || now >= FAULTS_MS).collect();
+        let due: Vec<_> = active.extract_if(.., |(at, ..)| *at <= now || now >= FAULT_PHASE_MS).collect();
         for (_, node, fault) in due {
-            end(cluster, node, fault);
+            revert(cluster, node, fault);
             was_unreadable.extend(matches!(fault, Fault::Unreadable).then_some(node));
         }
         for node in &was_unreadable {
-            if cluster.has_stopped(*node) && over.iter().all(|(_, struck, _)| struck != node) {
-                end(cluster, *node, Fault::Stop);
+            if cluster.has_stopped(*node) && active.iter().all(|(_, affected, _)| affected != node) {
+                revert(cluster, *node, Fault::Stop);
             }
         }
-        if now >= FAULTS_MS && !healed {
+        if now >= FAULT_PHASE_MS && !healed {
             healed = true;
             cluster.trace().note("healed");
         }
         if cluster.step()? {
             return Ok(());
         }
-        // Nothing is wrong with the disk of one that starts, and all else passes.
-        let refused = |node| Some((cluster::name(node), cluster.started(node)?.err()?));
-        if let Some((name, why)) = (0..brokers).find_map(refused) {
-            return Err(format!("{name} did not start: {why}"));
+        // Disk faults are never injected into a starting broker and all other faults are transient, so a failed start
+        // is a bug.
+        let start_failure = |node| Some((cluster::name(node), cluster.start_result(node)?.err()?));
+        if let Some((name, error)) = (0..brokers).find_map(start_failure) {
+            return Err(format!("{name} failed to start: {error}"));
         }
     }
 }
 
-fn strike(cluster: &mut Cluster, brokers: usize, node: usize, fault: Fault) {
+fn inject(cluster: &mut Cluster, brokers: usize, node: usize, fault: Fault) {
     let name = cluster::name(node);
-    let of_records = |call, failure| Rule {
+    let audited_log_rule = |call, failure| FaultRule {
         call,
         path_contains: format!("/data/{}-", clients::TOPIC),
         after: 0,
@@ -201,66 +219,76 @@ fn strike(cluster: &mut Cluster, brokers: usize, node: usize, fault: Fault) {
     };
     match fault {
         Fault::Crash { cut } => cluster.crash(node, cut),
-        Fault::Rot => {
-            let is_shared = all_in_sync(cluster);
-            cluster.crash(node, Cut::Process);
-            if is_shared {
-                rot(&cluster.disk(node));
+        Fault::Corrupt => {
+            let is_replicated = all_in_sync(cluster);
+            cluster.crash(node, CrashMode::Process);
+            if is_replicated {
+                corrupt_logs(&cluster.disk(node));
             }
         }
-        Fault::PowerCut { .. } | Fault::Wipe if !is_whole(cluster, brokers) => cluster.crash(node, Cut::Process),
-        Fault::PowerCut { cut } => cluster.crash(node, cut),
+        Fault::PowerLoss { .. } | Fault::Wipe if !can_lose_a_broker(cluster, brokers) => {
+            cluster.crash(node, CrashMode::Process)
+        }
+        Fault::PowerLoss { cut } => cluster.crash(node, cut),
         Fault::Wipe => {
-            cluster.crash(node, Cut::Process);
+            cluster.crash(node, CrashMode::Process);
             cluster.replace_disk_of_member(node, SimDisk::new(cluster.now_ms()));
         }
-        Fault::Lie if !is_whole(cluster, brokers) => {}
-        Fault::Lie => {
-            let rule = of_records(Call::SyncData, Failure::Lie);
+        Fault::FakeFsync if !can_lose_a_broker(cluster, brokers) => {}
+        Fault::FakeFsync => {
+            let rule = audited_log_rule(DiskCall::SyncData, Failure::LyingSync);
             for partition in 0..PARTITIONS {
                 let path_contains = format!("{}{partition}/{:020}.log", rule.path_contains, 0);
-                cluster.disk(node).fail(Rule { path_contains, ..rule.clone() });
+                cluster.disk(node).inject_fault(FaultRule { path_contains, ..rule.clone() });
             }
         }
         Fault::Slow { delay_ms } => cluster.machine(node).set_disk_delay(Duration::from_millis(delay_ms)),
-        Fault::Jump { by_ms } => cluster.machine(node).set_clock_jump(by_ms),
-        // A bad disk may refuse a start.
-        Fault::Shrink { .. } | Fault::Fail { .. } | Fault::Unreadable if cluster.started(node).is_none() => {}
+        Fault::ClockJump { by_ms } => cluster.machine(node).set_clock_jump(by_ms),
+        // Disk faults are skipped while the broker is starting, because they could legitimately make the start fail.
+        Fault::Shrink { .. } | Fault::Fail { .. } | Fault::Unreadable if cluster.start_result(node).is_none() => {}
         Fault::Shrink { capacity } => cluster.disk(node).set_capacity(capacity),
         Fault::Fail { call } => {
-            let rule = Rule { call, path_contains: String::new(), after: 0, times: u64::MAX, failure: Failure::Eio };
-            cluster.disk(node).fail(rule);
+            let rule =
+                FaultRule { call, path_contains: String::new(), after: 0, times: u64::MAX, failure: Failure::Eio };
+            cluster.disk(node).inject_fault(rule);
         }
-        Fault::Unreadable => cluster.disk(node).fail(of_records(Call::Read, Failure::Eio)),
+        Fault::Unreadable => cluster.disk(node).inject_fault(audited_log_rule(DiskCall::Read, Failure::Eio)),
         Fault::Stop => cluster.stop(node),
         Fault::Pause => cluster.pause(node),
         Fault::Isolate => cluster.isolate(node),
-        Fault::Deafen { to } => cluster.cut_one_way(&cluster::name(to), &name),
-        Fault::Part { from } => cluster.cut(&cluster::name(from), &name),
+        Fault::DropInbound { from } => cluster.partition_one_way(&cluster::name(from), &name),
+        Fault::Partition { from } => cluster.partition(&cluster::name(from), &name),
     }
 }
 
-/// Whether any one broker could be done without: all serve, vote and are in sync.
-fn is_whole(cluster: &Cluster, brokers: usize) -> bool {
+/// Returns whether the cluster can tolerate the loss of any one broker: all brokers are running, there are at least
+/// three voters, and all replicas are in sync.
+fn can_lose_a_broker(cluster: &Cluster, brokers: usize) -> bool {
     let controllers = cluster.controllers()();
     let voters = |image: &Image| image.quorum().filter(|member| member.role == QuorumMember::VOTER).count();
-    controllers.len() == brokers && controllers.iter().all(|one| voters(&one.image()) >= 3) && all_in_sync(cluster)
+    controllers.len() == brokers
+        && controllers.iter().all(|controller| voters(&controller.image()) >= 3)
+        && all_in_sync(cluster)
 }
 
-/// Whether several replicas hold the audited records, and all of them do, as the brokers have it.
+/// Returns whether every running broker's metadata shows all audited partitions with more than one replica and a full
+/// ISR.
 fn all_in_sync(cluster: &Cluster) -> bool {
     let images = cluster.controllers()().into_iter().map(|controller| controller.image());
-    let is_shared = |image: Arc<Image>| {
+    let is_replicated = |image: Arc<Image>| {
         let topic = image.topic(clients::TOPIC)?;
         Some(
-            topic.partitions().iter().all(|known| known.isr().len() > 1 && known.isr().len() == known.replicas().len()),
+            topic
+                .partitions()
+                .iter()
+                .all(|partition| partition.isr().len() > 1 && partition.isr().len() == partition.replicas().len()),
         )
     };
-    images.map(is_shared).all(|is_shared| is_shared == Some(true))
+    images.map(is_replicated).all(|is_replicated| is_replicated == Some(true))
 }
 
-/// Changes a bit among the last records of each partition that is audited: one that a checksum covers.
-fn rot(disk: &SimDisk) {
+/// Flips one checksummed bit in one of the last batches of each audited partition.
+fn corrupt_logs(disk: &SimDisk) {
     for partition in 0..PARTITIONS {
         let dir = format!("/data/{}-{partition}", clients::TOPIC);
         let mut logs = read_files(disk, &dir);
@@ -270,33 +298,37 @@ fn rot(disk: &SimDisk) {
         while let Some(size) = BatchHeader::parse(&contents[ends[ends.len() - 1]..]).and_then(|header| header.size()) {
             ends.push(ends[ends.len() - 1] + size);
         }
-        // Whole batches follow it where there are some.
+        // The bit is in the last byte of a batch that is followed by up to three intact batches.
         if let Some(at) = ends[ends.len().saturating_sub(4)..].iter().find_map(|end| end.checked_sub(1)) {
-            disk.damage(&Path::new(&dir).join(name), |contents| contents[at] ^= 1).expect("it was read");
+            disk.corrupt(&Path::new(&dir).join(name), |contents| contents[at] ^= 1)
+                .expect("the segment should exist because it was just read");
         }
     }
 }
 
-fn end(cluster: &mut Cluster, node: usize, fault: Fault) {
+fn revert(cluster: &mut Cluster, node: usize, fault: Fault) {
     let name = cluster::name(node);
     match fault {
-        Fault::Crash { .. } | Fault::Rot | Fault::PowerCut { .. } | Fault::Wipe => cluster.start(node),
-        Fault::Lie => {
-            let has_lied = cluster.disk(node).unmet_rules() > 0;
-            cluster.crash(node, if has_lied { Cut::Nothing } else { Cut::Process });
+        Fault::Crash { .. } | Fault::Corrupt | Fault::PowerLoss { .. } | Fault::Wipe => cluster.start(node),
+        Fault::FakeFsync => {
+            let was_injected = cluster.disk(node).pending_fault_rules() > 0;
+            cluster.crash(node, if was_injected { CrashMode::KeepNone } else { CrashMode::Process });
             cluster.start(node);
         }
-        Fault::Unreadable => cluster.disk(node).heal(),
+        Fault::Unreadable => cluster.disk(node).clear_faults(),
         Fault::Slow { .. } => cluster.machine(node).set_disk_delay(Duration::ZERO),
-        Fault::Jump { .. } => cluster.machine(node).set_clock_jump(0),
+        Fault::ClockJump { .. } => cluster.machine(node).set_clock_jump(0),
         Fault::Shrink { .. } => cluster.disk(node).set_capacity(u64::MAX / 2),
         Fault::Stop | Fault::Fail { .. } => {
-            // It may still be waiting for the others.
-            cluster.crash(node, Cut::Process);
+            // The broker may still be waiting for other nodes to complete its shutdown, so it is killed before the
+            // restart.
+            cluster.crash(node, CrashMode::Process);
             cluster.start(node);
         }
         Fault::Pause => cluster.resume(node),
         Fault::Isolate => cluster.rejoin(node),
-        Fault::Deafen { to: other } | Fault::Part { from: other } => cluster.mend(&cluster::name(other), &name),
+        Fault::DropInbound { from: other } | Fault::Partition { from: other } => {
+            cluster.heal_link(&cluster::name(other), &name)
+        }
     }
 }

@@ -1,51 +1,54 @@
-//! Whether seeds replay: line by line, here and in another process.
+//! Checks that simulations are deterministic: a seed must produce an identical trace in this process and in a child
+//! process.
 
 use std::process::Command;
 
-use chronik_sim::Outcome;
+use chronik_sim::SimulationResult;
 
-/// Where the other process writes its traces.
-const TRACES_TO: &str = "CHRONIK_SIM_TRACES_TO";
+/// The environment variable that names the file to which the child process writes its traces.
+const TRACE_FILE_VAR: &str = "CHRONIK_SIM_TRACES_TO";
 
-/// The traces of these seeds and numbers of brokers, one after the other.
-pub fn traces(seeds: impl Iterator<Item = (u64, usize)>, run: impl Fn(u64, usize) -> Outcome) -> String {
+/// Returns the concatenated traces of the given (seed, broker count) runs.
+pub fn traces(seeds: impl Iterator<Item = (u64, usize)>, run: impl Fn(u64, usize) -> SimulationResult) -> String {
     let trace = |(seed, brokers)| {
         let trace = run(seed, brokers).trace;
-        assert!(trace.len() > 100 * brokers, "the trace tells what happens");
-        format!("seed {seed} of {brokers}\n{}\n", trace.join("\n"))
+        assert!(trace.len() > 100 * brokers, "the trace is too short to be a meaningful determinism check");
+        format!("seed {seed} with {brokers} brokers\n{}\n", trace.join("\n"))
     };
     seeds.map(trace).collect()
 }
 
-/// The first difference tells most: all others may follow from it.
+/// Asserts that two traces are equal. Reports only the first differing line, because later differences usually follow
+/// from it.
 fn assert_same(one: &str, other: &str) {
     let mut seed = "";
     for (number, (one, other)) in one.lines().zip(other.lines()).enumerate() {
-        assert!(one == other, "line {number}, in {seed}, differs:\n  {one}\n  {other}");
+        assert!(one == other, "traces differ at line {number} ({seed}):\n  {one}\n  {other}");
         seed = if one.starts_with("seed ") { one } else { seed };
     }
-    assert_eq!(one.len(), other.len(), "one trace ends earlier");
+    assert_eq!(one.len(), other.len(), "the traces have different lengths");
 }
 
-/// Another process has other addresses, other seeds of its maps, and other numbers of its tasks. There the test `the_other_process` is run.
+/// Asserts that `traces` returns the same text twice in this process and once in a child process, which has different
+/// memory addresses, hash map seeds and task IDs. The child runs the test `write_traces_in_child_process`.
 pub fn assert_replays(traces: impl Fn() -> String) {
     let file = std::env::temp_dir().join(format!("chronik-traces-{}", std::process::id()));
-    let other = Command::new(std::env::current_exe().expect("a path"))
-        .args(["--exact", "the_other_process", "--ignored"])
-        .env(TRACES_TO, &file)
+    let child = Command::new(std::env::current_exe().expect("the test binary should have a path"))
+        .args(["--exact", "write_traces_in_child_process", "--ignored"])
+        .env(TRACE_FILE_VAR, &file)
         .output()
-        .expect("this test can be run again");
-    let theirs = std::fs::read_to_string(&file);
-    // Where nothing was written there is nothing to remove.
+        .expect("failed to rerun the test binary");
+    let child_traces = std::fs::read_to_string(&file);
+    // The file does not exist if the child process failed early.
     let _ = std::fs::remove_file(&file);
-    assert!(other.status.success(), "{}", String::from_utf8_lossy(&other.stdout));
-    let ours = traces();
-    assert_same(&ours, &theirs.expect("the other process writes its traces"));
-    assert_same(&ours, &traces());
+    assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
+    let own_traces = traces();
+    assert_same(&own_traces, &child_traces.expect("the child process should write its traces"));
+    assert_same(&own_traces, &traces());
 }
 
-/// What the other process does with its traces.
+/// Writes the child process's traces to the file named by `CHRONIK_SIM_TRACES_TO`.
 pub fn write(traces: &str) {
-    let file = std::env::var_os(TRACES_TO).expect("a file to write to");
-    std::fs::write(file, traces).expect("the traces can be written");
+    let file = std::env::var_os(TRACE_FILE_VAR).expect("CHRONIK_SIM_TRACES_TO should be set by the parent test");
+    std::fs::write(file, traces).expect("failed to write the traces");
 }

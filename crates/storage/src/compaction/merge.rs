@@ -1,30 +1,32 @@
-//! Merging what a compaction emptied. Segments are compacted by the size they had before, so that a long run of them may be left
-//! with next to nothing each, and whoever reads the log opens every one for it.
+//! Merging of segments that compaction left nearly empty.
+//!
+//! Segments are grouped by their size before compaction, so one pass can leave many tiny segments, each of which a
+//! consumer would have to open.
 
-use super::last_offsets::LastOffsets;
-use super::{Closed, Compaction, CompactionError, Known, Rewritten, closed_below};
+use super::offset_map::OffsetMap;
+use super::{CleanedSegment, ClosedSegment, Compaction, CompactionError, CompactionState, closed_below};
 use crate::error::ChangeError;
 
-/// A segment that holds less than this part of what it may is merged with such neighbours at once. Others wait for the next
-/// compaction, which copies them anyway.
-const LITTLE: u64 = 8;
+/// The threshold for merging: adjacent segments smaller than `segment.bytes` divided by this value are merged
+/// immediately. Larger ones are merged by the next compaction, which copies them anyway.
+const SMALL_SEGMENT_DIVISOR: u64 = 8;
 
 impl Compaction {
-    /// Merges neighbours below `end` that hold little. What they hold stays as it is.
-    pub(super) fn merge_emptied(
+    /// Merges adjacent small segments below `end` without removing any records.
+    pub(super) fn merge_small_segments(
         &self,
         end: i64,
-        goes_on: &dyn Fn() -> bool,
-        replace: &mut impl FnMut(Rewritten) -> Result<bool, ChangeError>,
+        should_continue: &dyn Fn() -> bool,
+        replace: &mut impl FnMut(CleanedSegment) -> Result<bool, ChangeError>,
     ) -> Result<(), CompactionError> {
         let segments = closed_below(&self.shared, end);
-        let is_emptied = |(segment, _): &Closed| segment.size() < self.segment_limit / LITTLE;
-        for emptied in segments.chunk_by(|a, b| is_emptied(a) && is_emptied(b)) {
-            for group in self.groups(emptied).filter(|group| group.len() > 1) {
-                // Where nothing is known of any record, all stay.
-                let last_offsets = LastOffsets::new(&self.options);
-                let mut known = Known { last_offsets, end: 0, has_transactions: false };
-                self.renew(group, &mut known, goes_on, replace)?;
+        let is_small = |(segment, _): &ClosedSegment| segment.size() < self.segment_limit / SMALL_SEGMENT_DIVISOR;
+        for small in segments.chunk_by(|a, b| is_small(a) && is_small(b)) {
+            for group in self.group_by_size(small).filter(|group| group.len() > 1) {
+                // An empty offset map with an end offset of 0 retains every record.
+                let offset_map = OffsetMap::new(&self.options);
+                let mut state = CompactionState { offset_map, end: 0, has_transactions: false };
+                self.compact_group(group, &mut state, should_continue, replace)?;
             }
         }
         Ok(())

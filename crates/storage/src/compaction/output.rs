@@ -1,4 +1,4 @@
-//! Writing a segment anew.
+//! Buffered writing of a compacted segment.
 
 use std::io;
 use std::sync::Arc;
@@ -10,34 +10,34 @@ use super::{CompactionError, cleaned_path};
 use crate::index::Indexes;
 use crate::shared::Shared;
 
-/// Bytes collected before they are written.
+/// The number of bytes buffered before a write.
 const WRITE_CHUNK: usize = 1 << 20;
 
-/// A segment being written.
-pub(super) struct Output {
+/// A writer for a `.cleaned` segment file and its in-memory indexes.
+pub(super) struct SegmentWriter {
     file: Arc<dyn File>,
     buffer: Vec<u8>,
-    /// Bytes in the file.
+    /// The number of bytes written to the file, excluding the buffer.
     written: u64,
     indexes: Indexes,
     index_interval: u32,
 }
 
-impl Output {
+impl SegmentWriter {
     pub(super) fn create(shared: &Shared, base_offset: i64) -> Result<Self, CompactionError> {
         let path = cleaned_path(shared, base_offset);
         let open = || shared.files.disk().open(&path, OpenMode::Create);
-        let file = shared.unless_abandoned(open).ok_or(CompactionError::Stopped)??;
+        let file = shared.unless_abandoned(open).ok_or(CompactionError::Aborted)??;
         file.set_len(0)?;
         let indexes = Indexes::new(base_offset);
-        Ok(Output { file, buffer: Vec::new(), written: 0, indexes, index_interval: shared.index_interval() })
+        Ok(SegmentWriter { file, buffer: Vec::new(), written: 0, indexes, index_interval: shared.index_interval() })
     }
 
     pub(super) fn push(&mut self, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {
         let position = self.written + self.buffer.len() as u64;
         let size = batch.len() as u64;
         if position + size > i32::MAX as u64 {
-            // Horizons may make a batch a little longer.
+            // Setting a delete horizon can make a batch slightly larger than the original.
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         self.indexes.add(header, position, size, self.index_interval);
@@ -52,7 +52,7 @@ impl Output {
         Ok(())
     }
 
-    /// Makes it durable: the file, its size in bytes and its indexes.
+    /// Flushes the segment to disk. Returns its file, its size in bytes and its indexes.
     pub(super) fn finish(mut self) -> Result<(Arc<dyn File>, u64, Indexes), CompactionError> {
         self.flush()?;
         self.file.sync_data().map_err(CompactionError::Sync)?;

@@ -1,13 +1,16 @@
-//! Power cuts at every moment of a log's life.
+//! Crash-consistency test that simulates a power loss between every two disk operations.
 //!
-//! A seeded run drives a log through appends as a leader and as a follower, syncs, rolls, retention, merges,
-//! truncation, new beginnings, kills and clean closes on a simulated disk that records each operation. Between any two
-//! operations the machine may stop; for each such boundary, disks are built as a power cut could leave them, and each
-//! is recovered. The recovered log must be a prefix of what was appended with all that was synced in it, with the
-//! epochs and producers of that prefix; recovering it again, or crashing while recovering it, must not change it; and
-//! it must take appends.
+//! A seeded workload performs leader and follower appends, flushes, segment rolls, retention, compaction, truncation,
+//! resets, process kills and clean shutdowns on a simulated disk that records every operation. For each boundary
+//! between two operations, the test builds disk images that a power loss could leave, and recovers each one. It checks
+//! that:
 //!
-//! `CHRONIK_CRASH_IMAGES` sets how many images are checked.
+//! - The recovered log is a prefix of the appended batches and includes all flushed batches.
+//! - The leader epochs and producer state match that prefix.
+//! - Repeating recovery, or crashing during recovery, does not change the log.
+//! - The log accepts new appends.
+//!
+//! `CHRONIK_CRASH_IMAGES` sets the number of images to check.
 
 mod check;
 mod model;
@@ -15,26 +18,26 @@ mod workload;
 
 use std::collections::BTreeSet;
 
-use check::{Opener, Shown, check_contents, check_derived, check_usable};
+use check::{ObservedLog, Opener, check_contents, check_derived, check_usable};
 use chronik_env::block::BlockPool;
-use chronik_env::sim_disk::{Cut, Replay, SimDisk};
-use chronik_storage::Start;
+use chronik_env::sim_disk::{CrashMode, Replay, SimDisk};
+use chronik_storage::LastShutdown;
 use model::{Expected, Fact, end_of};
 
-/// Most images of one boundary.
-const IMAGES_A_BOUNDARY: usize = 24;
-/// One image in so many is also crashed while it recovers.
+/// The maximum number of disk images per boundary.
+const IMAGES_PER_BOUNDARY: usize = 24;
+/// The interval, in images, at which a crash during recovery is also tested.
 const CRASH_RECOVERY_EVERY: usize = 16;
-/// Most images of one boundary within a recovery.
-const IMAGES_A_RECOVERY_BOUNDARY: usize = 3;
-/// Above every leader epoch of a run.
+/// The maximum number of disk images per boundary within a recovery.
+const IMAGES_PER_RECOVERY_BOUNDARY: usize = 3;
+/// A leader epoch higher than any that the workload uses.
 const LATER_EPOCH: i32 = 1000;
 
-/// How many images are checked at least: fewer without optimization, which makes each some ten times as dear.
-fn target() -> usize {
+/// Returns the minimum number of images to check. Debug builds check fewer, because they are about ten times slower.
+fn target_images() -> usize {
     let default = if cfg!(debug_assertions) { 5_000 } else { 50_000 };
     match std::env::var("CHRONIK_CRASH_IMAGES") {
-        Ok(text) => text.parse().expect("CHRONIK_CRASH_IMAGES is a number"),
+        Ok(text) => text.parse().expect("CHRONIK_CRASH_IMAGES must be a number"),
         Err(_) => default,
     }
 }
@@ -43,23 +46,23 @@ fn target() -> usize {
 struct Counts {
     runs: u64,
     boundaries: usize,
-    /// Power cuts of the running log.
+    /// The number of power losses tested during the workload.
     images: usize,
-    /// Process ends of the running log.
+    /// The number of process kills tested during the workload.
     kills: usize,
-    /// Power cuts while recovering.
+    /// The number of power losses tested during recovery.
     in_recovery: usize,
 }
 
-/// Where a check stands; told when it fails.
-struct Where {
+/// A guard that prints the current seed, boundary and image if a check panics.
+struct FailureContext {
     seed: u64,
     boundary: usize,
-    cut: Cut,
+    cut: CrashMode,
     image: usize,
 }
 
-impl Drop for Where {
+impl Drop for FailureContext {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("at seed {}, boundary {}, {:?}, image {}", self.seed, self.boundary, self.cut, self.image);
@@ -68,8 +71,8 @@ impl Drop for Where {
 }
 
 #[test]
-fn every_power_cut_leaves_a_log_that_recovers() {
-    let target = target();
+fn log_recovers_from_every_power_loss() {
+    let target = target_images();
     let mut counts = Counts::default();
     while counts.images < target {
         check_run(counts.runs, &mut counts);
@@ -81,14 +84,14 @@ fn every_power_cut_leaves_a_log_that_recovers() {
 }
 
 #[test]
-fn equal_seeds_write_equal_histories() {
+fn workload_is_deterministic() {
     let mut calls = BTreeSet::new();
     for seed in 0..20 {
         let (first, second) = (workload::run(seed), workload::run(seed));
         assert!(first.history.ops() == second.history.ops(), "seed {seed}");
         calls.extend(first.calls);
     }
-    assert_eq!(calls.len(), 17, "every call is made: {calls:?}");
+    assert_eq!(calls.len(), 17, "workload should exercise every operation: {calls:?}");
 }
 
 fn check_run(seed: u64, counts: &mut Counts) {
@@ -98,61 +101,68 @@ fn check_run(seed: u64, counts: &mut Counts) {
     let mut replay = run.history.replay();
     loop {
         let facts = run.facts.get(&replay.boundary()).map_or(&[][..], Vec::as_slice);
-        // What comes after the last rest belongs to a call that has not done anything yet.
-        let (now, ahead) = facts.split_at(facts.iter().rposition(Fact::is_rest).map_or(facts.len(), |rest| rest + 1));
-        now.iter().for_each(|fact| expected.learn(fact));
+        // Facts after the last idle point belong to a call that has not yet touched the disk, so they are applied after
+        // this boundary is checked.
+        let (now, ahead) =
+            facts.split_at(facts.iter().rposition(Fact::is_idle).map_or(facts.len(), |last_idle| last_idle + 1));
+        now.iter().for_each(|fact| expected.apply(fact));
         check_boundary(seed, &replay, &opener, &expected, counts);
         check_kill(seed, &replay, &opener, &expected, counts);
         counts.boundaries += 1;
-        ahead.iter().for_each(|fact| expected.learn(fact));
+        ahead.iter().for_each(|fact| expected.apply(fact));
         if replay.step().is_none() {
             return;
         }
-        expected.disturb();
+        expected.on_disk_op();
     }
 }
 
-/// Power cuts at one boundary.
+/// Checks the disk images that a power loss at the current boundary could leave.
 fn check_boundary(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Expected, counts: &mut Counts) {
     let image_seed = seed << 20 | replay.boundary() as u64;
-    for (image, (cut, disk)) in replay.images(image_seed, IMAGES_A_BOUNDARY).enumerate() {
-        let _where = Where { seed, boundary: replay.boundary(), cut, image };
+    for (image, (cut, disk)) in replay.images(image_seed, IMAGES_PER_BOUNDARY).enumerate() {
+        let _context = FailureContext { seed, boundary: replay.boundary(), cut, image };
         disk.record();
         if expected.closed {
             check_clean_start(&disk, opener, expected);
         }
-        let (log, shown) = opener.open(&disk, Start::Unclean);
-        let version = check_contents(&shown, expected);
+        let (log, observed) = opener.open(&disk, LastShutdown::Unclean);
+        let version = check_contents(&observed, expected);
         check_derived(&log, version, opener.now_ms);
         drop(log);
         let recovery = disk.history();
-        let (log, again) = opener.open(&disk, Start::Unclean);
-        assert_eq!(again, shown, "recovering again changes nothing");
+        let (log, recovered_again) = opener.open(&disk, LastShutdown::Unclean);
+        assert_eq!(recovered_again, observed, "repeated recovery should not change the log");
         check_derived(&log, version, opener.now_ms);
         if counts.images.is_multiple_of(CRASH_RECOVERY_EVERY) {
-            check_crashes_in_recovery(&recovery.replay(), opener, &shown, counts);
+            check_crashes_in_recovery(&recovery.replay(), opener, &observed, counts);
         }
-        check_usable(opener, &disk, log, &shown, LATER_EPOCH);
+        check_usable(opener, &disk, log, &observed, LATER_EPOCH);
         counts.images += 1;
     }
 }
 
-/// After a close in good order nothing needs recovery.
+/// Checks that a cleanly closed log is complete when opened without recovery.
 fn check_clean_start(disk: &SimDisk, opener: &Opener, expected: &Expected) {
-    let copy = disk.image(Cut::Nothing, 0);
-    let (log, shown) = opener.open(&copy, Start::Clean);
-    let version = check_contents(&shown, expected);
-    assert_eq!(end_of(version), end_of(&expected.current), "all of a closed log is there");
+    let copy = disk.image(CrashMode::KeepNone, 0);
+    let (log, observed) = opener.open(&copy, LastShutdown::Clean);
+    let version = check_contents(&observed, expected);
+    assert_eq!(end_of(version), end_of(&expected.current), "a cleanly closed log should be complete");
     check_derived(&log, version, opener.now_ms);
 }
 
-/// The log shown is the same wherever its recovery is cut short.
-fn check_crashes_in_recovery(replay: &Replay<'_>, opener: &Opener, shown: &Shown, counts: &mut Counts) {
+/// Checks that a crash at any point during recovery leads to the same recovered log.
+fn check_crashes_in_recovery(replay: &Replay<'_>, opener: &Opener, observed: &ObservedLog, counts: &mut Counts) {
     let mut replay = replay.clone();
     loop {
-        for (_, disk) in replay.images(replay.boundary() as u64, IMAGES_A_RECOVERY_BOUNDARY) {
-            let (_, again) = opener.open(&disk, Start::Unclean);
-            assert_eq!(&again, shown, "a crash at boundary {} of a recovery changed the log", replay.boundary());
+        for (_, disk) in replay.images(replay.boundary() as u64, IMAGES_PER_RECOVERY_BOUNDARY) {
+            let (_, recovered_again) = opener.open(&disk, LastShutdown::Unclean);
+            assert_eq!(
+                &recovered_again,
+                observed,
+                "a crash at boundary {} during recovery changed the log",
+                replay.boundary()
+            );
             counts.in_recovery += 1;
         }
         if replay.step().is_none() {
@@ -161,23 +171,24 @@ fn check_crashes_in_recovery(replay: &Replay<'_>, opener: &Opener, shown: &Shown
     }
 }
 
-/// The process ends at one boundary, another recovers, and then the power goes.
+/// Kills the process at the current boundary, recovers the log, and checks that the recovered state survives a power
+/// loss.
 fn check_kill(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Expected, counts: &mut Counts) {
     if expected.sync_failed {
         return;
     }
-    let _where = Where { seed, boundary: replay.boundary(), cut: Cut::Process, image: 0 };
-    let disk = replay.image(Cut::Process, 0);
+    let _context = FailureContext { seed, boundary: replay.boundary(), cut: CrashMode::Process, image: 0 };
+    let disk = replay.image(CrashMode::Process, 0);
     workload::sync_checkpoints(&disk);
-    let (log, shown) = opener.open(&disk, Start::Unclean);
-    let version = check_contents(&shown, expected);
+    let (log, observed) = opener.open(&disk, LastShutdown::Unclean);
+    let version = check_contents(&observed, expected);
     check_derived(&log, version, opener.now_ms);
     if expected.idle {
-        assert_eq!(end_of(version), end_of(&expected.current), "a process that ends loses nothing it wrote");
+        assert_eq!(end_of(version), end_of(&expected.current), "a process kill should not lose completed writes");
     }
-    disk.crash(Cut::Nothing);
-    let (log, after) = opener.open(&disk, Start::Unclean);
-    assert_eq!(after, shown, "what recovery exposed was not durable");
-    check_usable(opener, &disk, log, &shown, LATER_EPOCH);
+    disk.crash(CrashMode::KeepNone);
+    let (log, after) = opener.open(&disk, LastShutdown::Unclean);
+    assert_eq!(after, observed, "the recovered log was not durable");
+    check_usable(opener, &disk, log, &observed, LATER_EPOCH);
     counts.kills += 1;
 }

@@ -1,56 +1,57 @@
-//! What a log must hold after its machine stopped, told by the one who wrote it.
+//! The model of what a log must contain after a crash, built from facts that the workload records.
 
 use std::sync::Arc;
 
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of_parts};
 
-/// A batch as appended.
+/// An appended record batch.
 #[derive(Debug)]
 pub struct Batch {
     pub header: BatchHeader,
-    /// Header and records.
+    /// The encoded batch, including its header.
     pub bytes: Vec<u8>,
 }
 
-/// The contents of a log from offset 0 on, whether or not its start has been deleted since.
+/// The contents of a log starting at offset 0, including batches that have since been deleted from the front.
 pub type Version = Vec<Arc<Batch>>;
 
-/// Something that holds from a boundary of the disk's history on.
+/// A fact about the log that applies from a given boundary in the disk's history.
 #[derive(Debug)]
 pub enum Fact {
-    /// The log has, or is about to have, these contents.
+    /// The log has these contents, or is being changed to have them.
     Contents(Version),
-    /// All below this offset is durable.
+    /// All records below this offset are durable.
     Synced(i64),
-    /// All from this offset on is being cut off.
+    /// The log is being truncated to this offset.
     Truncating(i64),
-    /// The log start may have come as far as this offset.
+    /// The log start offset may have advanced up to this offset.
     LogStart(i64),
-    /// Whatever the log held before its last contents is gone for good. It starts no later than at this offset.
-    Settled(i64),
-    /// The log is closed in good order.
+    /// A truncation or reset is durable, so earlier contents cannot reappear. The log start offset is at most this
+    /// offset.
+    Truncated(i64),
+    /// The log was closed cleanly.
     Closed,
-    /// The last call has returned: nothing is half done.
+    /// No call is in progress.
     Idle,
-    /// A sync failed: the page cache is not to be believed from here on.
+    /// An fsync failed, so the page cache may no longer match the disk.
     SyncFailed,
 }
 
 impl Fact {
-    /// Whether nothing was under way.
-    pub fn is_rest(&self) -> bool {
+    /// Returns whether this fact marks a point with no call in progress.
+    pub fn is_idle(&self) -> bool {
         matches!(self, Fact::Closed | Fact::Idle)
     }
 }
 
-/// What holds at one boundary.
+/// The expected state of the log at one boundary.
 #[derive(Clone, Debug)]
 pub struct Expected {
-    /// The log at the last fact about its contents.
+    /// The most recently recorded contents of the log.
     pub current: Version,
-    /// The recovered log is a prefix of one of these.
+    /// The possible contents of the log. The recovered log must be a prefix of one of them.
     pub candidates: Vec<Version>,
-    /// All below this offset must be there.
+    /// The offset below which all records must survive.
     pub required_end: i64,
     pub max_log_start: i64,
     pub closed: bool,
@@ -73,8 +74,8 @@ impl Default for Expected {
 }
 
 impl Expected {
-    pub fn learn(&mut self, fact: &Fact) {
-        self.idle = fact.is_rest();
+    pub fn apply(&mut self, fact: &Fact) {
+        self.idle = fact.is_idle();
         match fact {
             Fact::Contents(version) => {
                 self.candidates.retain(|candidate| !is_prefix(candidate, version));
@@ -84,7 +85,7 @@ impl Expected {
             Fact::Synced(end) => self.required_end = self.required_end.max(*end),
             Fact::Truncating(to) => self.required_end = self.required_end.min(*to),
             Fact::LogStart(offset) => self.max_log_start = self.max_log_start.max(*offset),
-            Fact::Settled(log_start) => {
+            Fact::Truncated(log_start) => {
                 self.candidates = vec![self.current.clone()];
                 self.max_log_start = *log_start;
             }
@@ -94,30 +95,30 @@ impl Expected {
         }
     }
 
-    /// The disk has done something since.
-    pub fn disturb(&mut self) {
+    /// Clears the closed and idle flags after a disk operation.
+    pub fn on_disk_op(&mut self) {
         self.closed = false;
         self.idle = false;
     }
 }
 
-/// Whether `whole` begins with `part`, batch for batch.
+/// Returns whether `part` is a prefix of `whole`.
 pub fn is_prefix(part: &[Arc<Batch>], whole: &[Arc<Batch>]) -> bool {
     part.len() <= whole.len() && part.iter().zip(whole).all(|(a, b)| Arc::ptr_eq(a, b) || a.bytes == b.bytes)
 }
 
-/// The offset after the last batch; 0 when there is none.
+/// Returns the offset after the last batch, or 0 if there are no batches.
 pub fn end_of(version: &[Arc<Batch>]) -> i64 {
     version.last().map_or(0, |batch| batch.header.next_offset())
 }
 
-/// Whether a batch is too far from the end of the ones before it to be in one segment with them. A crash may leave the
-/// log ready for it.
-pub fn leaps(before: &[Arc<Batch>], next: &Batch) -> bool {
+/// Returns whether the offset gap before `next` is too large for one segment. A crash may leave the new segment created
+/// but empty.
+pub fn follows_large_gap(before: &[Arc<Batch>], next: &Batch) -> bool {
     next.header.last_offset() - end_of(before) > i64::from(i32::MAX)
 }
 
-/// Who writes a batch, and from which sequence on.
+/// The producer ID, producer epoch and base sequence of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Producer {
     pub id: i64,
@@ -125,12 +126,12 @@ pub struct Producer {
     pub sequence: i32,
 }
 
-/// No producer id: a batch that is not idempotent.
-pub const NOBODY: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
+/// The producer fields of a non-idempotent batch.
+pub const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
 
 impl Batch {
-    /// Uncompressed records, one for each of `values`, all at the same time (milliseconds). No two of a log have the
-    /// same key.
+    /// Builds an uncompressed batch with one record per value, all with the same `timestamp` in milliseconds. Each
+    /// record's key is its offset, so keys are unique within a log.
     pub fn new(base_offset: i64, leader_epoch: i32, producer: Producer, timestamp: i64, values: &[Vec<u8>]) -> Batch {
         let mut body = Vec::new();
         for (delta, value) in values.iter().enumerate() {
@@ -151,18 +152,18 @@ impl Batch {
             base_sequence: producer.sequence,
             records_count: values.len() as i32,
         };
-        Batch::of(header, &body)
+        Batch::from_parts(header, &body)
     }
 
-    fn of(mut header: BatchHeader, body: &[u8]) -> Batch {
+    fn from_parts(mut header: BatchHeader, body: &[u8]) -> Batch {
         header.crc = crc_of_parts(&header.to_bytes(), body);
         Batch { header, bytes: [&header.to_bytes()[..], body].concat() }
     }
 
-    /// As compaction leaves a batch that had `count` more records at its end.
-    pub fn without_last(self, count: i32) -> Batch {
+    /// Extends the batch's offset range by `count`, as if compaction had removed that many records from its end.
+    pub fn with_compacted_tail(self, count: i32) -> Batch {
         let header = BatchHeader { last_offset_delta: self.header.last_offset_delta + count, ..self.header };
-        Batch::of(header, self.body())
+        Batch::from_parts(header, self.body())
     }
 
     pub fn body(&self) -> &[u8] {

@@ -1,4 +1,4 @@
-//! A log driven through everything it can do, on a disk that writes down each operation.
+//! A seeded workload that exercises every log operation on a disk that records its history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,27 +7,28 @@ use std::sync::Arc;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::Disk;
 use chronik_env::random::Random;
-use chronik_env::sim_disk::{Call, Failure, History, Rule, SimDisk};
+use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, History, SimDisk};
 use chronik_protocol::types::TopicId;
 use chronik_storage::compaction::CompactionOptions;
-use chronik_storage::{Checkpointed, Log, LogOptions, Start, SyncTicket, checkpoint};
+use chronik_storage::{CheckpointedOffsets, LastShutdown, Log, LogOptions, SyncTicket, checkpoint};
 
-use crate::model::{Batch, Fact, NOBODY, Producer, Version, end_of};
+use crate::model::{Batch, Fact, NO_PRODUCER, Producer, Version, end_of};
 
 pub const TOPIC_ID: TopicId = TopicId::from_u128(0x0123_4567_89ab_4cde_8fed_cba9_8765_4321);
-/// Producer ids that write.
+/// The producer IDs that the workload uses.
 pub const PRODUCERS: std::ops::Range<i64> = 1..4;
 const DATA_DIR: &str = "/data";
-/// Apart from the log, so that a checkpoint's sync of its directory does not hide that the log's own is missing.
+/// The checkpoint directory. It is separate from the data directory, so that flushing it cannot mask a missing
+/// directory fsync in the log.
 const CHECKPOINT_DIR: &str = "/checkpoints";
-/// How many calls a run makes before it ends.
+/// The number of calls in one run.
 const CALLS: usize = 45;
 
 pub fn log_dir() -> PathBuf {
     Path::new(DATA_DIR).join("events-0")
 }
 
-/// Tiny files, so that all that happens to large ones happens often.
+/// Returns options with small segments, so that rolls and retention happen often.
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
         max_leader_epoch: i32::MAX,
@@ -43,45 +44,52 @@ pub fn options(seed: u64) -> LogOptions {
     }
 }
 
-/// What the checkpoints of a data directory say about the log.
-pub fn known(disk: &SimDisk) -> Checkpointed {
+/// Reads the log's offsets from the checkpoint files.
+pub fn read_checkpoints(disk: &SimDisk) -> CheckpointedOffsets {
     let read = |name: &str| {
-        let offsets =
-            checkpoint::read_offsets(disk, &Path::new(CHECKPOINT_DIR).join(name)).expect("a checkpoint is never torn");
+        let offsets = checkpoint::read_offsets(disk, &Path::new(CHECKPOINT_DIR).join(name))
+            .expect("a checkpoint should never be torn");
         offsets.get(&partition()).copied().unwrap_or(0)
     };
-    Checkpointed { log_start_offset: read(checkpoint::LOG_START), recovery_point: read(checkpoint::RECOVERY_POINT) }
+    CheckpointedOffsets {
+        log_start_offset: read(checkpoint::LOG_START),
+        recovery_point: read(checkpoint::RECOVERY_POINT),
+    }
 }
 
-/// Makes the checkpoints durable as they are seen, as a broker does at its start.
+/// Flushes the checkpoint directory, as a broker does at startup.
 pub fn sync_checkpoints(disk: &SimDisk) {
-    disk.sync_dir(Path::new(CHECKPOINT_DIR)).expect("the directory is there");
+    disk.sync_dir(Path::new(CHECKPOINT_DIR)).expect("flush the directory");
 }
 
 fn partition() -> (String, i32) {
     ("events".to_owned(), 0)
 }
 
-/// A finished run.
+/// The result of a completed workload run.
 pub struct Run {
     pub history: History,
-    /// Facts by the boundary from which they hold.
+    /// The recorded facts, keyed by the boundary from which they apply.
     pub facts: BTreeMap<usize, Vec<Fact>>,
-    /// The latest time used, in milliseconds.
+    /// The simulated time at the end of the run, in milliseconds.
     pub now_ms: i64,
-    /// Names of the calls that were made.
+    /// The names of the operations that were exercised.
     pub calls: BTreeSet<&'static str>,
 }
 
-/// The run that belongs to a seed.
+/// Runs the workload for `seed`.
 pub fn run(seed: u64) -> Run {
     let mut driver = Driver::new(seed);
     for _ in 0..CALLS {
         driver.call();
-        driver.at(driver.disk.boundary(), Fact::Idle);
+        driver.record_fact(driver.disk.boundary(), Fact::Idle);
     }
-    driver.end();
-    assert_eq!(driver.disk.unsynced_renames(), Vec::<PathBuf>::new(), "seed {seed}: renamed before synced");
+    driver.finish();
+    assert_eq!(
+        driver.disk.unsynced_renames(),
+        Vec::<PathBuf>::new(),
+        "seed {seed}: a file was renamed before it was flushed"
+    );
     Run { history: driver.disk.history(), facts: driver.facts, now_ms: driver.now_ms, calls: driver.calls }
 }
 
@@ -107,7 +115,7 @@ impl Driver {
         disk.record();
         let options = options(seed);
         let now_ms = 1_000_000;
-        let log = open(&disk, &options, Start::Clean, now_ms);
+        let log = open(&disk, &options, LastShutdown::Clean, now_ms);
         Driver {
             disk,
             random: Random::from_seed(seed),
@@ -126,7 +134,7 @@ impl Driver {
         self.random.next_u64() % bound
     }
 
-    fn at(&mut self, boundary: usize, fact: Fact) {
+    fn record_fact(&mut self, boundary: usize, fact: Fact) {
         self.facts.entry(boundary).or_default().push(fact);
     }
 
@@ -134,14 +142,14 @@ impl Driver {
         self.now_ms += self.below(60) as i64;
         let (name, call): (&'static str, fn(&mut Driver)) = match self.below(100) {
             0..36 => ("append", Driver::append),
-            36..47 => ("follow", Driver::follow),
-            47..48 => ("begin anew", Driver::start_anew),
+            36..47 => ("follow", Driver::append_as_follower),
+            47..48 => ("reset", Driver::reset),
             48..52 => ("compact", Driver::compact),
             52..72 => ("sync", Driver::sync),
             72..76 => ("late sync", Driver::sync_late),
             76..80 => ("recovery point", Driver::write_recovery_point),
             80..83 => ("idle", Driver::idle),
-            83..87 => ("retention", Driver::retain),
+            83..87 => ("retention", Driver::apply_retention),
             87..89 => ("log start", Driver::advance_log_start),
             89..92 => ("truncate", Driver::truncate),
             92..94 => ("leader epoch", Driver::change_leader),
@@ -156,18 +164,18 @@ impl Driver {
     fn append(&mut self) {
         let batch = self.next_batch(self.log.log_end_offset());
         let before = self.disk.boundary();
-        self.log.append(&batch.header, batch.body(), self.now_ms).expect("append");
+        self.log.append(&batch.header, batch.body(), self.now_ms).expect("append a batch");
         self.version.push(Arc::new(batch));
-        self.at(before, Fact::Contents(self.version.clone()));
+        self.record_fact(before, Fact::Contents(self.version.clone()));
     }
 
-    /// Appends what a leader sends whose log was compacted.
-    fn follow(&mut self) {
-        let (mut end, mut sent) = (self.log.log_end_offset(), Vec::new());
+    /// Appends batches as a follower of a leader whose log is compacted.
+    fn append_as_follower(&mut self) {
+        let (mut end, mut fetched) = (self.log.log_end_offset(), Vec::new());
         for _ in 0..1 + self.below(3) {
             let gap = match self.below(30) {
                 0 => {
-                    self.calls.insert("leap");
+                    self.calls.insert("large gap");
                     i64::from(i32::MAX) + self.below(5) as i64
                 }
                 1..15 => 0,
@@ -175,15 +183,15 @@ impl Driver {
             };
             let mut batch = self.next_batch(end + gap);
             if !batch.header.has_producer_id() {
-                batch = batch.without_last(self.below(4) as i32);
+                batch = batch.with_compacted_tail(self.below(4) as i32);
             }
             end = batch.header.next_offset();
-            sent.extend_from_slice(&batch.bytes);
+            fetched.extend_from_slice(&batch.bytes);
             self.version.push(Arc::new(batch));
         }
         let before = self.disk.boundary();
-        self.log.append_as_follower(&sent, self.now_ms).expect("append");
-        self.at(before, Fact::Contents(self.version.clone()));
+        self.log.append_as_follower(&fetched, self.now_ms).expect("append as follower");
+        self.record_fact(before, Fact::Contents(self.version.clone()));
     }
 
     fn next_batch(&mut self, base_offset: i64) -> Batch {
@@ -193,7 +201,7 @@ impl Driver {
         Batch::new(base_offset, self.leader_epoch, producer, self.now_ms, &values)
     }
 
-    /// Mostly small; now and then over a sector or a page.
+    /// Returns a random value size. Most are small, and some span a sector or page boundary.
     fn value_len(&self) -> usize {
         match self.below(10) {
             0 => 600 + self.below(200) as usize,
@@ -202,11 +210,11 @@ impl Driver {
         }
     }
 
-    /// The next batch of a random producer, or of nobody.
+    /// Returns the producer fields for the next batch, from a random producer or none.
     fn producer(&mut self, records: i32) -> Producer {
         let id = self.below(5) as i64;
         if !PRODUCERS.contains(&id) {
-            return NOBODY;
+            return NO_PRODUCER;
         }
         let fresh_epoch = self.below(8) == 0;
         let (epoch, sequence) = self.next_sequence.entry(id).or_insert((0, 0));
@@ -219,14 +227,14 @@ impl Driver {
     }
 
     fn sync(&mut self) {
-        if let Some(ticket) = self.log.unsynced() {
+        if let Some(ticket) = self.log.sync_ticket() {
             self.run_ticket(&ticket);
         }
     }
 
-    /// More is appended between the request for a sync and the sync, as when it runs on another thread.
+    /// Appends more batches between creating a ticket and running it, as happens when the flush runs on another thread.
     fn sync_late(&mut self) {
-        let ticket = self.log.unsynced();
+        let ticket = self.log.sync_ticket();
         for _ in 0..self.below(4) {
             self.append();
         }
@@ -236,10 +244,10 @@ impl Driver {
     }
 
     fn run_ticket(&mut self, ticket: &SyncTicket) {
-        ticket.run().expect("sync");
-        self.log.synced(ticket);
+        ticket.run().expect("run the sync ticket");
+        self.log.complete_sync(ticket);
         assert!(self.log.synced_offset() >= ticket.end_offset());
-        self.at(self.disk.boundary(), Fact::Synced(ticket.end_offset()));
+        self.record_fact(self.disk.boundary(), Fact::Synced(ticket.end_offset()));
     }
 
     fn write_recovery_point(&mut self) {
@@ -248,26 +256,27 @@ impl Driver {
 
     fn write_checkpoint(&self, name: &str, offset: i64) {
         let offsets = BTreeMap::from([(partition(), offset)]);
-        checkpoint::write_offsets(&self.disk, &Path::new(CHECKPOINT_DIR).join(name), &offsets).expect("checkpoint");
+        checkpoint::write_offsets(&self.disk, &Path::new(CHECKPOINT_DIR).join(name), &offsets)
+            .expect("write the checkpoint");
     }
 
     fn idle(&mut self) {
         self.now_ms += 400;
-        self.log.trim_memory(self.now_ms).expect("idle");
+        self.log.trim_memory(self.now_ms).expect("trim memory");
     }
 
-    fn retain(&mut self) {
+    fn apply_retention(&mut self) {
         self.now_ms += self.below(1500) as i64;
         let before = self.disk.boundary();
-        let retained = self.log.apply_retention(self.now_ms, self.log.synced_offset()).expect("retention");
+        let retained = self.log.apply_retention(self.now_ms, self.log.synced_offset()).expect("apply retention");
         assert!(retained.log_start_offset <= self.log.synced_offset().max(0));
-        self.at(before, Fact::LogStart(retained.log_start_offset));
+        self.record_fact(before, Fact::LogStart(retained.log_start_offset));
         if self.below(2) == 0 {
             self.write_checkpoint(checkpoint::LOG_START, self.log.log_start_offset());
         }
     }
 
-    /// Merges segments and changes nothing else: no key is there twice.
+    /// Runs compaction. All keys are unique, so it only merges segments.
     fn compact(&mut self) {
         let options = CompactionOptions {
             min_cleanable_dirty_ratio: 0.0,
@@ -278,12 +287,13 @@ impl Driver {
             min_free_bytes: 0,
             hash_key: [0; 16],
         };
-        let due = self.log.compaction(0, self.log.synced_offset(), options, self.now_ms).expect("looks");
+        let compaction =
+            self.log.plan_compaction(0, self.log.synced_offset(), options, self.now_ms).expect("plan compaction");
         let segments =
             || self.disk.names(&log_dir()).unwrap_or_default().iter().filter(|n| n.ends_with(".log")).count();
         let before = segments();
-        if let Some(due) = due {
-            due.run(&|| true, |rewritten| self.log.replace(rewritten)).expect("compacts");
+        if let Some(compaction) = compaction {
+            compaction.run(&|| true, |cleaned| self.log.replace_segments(cleaned)).expect("run compaction");
         }
         if segments() < before {
             self.calls.insert("merge");
@@ -294,35 +304,35 @@ impl Driver {
         let span = self.log.synced_offset() - self.log.log_start_offset();
         if span > 0 {
             let offset = self.log.log_start_offset() + self.below(span as u64 + 1) as i64;
-            self.at(self.disk.boundary(), Fact::LogStart(offset));
+            self.record_fact(self.disk.boundary(), Fact::LogStart(offset));
             self.log.advance_log_start(offset);
             self.write_checkpoint(checkpoint::LOG_START, offset);
         }
     }
 
-    /// As a follower does it: the recovery point is lowered before anything is cut.
+    /// Truncates the log as a follower does, lowering the recovery point first.
     fn truncate(&mut self) {
-        let start = self.log.log_start_offset();
-        let kept = self.version.iter().filter(|batch| batch.header.next_offset() > start).count();
+        let log_start = self.log.log_start_offset();
+        let kept = self.version.iter().filter(|batch| batch.header.next_offset() > log_start).count();
         if kept == 0 {
             return;
         }
-        // Mostly the last few batches; now and then so many that several segments go.
+        // Most truncations remove a few batches, and some remove several segments.
         let deepest = if self.below(3) == 0 { kept as u64 } else { 4.min(kept as u64) };
-        let cut = self.version.len() - 1 - self.below(deepest) as usize;
-        let end = end_of(&self.version[..cut]).max(start);
-        let to = end + self.below((self.version[cut].header.next_offset() - end) as u64) as i64;
-        assert_eq!(self.log.end_before(to).expect("looks"), end, "cut at {to}");
+        let kept_count = self.version.len() - 1 - self.below(deepest) as usize;
+        let end = end_of(&self.version[..kept_count]).max(log_start);
+        let to = end + self.below((self.version[kept_count].header.next_offset() - end) as u64) as i64;
+        assert_eq!(self.log.end_after_truncation(to).expect("find the truncation point"), end, "truncating to {to}");
         self.lower_checkpoint(checkpoint::RECOVERY_POINT, end);
         let before = self.disk.boundary();
-        self.log.truncate_to(to).expect("truncate");
-        assert_eq!((self.log.log_start_offset(), self.log.log_end_offset()), (start, end));
-        self.version.truncate(cut);
-        self.cut_off(before, end);
+        self.log.truncate_to(to).expect("truncate the log");
+        assert_eq!((self.log.log_start_offset(), self.log.log_end_offset()), (log_start, end));
+        self.version.truncate(kept_count);
+        self.record_truncation(before, end);
     }
 
-    /// As a follower does it that has nothing in common with its leader any more.
-    fn start_anew(&mut self) {
+    /// Resets the log, as a follower does when it has no records in common with its leader.
+    fn reset(&mut self) {
         if !self.log.has_files() {
             return;
         }
@@ -331,32 +341,33 @@ impl Driver {
         self.lower_checkpoint(checkpoint::RECOVERY_POINT, at);
         self.lower_checkpoint(checkpoint::LOG_START, at);
         let before = self.disk.boundary();
-        self.log.truncate_fully_and_start_at(at, self.now_ms).expect("begins anew");
+        self.log.truncate_fully_and_start_at(at, self.now_ms).expect("reset the log");
         assert_eq!((self.log.log_start_offset(), self.log.log_end_offset()), (at, at));
         self.version.clear();
-        self.at(before, Fact::LogStart(at));
-        self.cut_off(before, at);
+        self.record_fact(before, Fact::LogStart(at));
+        self.record_truncation(before, at);
     }
 
-    /// The log has lost its end since a boundary.
-    fn cut_off(&mut self, before: usize, end: i64) {
-        self.at(before, Fact::Truncating(end));
-        self.at(before, Fact::Contents(self.version.clone()));
-        self.at(self.disk.boundary(), Fact::Settled(self.log.log_start_offset()));
-        self.forget_sequences();
-        // What comes instead is from another leader.
+    /// Records the facts for a truncation or reset that started at boundary `before`.
+    fn record_truncation(&mut self, before: usize, end: i64) {
+        self.record_fact(before, Fact::Truncating(end));
+        self.record_fact(before, Fact::Contents(self.version.clone()));
+        self.record_fact(self.disk.boundary(), Fact::Truncated(self.log.log_start_offset()));
+        self.rebuild_sequences();
+        // The replacement records come from a new leader.
         self.change_leader();
     }
 
     fn lower_checkpoint(&self, name: &str, offset: i64) {
-        let known = known(&self.disk);
-        let noted = if name == checkpoint::LOG_START { known.log_start_offset } else { known.recovery_point };
-        if noted > offset {
+        let checkpointed = read_checkpoints(&self.disk);
+        let current =
+            if name == checkpoint::LOG_START { checkpointed.log_start_offset } else { checkpointed.recovery_point };
+        if current > offset {
             self.write_checkpoint(name, offset);
         }
     }
 
-    fn forget_sequences(&mut self) {
+    fn rebuild_sequences(&mut self) {
         self.next_sequence.clear();
         for batch in &self.version {
             let header = &batch.header;
@@ -376,66 +387,77 @@ impl Driver {
     }
 
     fn close(&mut self) {
-        self.log.close().expect("close");
-        self.at(self.disk.boundary(), Fact::Synced(self.log.log_end_offset()));
+        self.log.close().expect("close the log");
+        self.record_fact(self.disk.boundary(), Fact::Synced(self.log.log_end_offset()));
         self.write_checkpoint(checkpoint::RECOVERY_POINT, self.log.log_end_offset());
         self.write_checkpoint(checkpoint::LOG_START, self.log.log_start_offset());
-        self.at(self.disk.boundary(), Fact::Closed);
-        self.reopen(Start::Clean);
+        self.record_fact(self.disk.boundary(), Fact::Closed);
+        self.reopen(LastShutdown::Clean);
     }
 
-    /// The process dies; what it wrote is still in the page cache.
+    /// Simulates a process kill. Unflushed writes remain in the page cache.
     fn kill(&mut self) {
-        self.reopen(Start::Unclean);
-        self.at(self.disk.boundary(), Fact::Synced(self.log.log_end_offset()));
+        self.reopen(LastShutdown::Unclean);
+        self.record_fact(self.disk.boundary(), Fact::Synced(self.log.log_end_offset()));
     }
 
-    fn reopen(&mut self, start: Start) {
+    fn reopen(&mut self, last_shutdown: LastShutdown) {
         let end = self.log.log_end_offset();
-        self.log = open(&self.disk, &self.options, start, self.now_ms);
-        assert_eq!(self.log.log_end_offset(), end, "nothing is lost when only the process ends");
+        self.log = open(&self.disk, &self.options, last_shutdown, self.now_ms);
+        assert_eq!(self.log.log_end_offset(), end, "a process restart should not lose records");
         assert_eq!(end, end_of(&self.version).max(self.log.log_start_offset()));
         self.log.assign_epoch(self.leader_epoch);
     }
 
-    /// One run in three ends with a failing disk.
-    fn end(&mut self) {
+    /// Ends one run in three with an injected write or fsync failure.
+    fn finish(&mut self) {
         let failure = match self.below(6) {
-            0 => Call::SyncData,
-            1 => Call::Write,
+            0 => DiskCall::SyncData,
+            1 => DiskCall::Write,
             _ => return,
         };
         self.append();
-        self.disk.fail(Rule {
+        self.disk.inject_fault(FaultRule {
             call: failure,
             path_contains: "events-0".to_owned(),
             after: 0,
             times: 1,
             failure: Failure::Eio,
         });
-        let batch = Batch::new(self.log.log_end_offset(), self.leader_epoch, NOBODY, self.now_ms, &[vec![b'!'; 2000]]);
-        if failure == Call::Write {
+        let batch =
+            Batch::new(self.log.log_end_offset(), self.leader_epoch, NO_PRODUCER, self.now_ms, &[vec![b'!'; 2000]]);
+        if failure == DiskCall::Write {
             self.version.push(Arc::new(batch));
-            self.at(self.disk.boundary(), Fact::Contents(self.version.clone()));
+            self.record_fact(self.disk.boundary(), Fact::Contents(self.version.clone()));
             let batch = Arc::clone(&self.version[self.version.len() - 1]);
-            self.log.append(&batch.header, batch.body(), self.now_ms).expect_err("the disk fails");
-            self.log.append(&batch.header, batch.body(), self.now_ms).expect_err("the log has failed");
+            self.log
+                .append(&batch.header, batch.body(), self.now_ms)
+                .expect_err("append should return the injected error");
+            self.log.append(&batch.header, batch.body(), self.now_ms).expect_err("a failed log should reject appends");
         } else {
-            let ticket = self.log.unsynced().expect("just appended");
-            self.at(self.disk.boundary(), Fact::SyncFailed);
-            ticket.run().expect_err("the disk fails");
-            self.log.fail();
-            self.log.append(&batch.header, batch.body(), self.now_ms).expect_err("the log has failed");
+            let ticket = self.log.sync_ticket().expect("log should have unflushed writes");
+            self.record_fact(self.disk.boundary(), Fact::SyncFailed);
+            ticket.run().expect_err("fsync should return the injected error");
+            self.log.mark_failed();
+            self.log.append(&batch.header, batch.body(), self.now_ms).expect_err("a failed log should reject appends");
         }
     }
 }
 
-/// Opens the log without any report of damage.
-fn open(disk: &SimDisk, options: &LogOptions, start: Start, now_ms: i64) -> Log {
+/// Opens the log and asserts that recovery found no corruption.
+fn open(disk: &SimDisk, options: &LogOptions, last_shutdown: LastShutdown, now_ms: i64) -> Log {
     let disk_trait: Arc<dyn Disk> = Arc::new(disk.clone());
-    let (log, recovery) =
-        Log::open(disk_trait, log_dir(), TOPIC_ID, options.clone(), known(disk), start, now_ms, BlockPool::default())
-            .expect("open");
-    assert_eq!(recovery.damaged, [], "nothing was damaged");
+    let (log, recovery) = Log::open(
+        disk_trait,
+        log_dir(),
+        TOPIC_ID,
+        options.clone(),
+        read_checkpoints(disk),
+        last_shutdown,
+        now_ms,
+        BlockPool::default(),
+    )
+    .expect("open the file");
+    assert_eq!(recovery.corrupt_ranges, [], "recovery should find no corruption");
     log
 }

@@ -1,5 +1,5 @@
-//! Programs with a time limit and a log file, and the broker under test. Processes are ended by
-//! their id, programs with everything they started.
+//! Runs test programs with a timeout and a log file, and starts and stops the broker under test. Brokers are killed by
+//! PID, and a program that times out is killed with its whole process group.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -11,10 +11,14 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const BROKER_START_LIMIT: Duration = Duration::from_secs(60);
-const BROKER_STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Sessions of consumer groups as short as clients of the classic protocol ask for theirs: the broker alone says how long
-/// they are. And time for records that are years old. And an authorizer, for tools that make ACLs.
+const BROKER_START_TIMEOUT: Duration = Duration::from_secs(60);
+const BROKER_STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Broker settings for the client tests:
+///
+/// - An authorizer, so that tools can create ACLs.
+/// - Short KIP-848 session timeouts, matching those that the classic protocol clients request. With KIP-848 only the
+///   broker can set them.
+/// - A long retention check interval, so that records with old timestamps are not deleted during a test.
 const SETTINGS: [&str; 7] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found=true",
@@ -24,9 +28,9 @@ const SETTINGS: [&str; 7] = [
     "group.consumer.heartbeat.interval.ms=500",
     "log.retention.check.interval.ms=3600000",
 ];
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A command line that can be run more than once.
+/// A command line that can be run repeatedly.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
     path: OsString,
@@ -55,8 +59,8 @@ impl Program {
         self
     }
 
-    /// Program and arguments, parted by spaces.
-    pub fn words(&self) -> String {
+    /// Returns the program path and its arguments, separated by spaces.
+    pub fn command_line(&self) -> String {
         let words = std::iter::once(&self.path).chain(&self.args);
         words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
     }
@@ -76,50 +80,50 @@ impl Program {
     }
 }
 
-/// Why a program did not do its work.
+/// The reason that a process failed.
 #[derive(Debug)]
 pub enum ProcessError {
-    /// The program or its log file could not be opened.
+    /// The process could not be started or waited for, or its log file could not be created.
     Start(String, io::Error),
-    /// It ended with another status than 0.
-    Ended(String, ExitStatus),
-    /// It ran for longer than it may and was ended.
-    Limit(String, Duration),
-    /// It said that it is not what is needed.
+    /// The process exited unexpectedly or with a non-zero status.
+    Exited(String, ExitStatus),
+    /// The process exceeded its timeout and was killed.
+    Timeout(String, Duration),
+    /// An installed tool is missing or does not meet the requirements.
     Unsuitable(String),
 }
 
 impl std::fmt::Display for ProcessError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Start(name, error) => write!(f, "{name} could not be run: {error}"),
-            Self::Ended(name, status) => write!(f, "{name} ended with {status}"),
-            Self::Limit(name, limit) => write!(f, "{name} was not done within {} s", limit.as_secs()),
-            Self::Unsuitable(what) => f.write_str(what),
+            Self::Start(name, error) => write!(f, "cannot run {name}: {error}"),
+            Self::Exited(name, status) => write!(f, "{name} exited with {status}"),
+            Self::Timeout(name, timeout) => write!(f, "{name} timed out after {} s", timeout.as_secs()),
+            Self::Unsuitable(message) => f.write_str(message),
         }
     }
 }
 
 impl std::error::Error for ProcessError {}
 
-/// Runs a program to its end with its output in `log`, which is written anew.
+/// Runs a program to completion and writes its output to `log`, overwriting the file.
 ///
 /// # Errors
-/// When it cannot be started, ends with another status than 0, or takes longer than `limit`.
-pub fn run_logged(program: &Program, log: &Path, limit: Duration) -> Result<(), ProcessError> {
+/// Fails if the program cannot be started, exits with a non-zero status, or exceeds `timeout`.
+pub fn run_logged(program: &Program, log: &Path, timeout: Duration) -> Result<(), ProcessError> {
     let mut child = spawn(program.command().process_group(0), &program.name(), log)?;
-    let status = wait(&mut child, limit).map_err(|e| ProcessError::Start(program.name(), e))?;
+    let status = wait(&mut child, timeout).map_err(|e| ProcessError::Start(program.name(), e))?;
     match status {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(ProcessError::Ended(program.name(), status)),
+        Some(status) => Err(ProcessError::Exited(program.name(), status)),
         None => {
-            end_group(&mut child);
-            Err(ProcessError::Limit(program.name(), limit))
+            kill_group(&mut child);
+            Err(ProcessError::Timeout(program.name(), timeout))
         }
     }
 }
 
-/// The standard output of a short program, `None` when it is missing or fails.
+/// Runs a short command and returns its stdout, or `None` if it cannot be started or fails.
 pub fn output_of(program: &Program) -> Option<String> {
     let output = program.command().stderr(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
@@ -132,37 +136,37 @@ fn spawn(command: &mut Command, name: &str, log: &Path) -> Result<Child, Process
     command.stdout(out).stderr(err).spawn().map_err(failed)
 }
 
-/// Waits at most `limit`; `None` when the process still runs then.
-fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
-    let end = Instant::now() + limit;
+/// Waits for the process to exit. Returns `None` if it is still running after `timeout`.
+fn wait(child: &mut Child, timeout: Duration) -> io::Result<Option<ExitStatus>> {
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
         }
-        if Instant::now() > end {
+        if Instant::now() > deadline {
             return Ok(None);
         }
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Ends the head of a process group and everything it started.
-fn end_group(child: &mut Child) {
+/// Kills a process group leader and all other processes in its group.
+fn kill_group(child: &mut Child) {
     signal("KILL", &format!("-{}", child.id()));
-    // Whatever became of the signal, the process itself is ended and reaped here.
+    // Kill and reap the child directly, in case the group signal failed.
     let _ = child.kill();
     let _ = child.wait();
 }
 
-/// Sends a signal by name to a process, or with a leading minus to a process group.
+/// Sends the named signal to a PID, or to a process group if `target` starts with `-`.
 fn signal(name: &str, target: &str) {
-    // The shell's own `kill`, because a small system has no other.
+    // Minimal systems have no `kill` binary, so this uses the shell builtin.
     let script = format!("kill -s {name} -- {target}");
-    // A failure means that the target is gone, which is what is wanted.
+    // A failure means that the target has already exited, so it can be ignored.
     let _ = Command::new("sh").args(["-c", &script]).stdout(Stdio::null()).stderr(Stdio::null()).status();
 }
 
-/// A running broker with a data directory of its own; both go when it is dropped.
+/// A running broker with its own data directory. Dropping it kills the broker and deletes the directory.
 pub struct Broker {
     child: Child,
     data: PathBuf,
@@ -171,19 +175,19 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Starts the binary on free loopback ports and waits until it is ready.
+    /// Starts `binary` on free loopback ports and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not start, ends, or is not ready in time.
+    /// Fails if the broker cannot be started, exits, or is not ready in time.
     pub fn start(binary: &Path, log: &Path) -> Result<Self, ProcessError> {
         Self::start_with(binary, log, &[])
     }
 
-    /// The same, with more arguments.
+    /// Starts a broker like [`Broker::start`], with additional command-line arguments.
     ///
     /// # Errors
-    /// As [`Broker::start`].
-    pub fn start_with(binary: &Path, log: &Path, more: &[&str]) -> Result<Self, ProcessError> {
+    /// Returns the same errors as [`Broker::start`].
+    pub fn start_with(binary: &Path, log: &Path, extra_args: &[&str]) -> Result<Self, ProcessError> {
         let failed = |e| ProcessError::Start(binary.display().to_string(), e);
         let (listen, http) = free_addresses().map_err(failed)?;
         let data = log.with_extension("data");
@@ -194,19 +198,19 @@ impl Broker {
             .args(["start", "--listen", listen.as_str(), "--http", http.as_str(), "--data-dir"])
             .args([data.as_os_str()])
             .args(SETTINGS.iter().flat_map(|setting| ["--set", setting]))
-            .args(more.iter().copied());
-        // In the group of this program, so that an interrupt at the keyboard ends both.
+            .args(extra_args.iter().copied());
+        // The broker stays in xtask's process group, so Ctrl-C stops both.
         let child = spawn(&mut program.command(), &program.name(), log)?;
         let mut broker = Self { child, data, bootstrap: listen, http };
-        broker.until_ready(&program.name())?;
+        broker.wait_until_ready(&program.name())?;
         Ok(broker)
     }
 
-    /// Several brokers of one cluster, which end together.
+    /// Starts a cluster of `nodes` brokers with `chronik up`. The brokers stop together.
     ///
     /// # Errors
-    /// As [`Broker::start`].
-    pub fn start_cluster(binary: &Path, log: &Path, nodes: &str, more: &[&str]) -> Result<Self, ProcessError> {
+    /// Returns the same errors as [`Broker::start`].
+    pub fn start_cluster(binary: &Path, log: &Path, nodes: &str, extra_args: &[&str]) -> Result<Self, ProcessError> {
         let failed = |e| ProcessError::Start(binary.display().to_string(), e);
         let (listen, _) = free_addresses().map_err(failed)?;
         let port = listen.rsplit(':').next().unwrap_or_default().to_owned();
@@ -218,81 +222,81 @@ impl Broker {
             .args(["up", "--nodes", nodes, "--port", port.as_str(), "--data-dir"])
             .args([data.as_os_str()])
             .args(SETTINGS.iter().flat_map(|setting| ["--set", setting]))
-            .args(more.iter().copied());
+            .args(extra_args.iter().copied());
         let child = spawn(&mut program.command(), &program.name(), log)?;
         let mut broker = Self { child, data, bootstrap: String::new(), http: String::new() };
-        let end = Instant::now() + BROKER_START_LIMIT;
+        let deadline = Instant::now() + BROKER_START_TIMEOUT;
         while broker.bootstrap.is_empty() {
             if let Some(status) = broker.child.try_wait().map_err(failed)? {
-                return Err(ProcessError::Ended(program.name(), status));
+                return Err(ProcessError::Exited(program.name(), status));
             }
-            if Instant::now() > end {
-                return Err(ProcessError::Limit(program.name(), BROKER_START_LIMIT));
+            if Instant::now() > deadline {
+                return Err(ProcessError::Timeout(program.name(), BROKER_START_TIMEOUT));
             }
-            thread::sleep(POLL);
-            // It says so once all are ready.
+            thread::sleep(POLL_INTERVAL);
+            // `chronik up` prints the `bootstrap.servers` line once all nodes are ready.
             let text = fs::read_to_string(log).unwrap_or_default();
-            let told = text.lines().find_map(|line| line.trim().strip_prefix("bootstrap.servers"));
-            broker.bootstrap = told.unwrap_or_default().trim().to_owned();
+            let servers = text.lines().find_map(|line| line.trim().strip_prefix("bootstrap.servers"));
+            broker.bootstrap = servers.unwrap_or_default().trim().to_owned();
         }
         Ok(broker)
     }
 
-    /// `HOST:PORT` of health and metrics.
+    /// Returns the `HOST:PORT` of the health and metrics endpoints.
     pub fn http(&self) -> &str {
         &self.http
     }
 
-    /// `HOST:PORT` for clients.
+    /// Returns the `bootstrap.servers` value for clients.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
 
-    fn until_ready(&mut self, name: &str) -> Result<(), ProcessError> {
-        let end = Instant::now() + BROKER_START_LIMIT;
+    fn wait_until_ready(&mut self, name: &str) -> Result<(), ProcessError> {
+        let deadline = Instant::now() + BROKER_START_TIMEOUT;
         while !is_ready(&self.http) {
-            let ended = self.child.try_wait().map_err(|e| ProcessError::Start(name.to_owned(), e))?;
-            if let Some(status) = ended {
-                return Err(ProcessError::Ended(name.to_owned(), status));
+            let exit_status = self.child.try_wait().map_err(|e| ProcessError::Start(name.to_owned(), e))?;
+            if let Some(status) = exit_status {
+                return Err(ProcessError::Exited(name.to_owned(), status));
             }
-            if Instant::now() > end {
-                return Err(ProcessError::Limit(name.to_owned(), BROKER_START_LIMIT));
+            if Instant::now() > deadline {
+                return Err(ProcessError::Timeout(name.to_owned(), BROKER_START_TIMEOUT));
             }
-            thread::sleep(POLL);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    /// Ends the broker as an operator would.
+    /// Shuts the broker down with SIGTERM and waits for it to exit.
     ///
     /// # Errors
-    /// When it had ended before, or ends late or with another status than 0.
+    /// Fails if the broker had already exited, does not exit in time, or exits with a non-zero status.
     pub fn stop(mut self) -> Result<(), ProcessError> {
         let name = "the broker".to_owned();
         let failed = |e| ProcessError::Start("the broker".to_owned(), e);
         if let Some(status) = self.child.try_wait().map_err(failed)? {
-            return Err(ProcessError::Ended(name, status));
+            return Err(ProcessError::Exited(name, status));
         }
         signal("TERM", &self.child.id().to_string());
-        match wait(&mut self.child, BROKER_STOP_LIMIT).map_err(failed)? {
+        match wait(&mut self.child, BROKER_STOP_TIMEOUT).map_err(failed)? {
             Some(status) if status.success() => Ok(()),
-            Some(status) => Err(ProcessError::Ended(name, status)),
-            None => Err(ProcessError::Limit(name, BROKER_STOP_LIMIT)),
+            Some(status) => Err(ProcessError::Exited(name, status)),
+            None => Err(ProcessError::Timeout(name, BROKER_STOP_TIMEOUT)),
         }
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It may have ended already, which is as good.
+        // Errors are ignored because the broker may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
-        // The directory is below the build directory: what stays is cleaned with it.
+        // If the deletion fails, the data is removed later with the rest of the build directory.
         let _ = fs::remove_dir_all(&self.data);
     }
 }
 
-/// Two loopback addresses with free ports, chosen while both are bound.
+/// Returns two unused loopback addresses. Both are bound at the same time so that their ports differ.
 fn free_addresses() -> io::Result<(String, String)> {
     let first = TcpListener::bind("127.0.0.1:0")?;
     let second = TcpListener::bind("127.0.0.1:0")?;
@@ -300,15 +304,15 @@ fn free_addresses() -> io::Result<(String, String)> {
 }
 
 fn is_ready(http: &str) -> bool {
-    let ask = || -> io::Result<String> {
+    let request = || -> io::Result<String> {
         let mut stream = TcpStream::connect(http)?;
         stream.set_read_timeout(Some(Duration::from_secs(5)))?;
         stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.take(4096).read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.take(4096).read_to_string(&mut response)?;
+        Ok(response)
     };
-    ask().is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
+    request().is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
 }
 
 #[cfg(test)]
@@ -324,37 +328,37 @@ mod tests {
     }
 
     #[test]
-    fn a_program_past_its_limit_is_ended_with_what_it_started() {
+    fn timeout_kills_program_and_its_children() {
         let path = log("limit");
-        let outcome = run_logged(&shell("sleep 600 & echo $!; wait"), &path, Duration::from_secs(3));
-        assert!(matches!(outcome, Err(ProcessError::Limit(..))), "{outcome:?}");
+        let result = run_logged(&shell("sleep 600 & echo $!; wait"), &path, Duration::from_secs(3));
+        assert!(matches!(result, Err(ProcessError::Timeout(..))), "{result:?}");
         let child: u32 = fs::read_to_string(&path).unwrap().trim().parse().unwrap();
-        let end = Instant::now() + Duration::from_secs(10);
-        let runs = || {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let is_running = || {
             let stat = fs::read_to_string(format!("/proc/{child}/stat")).unwrap_or_default();
             stat.contains("(sleep)") && !stat.contains(") Z ")
         };
-        while runs() && Instant::now() < end {
-            thread::sleep(POLL);
+        while is_running() && Instant::now() < deadline {
+            thread::sleep(POLL_INTERVAL);
         }
-        assert!(!runs(), "the child of the program still runs");
+        assert!(!is_running(), "the program's child process is still running");
         fs::remove_file(path).unwrap();
     }
 
     #[test]
-    fn output_is_kept_and_a_bad_status_is_an_error() {
+    fn output_is_logged_and_nonzero_exit_is_an_error() {
         let path = log("status");
-        let outcome = run_logged(&shell("echo out; echo err >&2; exit 3"), &path, Duration::from_secs(20));
-        assert!(matches!(outcome, Err(ProcessError::Ended(..))), "{outcome:?}");
+        let result = run_logged(&shell("echo out; echo err >&2; exit 3"), &path, Duration::from_secs(20));
+        assert!(matches!(result, Err(ProcessError::Exited(..))), "{result:?}");
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("out") && text.contains("err"), "{text}");
         fs::remove_file(path).unwrap();
     }
 
     #[test]
-    fn a_broker_that_ends_at_once_is_reported() {
+    fn broker_exit_during_startup_is_reported() {
         let path = log("broker");
-        assert!(matches!(Broker::start(Path::new("false"), &path), Err(ProcessError::Ended(..))));
+        assert!(matches!(Broker::start(Path::new("false"), &path), Err(ProcessError::Exited(..))));
         fs::remove_file(path).unwrap();
     }
 }

@@ -1,31 +1,31 @@
-//! One Fetch request, to see with which codec batches were stored: a client hands out records
-//! uncompressed and would not notice a broker or producer that drops the compression.
+//! Sends a raw Fetch request to check which compression codec the stored batches use. Clients return decompressed
+//! records, so they cannot detect a broker or producer that drops the compression.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 const FETCH: i16 = 1;
-/// The first version in which zstd may be answered; still without flexible fields.
+/// The first Fetch version that supports zstd (KIP-110). It predates the flexible encoding.
 const FETCH_VERSION: i16 = 10;
-const LIMIT: Duration = Duration::from_secs(30);
-/// Bytes asked for, more than any topic of the tests holds in one partition.
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum fetch size in bytes, which exceeds the size of any test partition.
 const MAX_BYTES: i32 = 32 << 20;
-/// Where the attributes stand in a v2 batch, whose low three bits are the codec.
-const ATTRIBUTES: usize = 21;
-/// Where the number of records stands in a v2 batch.
-const RECORDS_COUNT: usize = 57;
-/// Bytes of base offset and length, which the length does not count.
+/// Byte offset of the attributes field in a v2 record batch. Its low three bits are the codec ID.
+const ATTRIBUTES_OFFSET: usize = 21;
+/// Byte offset of the record count in a v2 record batch.
+const RECORDS_COUNT_OFFSET: usize = 57;
+/// Size of the base offset and length fields, which the batch length excludes.
 const BATCH_PREFIX: usize = 12;
 
-/// A compression codec and its number in the batch attributes.
+/// A compression codec and its ID in the batch attributes.
 #[derive(Debug, Clone, Copy)]
 pub struct Codec {
     pub name: &'static str,
     pub id: u8,
 }
 
-/// All codecs, by the names that topics of the client programs end with.
+/// All codecs. The test programs use these names as topic name suffixes.
 pub const CODECS: [Codec; 5] = [
     Codec { name: "none", id: 0 },
     Codec { name: "gzip", id: 1 },
@@ -34,32 +34,32 @@ pub const CODECS: [Codec; 5] = [
     Codec { name: "zstd", id: 4 },
 ];
 
-/// What the header of a stored batch says.
+/// The codec and record count from a stored batch's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
     codec: u8,
     records: i32,
 }
 
-/// Why a topic is not stored as it should be.
+/// The reason that the codec check failed.
 #[derive(Debug)]
 pub enum WireError {
     Io(io::Error),
-    /// The answer is not what a Fetch of this version looks like.
+    /// The response is not a valid Fetch response for the requested version.
     Malformed,
-    /// The broker's error code.
+    /// The broker returned this error code.
     Code(i16),
-    /// The batches that were found.
-    Stored(Vec<Batch>),
+    /// The stored batches, which do not have the expected codec or size.
+    UnexpectedBatches(Vec<Batch>),
 }
 
 impl std::fmt::Display for WireError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Io(error) => write!(f, "fetch: {error}"),
-            Self::Malformed => f.write_str("fetch: malformed answer"),
-            Self::Code(code) => write!(f, "fetch: error code {code}"),
-            Self::Stored(found) => write!(f, "the batches are {found:?}"),
+            Self::Io(error) => write!(f, "fetch failed: {error}"),
+            Self::Malformed => f.write_str("malformed fetch response"),
+            Self::Code(code) => write!(f, "fetch returned error code {code}"),
+            Self::UnexpectedBatches(found) => write!(f, "unexpected stored batches: {found:?}"),
         }
     }
 }
@@ -70,73 +70,73 @@ impl From<io::Error> for WireError {
     }
 }
 
-/// Checks that partition 0 of `topic` has a batch of this codec with at least so many `records`, and beside this codec
-/// only uncompressed batches, which producers send where compression would not make them smaller. `bootstrap` names all brokers, of which
-/// one leads the partition.
-pub fn stored_codec(bootstrap: &str, topic: &str, codec: Codec, records: i32) -> Result<(), WireError> {
+/// Checks that partition 0 of `topic` contains a batch with `codec` and at least `records` records. Every other batch
+/// must use the same codec or be uncompressed, because producers skip compression if it does not reduce the size.
+/// `bootstrap` lists all brokers, which are tried in turn to find the leader.
+pub fn verify_codec(bootstrap: &str, topic: &str, codec: Codec, records: i32) -> Result<(), WireError> {
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-    let mut answers = bootstrap.split(',').map(|broker| stored_on(broker, topic, codec, records));
-    let is_told = |answer: &Result<(), _>| !matches!(answer, Err(WireError::Code(NOT_LEADER_OR_FOLLOWER)));
-    answers.find(is_told).unwrap_or(Err(WireError::Code(NOT_LEADER_OR_FOLLOWER)))
+    let mut results = bootstrap.split(',').map(|broker| verify_codec_on(broker, topic, codec, records));
+    let is_from_leader = |result: &Result<(), _>| !matches!(result, Err(WireError::Code(NOT_LEADER_OR_FOLLOWER)));
+    results.find(is_from_leader).unwrap_or(Err(WireError::Code(NOT_LEADER_OR_FOLLOWER)))
 }
 
-fn stored_on(broker: &str, topic: &str, codec: Codec, records: i32) -> Result<(), WireError> {
+fn verify_codec_on(broker: &str, topic: &str, codec: Codec, records: i32) -> Result<(), WireError> {
     let mut stream = TcpStream::connect(broker)?;
-    stream.set_read_timeout(Some(LIMIT))?;
-    stream.set_write_timeout(Some(LIMIT))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     stream.write_all(&request(topic))?;
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
-    let mut answer = Vec::new();
-    stream.take(u64::from(u32::from_be_bytes(length))).read_to_end(&mut answer)?;
-    let found = batches(records_of(&answer)?)?;
-    let is_wanted = |batch: &Batch| batch.codec == codec.id && batch.records >= records;
-    if found.iter().any(is_wanted) && found.iter().all(|batch| batch.codec == codec.id || batch.codec == 0) {
+    let mut response = Vec::new();
+    stream.take(u64::from(u32::from_be_bytes(length))).read_to_end(&mut response)?;
+    let found = batches(records_of(&response)?)?;
+    let is_expected = |batch: &Batch| batch.codec == codec.id && batch.records >= records;
+    if found.iter().any(is_expected) && found.iter().all(|batch| batch.codec == codec.id || batch.codec == 0) {
         return Ok(());
     }
-    Err(WireError::Stored(found))
+    Err(WireError::UnexpectedBatches(found))
 }
 
-/// A framed Fetch of partition 0 from offset 0 on, without a session.
+/// Builds a length-prefixed Fetch request for partition 0 from offset 0, without a fetch session.
 fn request(topic: &str) -> Vec<u8> {
     let mut body = Vec::new();
-    let short = |body: &mut Vec<u8>, text: &str| {
+    let put_string = |body: &mut Vec<u8>, text: &str| {
         body.extend((text.len() as i16).to_be_bytes());
         body.extend(text.as_bytes());
     };
     body.extend(FETCH.to_be_bytes());
     body.extend(FETCH_VERSION.to_be_bytes());
-    body.extend(1_i32.to_be_bytes()); // correlation id
-    short(&mut body, "xtask");
-    body.extend((-1_i32).to_be_bytes()); // replica id
-    body.extend(1000_i32.to_be_bytes()); // longest wait, milliseconds
-    body.extend(1_i32.to_be_bytes()); // least bytes
+    body.extend(1_i32.to_be_bytes()); // correlation_id
+    put_string(&mut body, "xtask");
+    body.extend((-1_i32).to_be_bytes()); // replica_id
+    body.extend(1000_i32.to_be_bytes()); // max_wait_ms
+    body.extend(1_i32.to_be_bytes()); // min_bytes
     body.extend(MAX_BYTES.to_be_bytes());
-    body.push(0); // isolation level
-    body.extend(0_i32.to_be_bytes()); // session id
-    body.extend((-1_i32).to_be_bytes()); // session epoch
-    body.extend(1_i32.to_be_bytes()); // topics
-    short(&mut body, topic);
-    body.extend(1_i32.to_be_bytes()); // partitions
+    body.push(0); // isolation_level
+    body.extend(0_i32.to_be_bytes()); // session_id
+    body.extend((-1_i32).to_be_bytes()); // session_epoch
+    body.extend(1_i32.to_be_bytes()); // topic count
+    put_string(&mut body, topic);
+    body.extend(1_i32.to_be_bytes()); // partition count
     body.extend(0_i32.to_be_bytes());
-    body.extend((-1_i32).to_be_bytes()); // leader epoch
-    body.extend(0_i64.to_be_bytes()); // offset
-    body.extend((-1_i64).to_be_bytes()); // log start offset
+    body.extend((-1_i32).to_be_bytes()); // current_leader_epoch
+    body.extend(0_i64.to_be_bytes()); // fetch_offset
+    body.extend((-1_i64).to_be_bytes()); // log_start_offset
     body.extend(MAX_BYTES.to_be_bytes());
-    body.extend(0_i32.to_be_bytes()); // forgotten topics
+    body.extend(0_i32.to_be_bytes()); // forgotten topic count
     let mut frame = (body.len() as i32).to_be_bytes().to_vec();
     frame.extend(body);
     frame
 }
 
-/// Takes fields off the front of an answer.
+/// A cursor over the unread bytes of a response.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn bytes(&mut self, count: usize) -> Result<&'a [u8], WireError> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(WireError::Malformed)?;
+        let (head, rest) = self.0.split_at_checked(count).ok_or(WireError::Malformed)?;
         self.0 = rest;
-        Ok(taken)
+        Ok(head)
     }
 
     fn i16(&mut self) -> Result<i16, WireError> {
@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
         Ok(i32::from_be_bytes(self.bytes(4)?.try_into().map_err(|_| WireError::Malformed)?))
     }
 
-    /// A count or length; null counts as 0.
+    /// Reads a count or length, treating null (-1) as 0.
     fn count(&mut self) -> Result<usize, WireError> {
         Ok(usize::try_from(self.i32()?).unwrap_or(0))
     }
@@ -160,12 +160,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The records of the one partition in the answer.
-fn records_of(answer: &[u8]) -> Result<&[u8], WireError> {
-    let mut reader = Reader(answer);
-    reader.bytes(8)?; // correlation id, throttle time
+/// Returns the record bytes of the only partition in a Fetch response.
+fn records_of(body: &[u8]) -> Result<&[u8], WireError> {
+    let mut reader = Reader(body);
+    reader.bytes(8)?; // correlation_id, throttle_time_ms
     reader.expect_no_error()?;
-    reader.bytes(4)?; // session id
+    reader.bytes(4)?; // session_id
     if reader.i32()? != 1 {
         return Err(WireError::Malformed);
     }
@@ -174,16 +174,16 @@ fn records_of(answer: &[u8]) -> Result<&[u8], WireError> {
     if reader.i32()? != 1 {
         return Err(WireError::Malformed);
     }
-    reader.bytes(4)?; // partition
+    reader.bytes(4)?; // partition_index
     reader.expect_no_error()?;
-    reader.bytes(24)?; // high watermark, last stable offset, log start offset
+    reader.bytes(24)?; // high_watermark, last_stable_offset, log_start_offset
     let aborted = reader.count()?;
     reader.bytes(aborted.saturating_mul(16))?;
     let length = reader.count()?;
     reader.bytes(length)
 }
 
-/// Each whole batch.
+/// Parses the header of each complete batch, ignoring a truncated last batch.
 fn batches(records: &[u8]) -> Result<Vec<Batch>, WireError> {
     let mut reader = Reader(records);
     let mut found = Vec::new();
@@ -194,7 +194,10 @@ fn batches(records: &[u8]) -> Result<Vec<Batch>, WireError> {
             break;
         };
         let field = |at: usize| Reader(batch.get(at - BATCH_PREFIX..).unwrap_or_default());
-        found.push(Batch { codec: field(ATTRIBUTES).i16()? as u8 & 7, records: field(RECORDS_COUNT).i32()? });
+        found.push(Batch {
+            codec: field(ATTRIBUTES_OFFSET).i16()? as u8 & 7,
+            records: field(RECORDS_COUNT_OFFSET).i32()?,
+        });
     }
     Ok(found)
 }
@@ -211,35 +214,35 @@ mod tests {
         batch
     }
 
-    fn answer(partition_error: i16, records: &[u8]) -> Vec<u8> {
-        let mut answer = vec![0; 14];
-        answer.extend(1_i32.to_be_bytes());
-        answer.extend([0, 1, b't']);
-        answer.extend(1_i32.to_be_bytes());
-        answer.extend(0_i32.to_be_bytes());
-        answer.extend(partition_error.to_be_bytes());
-        answer.extend([0; 24]);
-        answer.extend((-1_i32).to_be_bytes());
-        answer.extend((records.len() as i32).to_be_bytes());
-        answer.extend(records);
-        answer
+    fn response(partition_error: i16, records: &[u8]) -> Vec<u8> {
+        let mut response = vec![0; 14];
+        response.extend(1_i32.to_be_bytes());
+        response.extend([0, 1, b't']);
+        response.extend(1_i32.to_be_bytes());
+        response.extend(0_i32.to_be_bytes());
+        response.extend(partition_error.to_be_bytes());
+        response.extend([0; 24]);
+        response.extend((-1_i32).to_be_bytes());
+        response.extend((records.len() as i32).to_be_bytes());
+        response.extend(records);
+        response
     }
 
     #[test]
-    fn codec_and_size_of_whole_batches_are_found() {
+    fn parses_codec_and_record_count_of_complete_batches() {
         let mut stored = [batch(4), batch(0x10 | 2)].concat();
         stored.extend(&batch(1)[..40]);
-        let answer = answer(0, &stored);
-        let wanted = [4, 2].map(|codec| Batch { codec, records: 300 });
-        assert_eq!(batches(records_of(&answer).unwrap()).unwrap(), wanted);
+        let response = response(0, &stored);
+        let expected = [4, 2].map(|codec| Batch { codec, records: 300 });
+        assert_eq!(batches(records_of(&response).unwrap()).unwrap(), expected);
     }
 
     #[test]
-    fn errors_and_short_answers_are_told_apart() {
-        assert!(matches!(records_of(&answer(3, &[])), Err(WireError::Code(3))));
-        let whole = answer(0, &batch(0));
-        for length in 0..whole.len() {
-            assert!(matches!(records_of(&whole[..length]), Err(WireError::Malformed)), "{length}");
+    fn error_code_and_truncated_response_are_distinguished() {
+        assert!(matches!(records_of(&response(3, &[])), Err(WireError::Code(3))));
+        let complete = response(0, &batch(0));
+        for length in 0..complete.len() {
+            assert!(matches!(records_of(&complete[..length]), Err(WireError::Malformed)), "{length}");
         }
     }
 }

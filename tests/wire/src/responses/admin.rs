@@ -1,13 +1,17 @@
-//! Answers of the administrative requests.
+//! Parsers for the responses of the administrative APIs.
 
-use super::{Parsed, dec, whole};
+use super::{Parsed, decoder, parse_exact};
 use crate::api::*;
 use crate::dec::Dec;
 use crate::requests::Acl;
 
-/// (error, topic id) per topic; ids from version 7 on.
+/// Parses a CreateTopics response into (error code, topic ID) per topic. The ID is zero before v7.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn create_topics(version: i16, body: &[u8]) -> Parsed<Vec<(i16, [u8; 16])>> {
-    whole(dec(CREATE_TOPICS, version, body), |d| {
+    parse_exact(decoder(CREATE_TOPICS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             d.str()?;
@@ -32,17 +36,25 @@ pub fn create_topics(version: i16, body: &[u8]) -> Parsed<Vec<(i16, [u8; 16])>> 
     })
 }
 
-/// (producer id, epoch) or the error code.
+/// Parses an InitProducerId response into (error code, producer ID, epoch).
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn init_producer_id(version: i16, body: &[u8]) -> Parsed<(i16, i64, i16)> {
-    whole(dec(INIT_PRODUCER_ID, version, body), |d| {
+    parse_exact(decoder(INIT_PRODUCER_ID, version, body), |d| {
         d.i32()?;
         Ok((d.i16()?, d.i64()?, d.i16()?))
     })
 }
 
-/// (error, epoch, end offset) per partition.
+/// Parses an OffsetForLeaderEpoch response into (error code, leader epoch, end offset) per partition.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn offset_for_leader_epoch(version: i16, body: &[u8]) -> Parsed<Vec<(i16, i32, i64)>> {
-    whole(dec(OFFSET_FOR_LEADER_EPOCH, version, body), |d| {
+    parse_exact(decoder(OFFSET_FOR_LEADER_EPOCH, version, body), |d| {
         d.i32()?;
         let topics = d.each(|d| {
             d.str()?;
@@ -60,9 +72,13 @@ pub fn offset_for_leader_epoch(version: i16, body: &[u8]) -> Parsed<Vec<(i16, i3
     })
 }
 
-/// (low watermark, error) per partition.
+/// Parses a DeleteRecords response into (low watermark, error code) per partition.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn delete_records(version: i16, body: &[u8]) -> Parsed<Vec<(i64, i16)>> {
-    whole(dec(DELETE_RECORDS, version, body), |d| {
+    parse_exact(decoder(DELETE_RECORDS, version, body), |d| {
         d.i32()?;
         let topics = d.each(|d| {
             d.str()?;
@@ -79,9 +95,13 @@ pub fn delete_records(version: i16, body: &[u8]) -> Parsed<Vec<(i64, i16)>> {
     })
 }
 
-/// Error codes, in order.
+/// Parses a DeleteTopics response and returns the error code of each topic.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn delete_topics(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(DELETE_TOPICS, version, body), |d| {
+    parse_exact(decoder(DELETE_TOPICS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             d.opt_str()?;
@@ -98,9 +118,13 @@ pub fn delete_topics(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
     })
 }
 
-/// Error codes, in order.
+/// Parses a CreatePartitions response and returns the error code of each topic.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn create_partitions(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(CREATE_PARTITIONS, version, body), |d| {
+    parse_exact(decoder(CREATE_PARTITIONS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             d.str()?;
@@ -112,23 +136,27 @@ pub fn create_partitions(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
     })
 }
 
-/// Error codes, in order.
+/// Parses a DescribeConfigs response and returns the error code of each resource.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn describe_configs(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(DESCRIBE_CONFIGS, version, body), |d| {
+    parse_exact(decoder(DESCRIBE_CONFIGS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             let error = d.i16()?;
             d.opt_str()?;
             d.i8()?;
             d.str()?;
-            d.each(|d| described_config(d, version))?;
+            d.each(|d| skip_config_entry(d, version))?;
             d.end()?;
             Ok(error)
         })
     })
 }
 
-fn described_config(d: &mut Dec<'_>, version: i16) -> Parsed<()> {
+fn skip_config_entry(d: &mut Dec<'_>, version: i16) -> Parsed<()> {
     d.str()?;
     d.opt_str()?;
     d.bool()?;
@@ -147,9 +175,13 @@ fn described_config(d: &mut Dec<'_>, version: i16) -> Parsed<()> {
     d.end().map(drop)
 }
 
-/// (error, partition sizes, whether it is cordoned) per directory.
+/// Parses a DescribeLogDirs response into (error code, partition sizes in bytes, is cordoned) per directory.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn describe_log_dirs(version: i16, body: &[u8]) -> Parsed<Vec<(i16, Vec<i64>, bool)>> {
-    whole(dec(DESCRIBE_LOG_DIRS, version, body), |d| {
+    parse_exact(decoder(DESCRIBE_LOG_DIRS, version, body), |d| {
         d.i32()?;
         if version >= 3 {
             d.i16()?;
@@ -181,9 +213,13 @@ pub fn describe_log_dirs(version: i16, body: &[u8]) -> Parsed<Vec<(i16, Vec<i64>
     })
 }
 
-/// Error codes, in order.
+/// Parses a DescribeCluster response and returns its error code as a one-element list.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn describe_cluster(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(DESCRIBE_CLUSTER, version, body), |d| {
+    parse_exact(decoder(DESCRIBE_CLUSTER, version, body), |d| {
         d.i32()?;
         let error = d.i16()?;
         d.opt_str()?;
@@ -207,9 +243,13 @@ pub fn describe_cluster(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
     })
 }
 
-/// Error codes, in order.
+/// Parses a DescribeTopicPartitions response and returns the error code of each topic.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn describe_topic_partitions(body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(DESCRIBE_TOPIC_PARTITIONS, 0, body), |d| {
+    parse_exact(decoder(DESCRIBE_TOPIC_PARTITIONS, 0, body), |d| {
         d.i32()?;
         let errors = d.each(|d| {
             let error = d.i16()?;
@@ -237,9 +277,13 @@ pub fn describe_topic_partitions(body: &[u8]) -> Parsed<Vec<i16>> {
     })
 }
 
-/// Error per resource.
+/// Parses an IncrementalAlterConfigs response and returns the error code of each resource.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn incremental_alter_configs(version: i16, body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(INCREMENTAL_ALTER_CONFIGS, version, body), |d| {
+    parse_exact(decoder(INCREMENTAL_ALTER_CONFIGS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             let error = d.i16()?;
@@ -252,9 +296,14 @@ pub fn incremental_alter_configs(version: i16, body: &[u8]) -> Parsed<Vec<i16>> 
     })
 }
 
-/// The error of the one partition that was asked for, or that of the whole request.
+/// Parses an AlterPartitionReassignments response and returns the first partition's error code, or the top-level one if
+/// there is no partition.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn alter_partition_reassignments(version: i16, body: &[u8]) -> Parsed<i16> {
-    whole(dec(ALTER_PARTITION_REASSIGNMENTS, version, body), |d| {
+    parse_exact(decoder(ALTER_PARTITION_REASSIGNMENTS, version, body), |d| {
         d.i32()?;
         if version >= 1 {
             d.bool()?;
@@ -277,22 +326,26 @@ pub fn alter_partition_reassignments(version: i16, body: &[u8]) -> Parsed<i16> {
     })
 }
 
-/// The partitions that move.
+/// Parses a ListPartitionReassignments response into the (topic, partition) of each reassignment in progress.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn list_partition_reassignments(body: &[u8]) -> Parsed<Vec<(String, i32)>> {
-    whole(dec(LIST_PARTITION_REASSIGNMENTS, 0, body), |d| {
+    parse_exact(decoder(LIST_PARTITION_REASSIGNMENTS, 0, body), |d| {
         d.i32()?;
         d.i16()?;
         d.opt_str()?;
         let topics = d.each(|d| {
             let topic = d.str()?.to_owned();
             let partitions = d.each(|d| {
-                let moving = (topic.clone(), d.i32()?);
-                // All replicas, those that come, and those that go.
+                let partition = (topic.clone(), d.i32()?);
+                // The three arrays are the replicas, the adding replicas and the removing replicas.
                 for _ in 0..3 {
                     d.each(Dec::i32)?;
                 }
                 d.end()?;
-                Ok(moving)
+                Ok(partition)
             })?;
             d.end()?;
             Ok(partitions)
@@ -301,9 +354,13 @@ pub fn list_partition_reassignments(body: &[u8]) -> Parsed<Vec<(String, i32)>> {
     })
 }
 
-/// The error of all features; before version 2 each is named beside it.
+/// Parses an UpdateFeatures response and returns the top-level error code. Skips the per-feature results of v0 and v1.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn update_features(version: i16, body: &[u8]) -> Parsed<i16> {
-    whole(dec(UPDATE_FEATURES, version, body), |d| {
+    parse_exact(decoder(UPDATE_FEATURES, version, body), |d| {
         d.i32()?;
         let error = d.i16()?;
         d.opt_str()?;
@@ -319,9 +376,13 @@ pub fn update_features(version: i16, body: &[u8]) -> Parsed<i16> {
     })
 }
 
-/// (error, node id) per key.
+/// Parses a FindCoordinator response into (error code, node ID) per key.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn find_coordinator(version: i16, body: &[u8]) -> Parsed<Vec<(i16, i32)>> {
-    whole(dec(FIND_COORDINATOR, version, body), |d| {
+    parse_exact(decoder(FIND_COORDINATOR, version, body), |d| {
         if version >= 1 {
             d.i32()?;
         }
@@ -348,9 +409,13 @@ pub fn find_coordinator(version: i16, body: &[u8]) -> Parsed<Vec<(i16, i32)>> {
     })
 }
 
-/// The error code and the ACLs, each with the resource it is about.
+/// Parses a DescribeAcls response into the error code and the ACL bindings.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn describe_acls(version: i16, body: &[u8]) -> Parsed<(i16, Vec<Acl<'_>>)> {
-    whole(dec(DESCRIBE_ACLS, version, body), |d| {
+    parse_exact(decoder(DESCRIBE_ACLS, version, body), |d| {
         d.i32()?;
         let error = d.i16()?;
         d.opt_str()?;
@@ -368,9 +433,13 @@ pub fn describe_acls(version: i16, body: &[u8]) -> Parsed<(i16, Vec<Acl<'_>>)> {
     })
 }
 
-/// The error code and the text of each.
+/// Parses a CreateAcls response into (error code, error message) per ACL.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn create_acls(version: i16, body: &[u8]) -> Parsed<Vec<(i16, &str)>> {
-    whole(dec(CREATE_ACLS, version, body), |d| {
+    parse_exact(decoder(CREATE_ACLS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             let result = (d.i16()?, d.opt_str()?.unwrap_or_default());
@@ -380,9 +449,13 @@ pub fn create_acls(version: i16, body: &[u8]) -> Parsed<Vec<(i16, &str)>> {
     })
 }
 
-/// Of each filter the error code and the ACLs that went.
+/// Parses a DeleteAcls response into (error code, deleted ACLs) per filter.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn delete_acls(version: i16, body: &[u8]) -> Parsed<Vec<(i16, Vec<Acl<'_>>)>> {
-    whole(dec(DELETE_ACLS, version, body), |d| {
+    parse_exact(decoder(DELETE_ACLS, version, body), |d| {
         d.i32()?;
         d.each(|d| {
             let error = d.i16()?;
@@ -401,9 +474,13 @@ pub fn delete_acls(version: i16, body: &[u8]) -> Parsed<Vec<(i16, Vec<Acl<'_>>)>
     })
 }
 
-/// The error code of all, then of each user.
+/// Parses a DescribeUserScramCredentials response and returns the top-level error code, followed by that of each user.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn describe_user_scram_credentials(body: &[u8]) -> Parsed<Vec<i16>> {
-    whole(dec(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, body), |d| {
+    parse_exact(decoder(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, body), |d| {
         d.i32()?;
         let mut errors = vec![d.i16()?];
         d.opt_str()?;
@@ -423,9 +500,14 @@ pub fn describe_user_scram_credentials(body: &[u8]) -> Parsed<Vec<i16>> {
     })
 }
 
-/// The error code, and the state filters that are none, of an answer without transactions.
+/// Parses a ListTransactions response into the error code and the unknown state filters. The response must list no
+/// transactions.
+///
+/// # Errors
+///
+/// Returns a decoding error if the body is malformed or has trailing bytes.
 pub fn list_transactions(version: i16, body: &[u8]) -> Parsed<(i16, Vec<String>)> {
-    whole(dec(LIST_TRANSACTIONS, version, body), |d| {
+    parse_exact(decoder(LIST_TRANSACTIONS, version, body), |d| {
         d.i32()?;
         let error = d.i16()?;
         let unknown = d.each(|d| Ok(d.str()?.to_owned()))?;

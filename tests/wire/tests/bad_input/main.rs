@@ -1,11 +1,14 @@
-//! Malformed and hostile input, one row each: the right answer comes, the next client is served, and memory stays bounded.
+//! Sends malformed and hostile input to a broker. Each test case checks the broker's reaction, that the next client is
+//! served, and that memory use stays bounded.
 //!
-//! Runs against a broker it starts, or with `CHRONIK_WIRE_BOOTSTRAP` set against Apache Kafka, whose answers the table holds
-//! unless a row says what our stricter rule is. `CHRONIK_WIRE_ONLY` plays only the rows whose name contains it.
+//! The test starts a Chronik broker, or runs against Apache Kafka if `CHRONIK_WIRE_BOOTSTRAP` is set. Both must behave
+//! the same unless a test case has a separate expectation for Kafka. Set `CHRONIK_WIRE_ONLY` to run only the test cases
+//! whose name contains its value.
 
 mod admin;
-mod amplified;
+mod amplification;
 mod arrays;
+mod case;
 mod fetch;
 mod floods;
 mod frames;
@@ -13,122 +16,129 @@ mod headers;
 mod names;
 mod produce;
 mod records;
-mod row;
 
+use case::{Case, Mismatch, check_serving};
 use chronik_wire_tests::batch::Batch;
 use chronik_wire_tests::broker::Broker;
 use chronik_wire_tests::requests::{NewTopic, PRODUCE, Topic, produce_one};
-use row::{Mismatch, Row, is_served};
 
-/// How far the broker's peak memory may rise above what it had at the start, over all rows. It may hold 64 MiB of unread answers and
-/// one more answer (9 MB here) for each worker, a 24 MiB frame and the block it outgrew, and what pools and the allocator keep: about
-/// 95 MiB seen.
+/// Maximum growth of the broker's peak RSS over its initial RSS, in KiB. The broker may buffer 64 MiB of unread
+/// responses, one more response (9 MB here) per worker, and a 24 MiB frame plus the buffer that it outgrew. With the
+/// memory retained by pools and the allocator, about 95 MiB has been observed.
 const GROWTH_LIMIT_KIB: u64 = 128 << 10;
-/// A row that adds less to memory that is above the limit already is not blamed for it, KiB.
-const BLAMED_KIB: u64 = 4 << 10;
-/// Small, so that the rows that pass it need not expand hundreds of MiB first.
-const EXPANSION_LIMIT: &str = "batch.max.decompressed.bytes=33554432";
-/// The table never shrinks below this.
-const FEWEST_ROWS: usize = 90;
+/// If the RSS already exceeds the limit, a test case fails only if it adds more than this, in KiB.
+const GROWTH_TOLERANCE_KIB: u64 = 4 << 10;
+/// A low decompression limit (32 MiB), so that test cases can exceed it without decompressing hundreds of MiB.
+const DECOMPRESSION_LIMIT: &str = "batch.max.decompressed.bytes=33554432";
+/// Lower bound on the number of test cases, which guards against dropping them by accident.
+const MIN_CASES: usize = 90;
 
-/// The topics every row may use. `plain` holds [`PLAIN_RECORDS`] records.
-pub struct World {
-    pub plain: &'static str,
-    pub plain_id: [u8; 16],
-    /// For rows that a wrong answer would delete it in.
-    pub doomed: &'static str,
-    pub doomed_id: [u8; 16],
-    pub compacted: &'static str,
-    pub created: &'static str,
+/// The topics that all test cases share. `plain` contains [`PLAIN_RECORDS`] records.
+pub(crate) struct Fixture {
+    pub(crate) plain: &'static str,
+    pub(crate) plain_id: [u8; 16],
+    /// A topic for invalid delete requests, which a faulty broker might actually delete.
+    pub(crate) expendable: &'static str,
+    pub(crate) expendable_id: [u8; 16],
+    pub(crate) compacted: &'static str,
+    pub(crate) created: &'static str,
 }
 
-pub const PLAIN_RECORDS: i64 = 10;
+pub(crate) const PLAIN_RECORDS: i64 = 10;
 
-fn prepare(broker: &Broker) -> Result<World, Mismatch> {
-    let world = World {
+fn prepare(broker: &Broker) -> Result<Fixture, Mismatch> {
+    let fixture = Fixture {
         plain: "wire.plain",
         plain_id: broker.fresh_topic("wire.plain")?,
-        doomed: "wire.doomed",
-        doomed_id: broker.fresh_topic("wire.doomed")?,
+        expendable: "wire.doomed",
+        expendable_id: broker.fresh_topic("wire.doomed")?,
         compacted: "wire.compacted",
         created: "wire.created",
     };
-    broker.fresh_topic_with(NewTopic::new(world.compacted, 1).config("cleanup.policy", Some("compact")))?;
-    broker.fresh_topic_with(NewTopic::new(world.created, 3))?;
+    broker.fresh_topic_with(NewTopic::new(fixture.compacted, 1).config("cleanup.policy", Some("compact")))?;
+    broker.fresh_topic_with(NewTopic::new(fixture.created, 3))?;
     broker.fresh_topic("wire.sink")?;
     chronik_wire_tests::producer::new_id(&mut broker.connect()?)?;
     let values = [b"v".as_slice(); PLAIN_RECORDS as usize];
-    let body = produce_one(9, Topic::named(world.plain), 0, &Batch::of(&values).encode());
-    let answer = broker.connect()?.call(PRODUCE, 9, &body)?;
-    row::same("codes of the first produce", chronik_wire_tests::responses::error_codes(PRODUCE, 9, &answer)?, vec![0])?;
-    Ok(world)
+    let body = produce_one(9, Topic::named(fixture.plain), 0, &Batch::of(&values).encode());
+    let response = broker.connect()?.call(PRODUCE, 9, &body)?;
+    case::expect_eq(
+        "error codes of the setup Produce request",
+        chronik_wire_tests::responses::error_codes(PRODUCE, 9, &response)?,
+        vec![0],
+    )?;
+    Ok(fixture)
 }
 
-/// Reading rows first: they rely on what `prepare` wrote.
-fn table(world: &World) -> Vec<Row> {
+/// Returns all test cases. Those that read come before those that write, because they rely on the records written by
+/// `prepare`.
+fn all_cases(fixture: &Fixture) -> Vec<Case> {
     let parts = [
-        frames::rows(),
-        headers::rows(),
-        arrays::rows(),
-        fetch::rows(world),
-        admin::rows(world),
-        names::rows(world),
-        produce::rows(world),
-        records::rows(world),
-        floods::rows(world),
-        amplified::rows(world),
+        frames::cases(),
+        headers::cases(),
+        arrays::cases(),
+        fetch::cases(fixture),
+        admin::cases(fixture),
+        names::cases(fixture),
+        produce::cases(fixture),
+        records::cases(fixture),
+        floods::cases(fixture),
+        amplification::cases(fixture),
     ];
     parts.into_iter().flatten().collect()
 }
 
-/// Plays a row. Its outcome, the broker's peak memory in KiB above `at_start`, and whether that is too much and the row's doing.
-fn weigh(broker: &Broker, row: &Row, at_start: u64) -> (Result<(), Mismatch>, u64, bool) {
-    broker.forget_highest_resident();
-    let before = broker.resident_kib().map_or(0, |(now, _)| now);
-    let outcome = row.play(broker);
-    let highest = broker.resident_kib().map_or(0, |(_, highest)| highest);
-    let growth = highest.saturating_sub(at_start);
-    (outcome, growth, growth > GROWTH_LIMIT_KIB && highest > before + BLAMED_KIB)
+/// Runs a test case. Returns its result, the broker's peak RSS above `initial_rss` in KiB, and whether this test case
+/// exceeded the memory limit.
+fn run_and_measure(broker: &Broker, case: &Case, initial_rss: u64) -> (Result<(), Mismatch>, u64, bool) {
+    broker.reset_peak_rss();
+    let before = broker.rss_kib().map_or(0, |(now, _)| now);
+    let result = case.run(broker);
+    let peak = broker.rss_kib().map_or(0, |(_, peak)| peak);
+    let growth = peak.saturating_sub(initial_rss);
+    (result, growth, growth > GROWTH_LIMIT_KIB && peak > before + GROWTH_TOLERANCE_KIB)
 }
 
 #[test]
-fn hostile_input_gets_its_answer_and_harms_nobody() {
-    let mut broker = Broker::start_with(&[EXPANSION_LIMIT]).unwrap_or_else(|e| panic!("{e}"));
-    let world = prepare(&broker).unwrap_or_else(|e| panic!("preparing: {e}"));
-    let rows = table(&world);
-    assert!(rows.len() >= FEWEST_ROWS, "only {} rows", rows.len());
+fn broker_rejects_bad_input_and_stays_healthy() {
+    let mut broker = Broker::start_with(&[DECOMPRESSION_LIMIT]).unwrap_or_else(|e| panic!("{e}"));
+    let fixture = prepare(&broker).unwrap_or_else(|e| panic!("fixture setup failed: {e}"));
+    let cases = all_cases(&fixture);
+    assert!(cases.len() >= MIN_CASES, "only {} test cases are defined", cases.len());
     let only = std::env::var("CHRONIK_WIRE_ONLY").unwrap_or_default();
-    let at_start = broker.resident_kib().map_or(0, |(now, _)| now);
-    let (mut played, mut failures) = (0, Vec::new());
-    for row in rows.iter().filter(|r| r.name.contains(&only)) {
-        played += 1;
-        let (outcome, mut growth, mut is_much) = weigh(&broker, row, at_start);
-        if let Err(mismatch) = outcome {
-            failures.push(format!("{}: {mismatch}", row.name));
+    let initial_rss = broker.rss_kib().map_or(0, |(now, _)| now);
+    let (mut executed, mut failures) = (0, Vec::new());
+    for case in cases.iter().filter(|r| r.name.contains(&only)) {
+        executed += 1;
+        let (result, mut growth, mut over_limit) = run_and_measure(&broker, case, initial_rss);
+        if let Err(mismatch) = result {
+            failures.push(format!("{}: {mismatch}", case.name));
         }
-        if let Err(mismatch) = is_served(&broker) {
-            failures.push(format!("{}: the next client was not served: {mismatch}", row.name));
+        if let Err(mismatch) = check_serving(&broker) {
+            failures.push(format!("{}: the next client was not served: {mismatch}", case.name));
         }
         if !broker.is_alive() {
-            failures.push(format!("{}: the broker ended", row.name));
+            failures.push(format!("{}: the broker exited", case.name));
             break;
         }
-        if is_much {
-            // The broker may still have held what the row before it left. By now it does not.
-            (_, growth, is_much) = weigh(&broker, row, at_start);
+        if over_limit {
+            // The peak may include memory left over from the previous test case, so the test case is measured again.
+            (_, growth, over_limit) = run_and_measure(&broker, case, initial_rss);
         }
-        if is_much {
-            failures
-                .push(format!("{}: memory is {growth} KiB above the start, {GROWTH_LIMIT_KIB} KiB allowed", row.name));
+        if over_limit {
+            failures.push(format!(
+                "{}: RSS grew by {growth} KiB since startup; the limit is {GROWTH_LIMIT_KIB} KiB",
+                case.name
+            ));
         }
         if !only.is_empty() {
-            println!("{}: at most {growth} KiB above the start", row.name);
+            println!("{}: peak RSS was {growth} KiB above the initial RSS", case.name);
         }
     }
-    println!("{} passed, {} failed", played - failures.len().min(played), failures.len());
+    println!("{} passed, {} failed", executed - failures.len().min(executed), failures.len());
     assert!(
         failures.is_empty(),
-        "{} of {played} rows failed:\n{}\nlog:\n{}",
+        "{} of {executed} test cases failed:\n{}\nlog:\n{}",
         failures.len(),
         failures.join("\n"),
         tail(&broker.log())

@@ -1,4 +1,4 @@
-//! Calls the binary.
+//! The harness that runs the `chronik` binary and captures its output.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -10,69 +10,70 @@ use std::time::{Duration, Instant};
 use chronik_wire_tests::broker::{Broker, find_binary, free_address};
 use serde_json::Value;
 
-/// No call takes longer.
-const LIMIT: Duration = Duration::from_secs(60);
-const STEP: Duration = Duration::from_millis(2);
+/// Maximum time to wait for a command or a condition.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A broker, the binary, and a place for files.
+/// A test context: the binary, the broker that commands connect to, and a temporary directory.
 pub struct Cli {
     pub broker: Option<Broker>,
     pub bootstrap: String,
-    pub scratch: PathBuf,
-    /// What the names of this test begin with: a broker not started here may know others.
+    pub temp_dir: PathBuf,
+    /// Unique prefix for this test's topic and group names, because an external broker is shared with other tests.
     pub prefix: String,
     binary: PathBuf,
 }
 
-/// How a call ended.
+/// The exit code, standard output and standard error of a finished command.
 #[derive(Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-impl Ended {
+impl CommandOutput {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {self:?}"))
     }
 
-    /// The lines of the output, runs of blanks as one.
+    /// Returns the lines of standard output, with each run of whitespace collapsed to one space.
     pub fn lines(&self) -> Vec<String> {
         self.out.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
     }
 }
 
 impl Cli {
-    /// Against a broker of its own, or the one that `CHRONIK_CLI_BOOTSTRAP` names: Apache Kafka is to give the same answers.
+    /// Starts a broker, or uses the one in `CHRONIK_CLI_BOOTSTRAP`. That variable lets the same tests run against
+    /// Apache Kafka.
     pub fn start() -> Cli {
         Cli::start_with(&[])
     }
 
-    /// The same, with `settings` (key=value) of its own broker.
+    /// Works like [`Cli::start`], with `settings` (`key=value`) for the broker that it starts.
     pub fn start_with(settings: &[&str]) -> Cli {
         if let Ok(bootstrap) = std::env::var("CHRONIK_CLI_BOOTSTRAP") {
-            return Cli::to(bootstrap);
+            return Cli::for_address(bootstrap);
         }
-        let broker = Broker::start_with(settings).expect("a broker");
+        let broker = Broker::start_with(settings).expect("broker should start");
         let bootstrap = broker.address.to_string();
-        let mut cli = Cli::to(bootstrap);
+        let mut cli = Cli::for_address(bootstrap);
         cli.broker = Some(broker);
         cli
     }
 
-    /// Without a broker.
-    pub fn to(bootstrap: String) -> Cli {
+    /// Creates a context for the given bootstrap address without starting a broker.
+    pub fn for_address(bootstrap: String) -> Cli {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let prefix = format!("cli-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let scratch = std::env::temp_dir().join(format!("chronik-{prefix}"));
-        std::fs::create_dir_all(&scratch).expect("a directory");
-        Cli { broker: None, bootstrap, scratch, prefix, binary: find_binary().expect("a binary") }
+        let temp_dir = std::env::temp_dir().join(format!("chronik-{prefix}"));
+        std::fs::create_dir_all(&temp_dir).expect("directory should be accessible");
+        Cli { broker: None, bootstrap, temp_dir, prefix, binary: find_binary().expect("chronik binary should exist") }
     }
 
-    /// A port where nobody listens.
-    pub fn to_nobody() -> Cli {
-        Cli::to(free_address().expect("a free port").to_string())
+    /// Creates a context whose bootstrap address is a port with no listener.
+    pub fn without_broker() -> Cli {
+        Cli::for_address(free_address().expect("a port should be free").to_string())
     }
 
     pub fn name(&self, name: &str) -> String {
@@ -80,92 +81,102 @@ impl Cli {
     }
 
     pub fn file(&self, name: &str, contents: &str) -> String {
-        let path = self.scratch.join(name);
-        std::fs::write(&path, contents).expect("a file");
+        let path = self.temp_dir.join(name);
+        std::fs::write(&path, contents).expect("file should be accessible");
         path.display().to_string()
     }
 
-    /// A link to the binary under another name.
+    /// Returns a symbolic link to the binary with the given name, creating it if necessary.
     pub fn link(&self, name: &str) -> PathBuf {
-        let link = self.scratch.join(name);
+        let link = self.temp_dir.join(name);
         if !link.exists() {
-            std::os::unix::fs::symlink(std::fs::canonicalize(&self.binary).expect("a binary"), &link).expect("a link");
+            std::os::unix::fs::symlink(
+                std::fs::canonicalize(&self.binary).expect("chronik binary should exist"),
+                &link,
+            )
+            .expect("symbolic link should be created");
         }
         link
     }
 
-    /// `chronik ARGS --bootstrap …`; must end with `code`.
-    pub fn run(&self, code: i32, args: &[&str]) -> Ended {
-        self.run_given(code, args, "")
+    /// Runs `chronik ARGS --bootstrap ADDRESS` and asserts that it exits with `code`.
+    pub fn run(&self, code: i32, args: &[&str]) -> CommandOutput {
+        self.run_with_input(code, args, "")
     }
 
-    pub fn run_given(&self, code: i32, args: &[&str], given: &str) -> Ended {
+    pub fn run_with_input(&self, code: i32, args: &[&str], input: &str) -> CommandOutput {
         let with_bootstrap = [args, &["--bootstrap", &self.bootstrap]].concat();
-        self.call(code, &self.binary, &with_bootstrap, given)
+        self.call(code, &self.binary, &with_bootstrap, input)
     }
 
-    /// As [`Cli::run`], with `--output json`; the document it prints.
+    /// Works like [`Cli::run`], but adds `--output json` and returns the parsed output.
     pub fn json(&self, code: i32, args: &[&str]) -> Value {
         self.run(code, &[args, &["--output", "json"]].concat()).json()
     }
 
-    /// `chronik ARGS` and nothing else.
-    pub fn run_plain(&self, code: i32, args: &[&str]) -> Ended {
+    /// Runs `chronik ARGS` without `--bootstrap` and asserts that it exits with `code`.
+    pub fn run_plain(&self, code: i32, args: &[&str]) -> CommandOutput {
         self.call(code, &self.binary, args, "")
     }
 
-    /// The same, with these environment variables.
-    pub fn run_in(&self, code: i32, variables: &[(&str, &str)], args: &[&str]) -> Ended {
+    /// Works like [`Cli::run_plain`], with these environment variables.
+    pub fn run_with_env(&self, code: i32, variables: &[(&str, &str)], args: &[&str]) -> CommandOutput {
         let mut command = self.command(&self.binary);
         command.envs(variables.iter().copied());
-        self.end(code, command, args, "")
+        self.execute(code, command, args, "")
     }
 
-    /// Kafka's tool of that name.
-    pub fn tool(&self, code: i32, tool: &str, args: &[&str], given: &str) -> Ended {
+    /// Runs the binary under the name of a Kafka tool, such as `kafka-topics.sh`, and asserts that it exits with
+    /// `code`.
+    pub fn tool(&self, code: i32, tool: &str, args: &[&str], input: &str) -> CommandOutput {
         let args = [&["--bootstrap-server", &self.bootstrap], args].concat();
-        self.call(code, &self.link(tool), &args, given)
+        self.call(code, &self.link(tool), &args, input)
     }
 
-    /// `chronik ARGS --bootstrap …` that goes on until it is told to stop.
-    pub fn spawn(&self, args: &[&str]) -> Running {
-        self.go_on(&self.binary, &[], &[args, &["--bootstrap", &self.bootstrap]].concat())
+    /// Starts `chronik ARGS --bootstrap ADDRESS` in the background.
+    pub fn spawn(&self, args: &[&str]) -> BackgroundProcess {
+        self.spawn_program(&self.binary, &[], &[args, &["--bootstrap", &self.bootstrap]].concat())
     }
 
-    /// `chronik start ARGS` on ports that the system chooses, with these environment variables.
-    pub fn spawn_broker(&self, variables: &[(&str, &str)], args: &[&str]) -> Running {
+    /// Starts `chronik start ARGS` in the background, with these environment variables and an OS-assigned HTTP port.
+    pub fn spawn_broker(&self, variables: &[(&str, &str)], args: &[&str]) -> BackgroundProcess {
         let variables = [&[("CHRONIK_LOG", "warn")], variables].concat();
-        self.go_on(&self.binary, &variables, &[&["start", "--http", "127.0.0.1:0"], args].concat())
+        self.spawn_program(&self.binary, &variables, &[&["start", "--http", "127.0.0.1:0"], args].concat())
     }
 
-    /// Kafka's tool of that name, which goes on until it is told to stop.
-    pub fn spawn_tool(&self, tool: &str, args: &[&str]) -> Running {
-        self.go_on(&self.link(tool), &[], &[&["--bootstrap-server", &self.bootstrap], args].concat())
+    /// Starts the binary in the background under the name of a Kafka tool.
+    pub fn spawn_tool(&self, tool: &str, args: &[&str]) -> BackgroundProcess {
+        self.spawn_program(&self.link(tool), &[], &[&["--bootstrap-server", &self.bootstrap], args].concat())
     }
 
-    fn go_on(&self, program: &Path, variables: &[(&str, &str)], args: &[&str]) -> Running {
+    fn spawn_program(&self, program: &Path, variables: &[(&str, &str)], args: &[&str]) -> BackgroundProcess {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let out = self.scratch.join(format!("running-{}", NEXT.fetch_add(1, Ordering::Relaxed)));
+        let out = self.temp_dir.join(format!("running-{}", NEXT.fetch_add(1, Ordering::Relaxed)));
         let mut command = self.command(program);
         command.envs(variables.iter().copied()).args(args).stdin(Stdio::null());
-        let child = command.stdout(File::create(&out).expect("a file")).spawn().expect("the binary");
-        Running { child, out }
+        let child = command
+            .stdout(File::create(&out).expect("file should be accessible"))
+            .spawn()
+            .expect("chronik should launch");
+        BackgroundProcess { child, out }
     }
 
-    /// Ends the pipe after the first line it prints, and takes how it ends.
+    /// Runs a command and closes its standard output after the first line. Returns that line and the exit code.
     pub fn first_line_only(&self, args: &[&str]) -> (String, i32) {
         let mut command = self.command(&self.binary);
         command.args(args).args(["--bootstrap", &self.bootstrap]).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("the binary");
+        let mut child = command.spawn().expect("chronik should launch");
         let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("a pipe")).read_line(&mut line).expect("a line");
-        let code = ended(&mut child, args);
+        BufReader::new(child.stdout.take().expect("stream should be piped"))
+            .read_line(&mut line)
+            .expect("command should print a line");
+        let code = wait_for_exit(&mut child, args);
         (line, code)
     }
 
     fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
-        // The settings of whoever runs the tests are none of theirs.
+        // Settings in the test runner's environment must not affect the command.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"CHRONIK_") || name.as_encoded_bytes().starts_with(b"KAFKA_") {
                 command.env_remove(name);
@@ -174,99 +185,102 @@ impl Cli {
         command
     }
 
-    fn call(&self, code: i32, program: &Path, args: &[&str], given: &str) -> Ended {
-        self.end(code, self.command(program), args, given)
+    fn call(&self, code: i32, program: &Path, args: &[&str], input: &str) -> CommandOutput {
+        self.execute(code, self.command(program), args, input)
     }
 
-    fn end(&self, code: i32, mut command: Command, args: &[&str], given: &str) -> Ended {
+    fn execute(&self, code: i32, mut command: Command, args: &[&str], input: &str) -> CommandOutput {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let call = NEXT.fetch_add(1, Ordering::Relaxed);
-        let (out, err) = (self.scratch.join(format!("out-{call}")), self.scratch.join(format!("err-{call}")));
+        let (out, err) = (self.temp_dir.join(format!("out-{call}")), self.temp_dir.join(format!("err-{call}")));
         let mut child = command
             .args(args)
             .stdin(Stdio::piped())
-            .stdout(File::create(&out).expect("a file"))
-            .stderr(File::create(&err).expect("a file"))
+            .stdout(File::create(&out).expect("file should be accessible"))
+            .stderr(File::create(&err).expect("file should be accessible"))
             .spawn()
-            .expect("the binary");
-        let mut stdin = child.stdin.take().expect("a pipe");
-        // A program that does not read its input may have ended.
-        let _ = stdin.write_all(given.as_bytes());
+            .expect("chronik should launch");
+        let mut stdin = child.stdin.take().expect("stream should be piped");
+        // The write fails if the command exits without reading its input.
+        let _ = stdin.write_all(input.as_bytes());
         drop(stdin);
-        let status = ended(&mut child, args);
-        let read = |path: &Path| String::from_utf8_lossy(&std::fs::read(path).expect("a file")).into_owned();
-        let ended = Ended { code: status, out: read(&out), err: read(&err) };
-        assert_eq!(ended.code, code, "{args:?}: {ended:?}");
-        ended
+        let status = wait_for_exit(&mut child, args);
+        let read = |path: &Path| {
+            String::from_utf8_lossy(&std::fs::read(path).expect("file should be accessible")).into_owned()
+        };
+        let output = CommandOutput { code: status, out: read(&out), err: read(&err) };
+        assert_eq!(output.code, code, "{args:?}: {output:?}");
+        output
     }
 }
 
-/// Waits for the end; -1 = by a signal.
-fn ended(child: &mut Child, args: &[&str]) -> i32 {
-    let deadline = Instant::now() + LIMIT;
+/// Waits for the process to exit and returns its exit code, or -1 if a signal killed it.
+fn wait_for_exit(child: &mut Child, args: &[&str]) -> i32 {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(status) = child.try_wait().expect("a child") {
+        if let Some(status) = child.try_wait().expect("waiting for the process should succeed") {
             return status.code().unwrap_or(-1);
         }
         if Instant::now() > deadline {
-            child.kill().expect("a child");
-            panic!("{args:?} did not end within {LIMIT:?}");
+            child.kill().expect("process should be killed");
+            panic!("{args:?} did not exit within {WAIT_TIMEOUT:?}");
         }
-        std::thread::sleep(STEP);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// A process under way. It ends with the test.
-pub struct Running {
+/// A background process, which is killed when dropped.
+pub struct BackgroundProcess {
     child: Child,
     out: PathBuf,
 }
 
-impl Running {
-    /// What it has printed.
+impl BackgroundProcess {
+    /// Returns the standard output so far.
     pub fn out(&self) -> String {
-        std::fs::read_to_string(&self.out).expect("a file")
+        std::fs::read_to_string(&self.out).expect("file should be accessible")
     }
 
-    /// What follows a word of a broker's start message, once it is printed.
-    pub fn told(&self, word: &str) -> String {
-        let told = || self.out().lines().find_map(|line| Some(line.trim().strip_prefix(word)?.trim().to_owned()));
-        until("the broker is ready", || self.out().contains("Try: "));
-        told().unwrap_or_else(|| panic!("no {word}: {}", self.out()))
+    /// Waits for the broker's startup banner and returns the rest of the line that starts with `label`.
+    pub fn banner_value(&self, label: &str) -> String {
+        let find_value =
+            || self.out().lines().find_map(|line| Some(line.trim().strip_prefix(label)?.trim().to_owned()));
+        wait_until("the broker is ready", || self.out().contains("Try: "));
+        find_value().unwrap_or_else(|| panic!("the startup banner has no {label} line: {}", self.out()))
     }
 
     pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status().expect("kill");
+        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status().expect("kill should run");
         assert!(sent.success());
     }
 
-    /// Sends a signal and waits for the exit code.
+    /// Sends a signal, waits for the process to exit and returns its exit code.
     pub fn stop(mut self, signal: &str) -> i32 {
         self.signal(signal);
-        ended(&mut self.child, &[signal])
+        wait_for_exit(&mut self.child, &[signal])
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundProcess {
     fn drop(&mut self) {
-        // It has ended where the test got so far.
+        // Errors are ignored because the process has usually exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Waits for a condition.
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
-        std::thread::sleep(STEP);
+/// Polls `condition` until it is true. Panics on timeout.
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?} waiting until {what}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 impl Drop for Cli {
     fn drop(&mut self) {
-        // What is left is in the temporary directory.
-        let _ = std::fs::remove_dir_all(&self.scratch);
+        // A failed cleanup only leaves files in the system's temporary directory.
+        let _ = std::fs::remove_dir_all(&self.temp_dir);
     }
 }

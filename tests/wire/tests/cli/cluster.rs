@@ -1,3 +1,5 @@
+//! Tests of `chronik cluster`, `doctor`, `ready` and `perf`, and of error handling common to all commands.
+
 use std::time::Instant;
 
 use chronik_wire_tests::broker::Broker;
@@ -6,7 +8,7 @@ use serde_json::json;
 use crate::cli::Cli;
 
 #[test]
-fn a_cluster_tells_its_state() {
+fn cluster_commands_report_a_healthy_cluster() {
     let cli = Cli::start();
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic, "-p", "3"]);
@@ -18,49 +20,50 @@ fn a_cluster_tells_its_state() {
     let produce = features["apis"].as_array().into_iter().flatten().find(|row| row["api"] == "Produce");
     assert_eq!(produce.map(|row| row["max"].clone()), Some(json!(13)));
     assert_eq!(cli.json(0, &["ready", "--wait", "10s"])["ready"], true);
-    let found = cli.json(0, &["doctor"]);
-    assert_eq!(found.as_array().map(Vec::len), Some(3));
+    let findings = cli.json(0, &["doctor"]);
+    assert_eq!(findings.as_array().map(Vec::len), Some(3));
     assert!(status["brokers"][0]["free_bytes"].as_i64() > Some(0), "{status}");
 }
 
 #[test]
-fn a_broker_without_room_is_not_well() {
-    const MORE_THAN_THERE_IS: &str = "9000000000000000000";
+fn low_disk_space_fails_status_and_doctor() {
+    const HUGE_BYTES: &str = "9000000000000000000";
     let cli = Cli::start();
-    let mark = format!("log.dirs.min.free.bytes={MORE_THAN_THERE_IS}");
-    // Apache Kafka has no such mark.
+    let min_free = format!("log.dirs.min.free.bytes={HUGE_BYTES}");
+    // Apache Kafka has no such setting.
     if cli.broker.is_none() {
         return;
     }
     cli.run(0, &["cluster", "status"]);
-    cli.run(0, &["config", "set", "--all-brokers", &mark]);
+    cli.run(0, &["config", "set", "--all-brokers", &min_free]);
     let status = cli.json(1, &["cluster", "status"]);
-    let told = status["brokers"][0]["error"]["message"].as_str().unwrap_or_default();
-    assert!(told.contains("no records are taken"), "{status}");
-    let shown = cli.run(1, &["cluster", "status"]);
-    assert!(shown.out.contains("127.0.0.1") && shown.err.contains(MORE_THAN_THERE_IS), "{shown:?}");
-    assert!(cli.run(1, &["doctor"]).err.contains("no records are taken"));
+    let message = status["brokers"][0]["error"]["message"].as_str().unwrap_or_default();
+    assert!(message.contains("rejecting writes because disk space is low"), "{status}");
+    let output = cli.run(1, &["cluster", "status"]);
+    assert!(output.out.contains("127.0.0.1") && output.err.contains(HUGE_BYTES), "{output:?}");
+    assert!(cli.run(1, &["doctor"]).err.contains("rejecting writes because disk space is low"));
 }
 
 #[test]
-fn the_doctor_finds_an_address_that_clients_cannot_use() {
-    let nobody = Cli::to_nobody();
-    for (advertised, word) in
-        [("no-such-host.invalid:9092", "cannot be resolved"), (&nobody.bootstrap, "sent here and fail")]
-    {
-        let broker =
-            Broker::start_with(&[&format!("advertised.listeners=PLAINTEXT://{advertised}")]).expect("a broker");
-        let cli = Cli::to(broker.address.to_string());
-        let found = cli.json(1, &["doctor"]);
-        assert_eq!(found[0]["error"], json!(null), "{found}");
-        assert_eq!(found[1]["address"], *advertised);
-        assert!(found[1]["error"]["message"].as_str().is_some_and(|text| text.contains(word)), "{found}");
+fn doctor_detects_unusable_advertised_address() {
+    let unreachable = Cli::without_broker();
+    for (advertised, expected) in [
+        ("no-such-host.invalid:9092", "cannot be resolved"),
+        (&unreachable.bootstrap, "directed to this advertised address and cannot connect"),
+    ] {
+        let broker = Broker::start_with(&[&format!("advertised.listeners=PLAINTEXT://{advertised}")])
+            .expect("broker should start");
+        let cli = Cli::for_address(broker.address.to_string());
+        let findings = cli.json(1, &["doctor"]);
+        assert_eq!(findings[0]["error"], json!(null), "{findings}");
+        assert_eq!(findings[1]["address"], *advertised);
+        assert!(findings[1]["error"]["message"].as_str().is_some_and(|text| text.contains(expected)), "{findings}");
     }
 }
 
 #[test]
-fn nobody_there_is_a_failure_of_every_command() {
-    let cli = Cli::to_nobody();
+fn every_command_fails_if_broker_is_unreachable() {
+    let cli = Cli::without_broker();
     for args in [
         &["topic", "list"][..],
         &["topic", "create", "t"],
@@ -82,26 +85,26 @@ fn nobody_there_is_a_failure_of_every_command() {
         &["ready"],
         &["perf", "e2e", "t"],
     ] {
-        let ended = cli.run(1, args);
-        assert!(ended.err.starts_with("chronik: ") && ended.err.contains("refused"), "{args:?}: {ended:?}");
-        let told = cli.json(1, args);
-        assert!(told["error"]["message"].is_string(), "{args:?}: {told}");
+        let output = cli.run(1, args);
+        assert!(output.err.starts_with("chronik: ") && output.err.contains("refused"), "{args:?}: {output:?}");
+        let report = cli.json(1, args);
+        assert!(report["error"]["message"].is_string(), "{args:?}: {report}");
     }
 }
 
 #[test]
-fn ready_waits_no_longer_than_told() {
-    let cli = Cli::to_nobody();
-    let began = Instant::now();
-    let ended = cli.run(1, &["ready", "--wait", "300ms"]);
-    assert!(ended.err.contains("not ready after"), "{ended:?}");
-    assert!(began.elapsed().as_millis() >= 200, "it gave up at once");
+fn ready_fails_after_the_wait_timeout() {
+    let cli = Cli::without_broker();
+    let started = Instant::now();
+    let output = cli.run(1, &["ready", "--wait", "300ms"]);
+    assert!(output.err.contains("not ready after"), "{output:?}");
+    assert!(started.elapsed().as_millis() >= 200, "`ready` failed without waiting");
     cli.run(2, &["ready", "--wait", "soon"]);
 }
 
 #[test]
-fn arguments_that_make_no_sense_end_with_2() {
-    let cli = Cli::to_nobody();
+fn invalid_arguments_exit_with_code_2() {
+    let cli = Cli::without_broker();
     for args in [
         &["topic"][..],
         &["topic", "nonsense"],
@@ -114,28 +117,28 @@ fn arguments_that_make_no_sense_end_with_2() {
     ] {
         assert!(!cli.run_plain(2, args).err.is_empty());
     }
-    for (contents, word) in [
+    for (contents, expected) in [
         ("security.protocol=TLS\n", "one of PLAINTEXT"),
         ("ssl.truststore.location=x\n", "SSL"),
         ("security.protocol=SASL_SSL\n", "sasl.mechanism"),
     ] {
         let file = cli.file("client.properties", contents);
-        let ended = cli.run(2, &["topic", "list", "--command-config", &file]);
-        assert!(ended.err.contains(word), "{ended:?}");
+        let output = cli.run(2, &["topic", "list", "--command-config", &file]);
+        assert!(output.err.contains(expected), "{output:?}");
     }
     cli.run(2, &["topic", "list", "--command-config", "/no/such/file"]);
 }
 
 #[test]
-fn settings_come_through_a_pipe_as_from_a_file() {
-    let cli = Cli::to_nobody();
+fn command_config_can_be_read_from_a_pipe() {
+    let cli = Cli::without_broker();
     let args = ["topic", "list", "--command-config", "/dev/stdin"];
-    let ended = cli.run_given(2, &args, "security.protocol=TLS\n");
-    assert!(ended.err.contains("one of PLAINTEXT"), "{ended:?}");
+    let output = cli.run_with_input(2, &args, "security.protocol=TLS\n");
+    assert!(output.err.contains("one of PLAINTEXT"), "{output:?}");
 }
 
 #[test]
-fn a_file_of_settings_names_the_cluster() {
+fn command_config_supplies_bootstrap_servers() {
     let cli = Cli::start();
     let file = cli.file(
         "client.properties",
@@ -145,7 +148,7 @@ fn a_file_of_settings_names_the_cluster() {
 }
 
 #[test]
-fn speed_is_measured() {
+fn perf_commands_report_throughput_and_latency() {
     let cli = Cli::start();
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic]);
@@ -153,8 +156,8 @@ fn speed_is_measured() {
     assert_eq!((&sent["records"], &sent["bytes"]), (&json!(2000), &json!(200_000)));
     let read = cli.json(0, &["perf", "consume", &topic]);
     assert_eq!((&read["records"], &read["bytes"]), (&json!(2000), &json!(200_000)));
-    let there_and_back = cli.json(0, &["perf", "e2e", &topic, "-n", "20"]);
-    assert!(there_and_back["latency_p50_ms"].as_f64() > Some(0.0));
+    let end_to_end = cli.json(0, &["perf", "e2e", &topic, "-n", "20"]);
+    assert!(end_to_end["latency_p50_ms"].as_f64() > Some(0.0));
     cli.run(1, &["perf", "consume", &topic, "-n", "999999", "--timeout", "1s"]);
     cli.run(2, &["perf", "e2e", &topic, "--acks", "0"]);
 }

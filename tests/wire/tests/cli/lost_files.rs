@@ -1,33 +1,34 @@
-//! A data directory that lost files, as its user finds it.
+//! Tests how the broker behaves when files are missing from its data directory.
 
 use std::path::Path;
 
 use serde_json::json;
 
 use crate::cli::Cli;
-use crate::stops::Starting;
+use crate::shutdown::BrokerProcess;
 
-/// Why `chronik start` on this directory ends at once.
-fn refusal(cli: &Cli, data: &Path) -> String {
+/// Runs `chronik start`, asserts that it exits with a storage error, and returns its standard error.
+fn startup_error(cli: &Cli, data: &Path) -> String {
     let data = data.display().to_string();
-    const STORAGE: i32 = 74;
-    cli.run_plain(STORAGE, &["start", "--listen", &cli.bootstrap, "--set", "http.listener=", "--data-dir", &data]).err
+    const EXIT_STORAGE: i32 = 74;
+    cli.run_plain(EXIT_STORAGE, &["start", "--listen", &cli.bootstrap, "--set", "http.listener=", "--data-dir", &data])
+        .err
 }
 
 #[test]
-fn a_topic_that_the_metadata_lost_is_restored() {
-    let cli = Cli::to_nobody();
-    let data = cli.scratch.join("data");
-    let mut broker = Starting::begin(&cli, &data);
+fn topic_lost_from_metadata_can_be_restored() {
+    let cli = Cli::without_broker();
+    let data = cli.temp_dir.join("data");
+    let mut broker = BrokerProcess::spawn(&cli, &data);
     cli.run(0, &["ready", "--wait", "30s"]);
     cli.run(0, &["topic", "create", "orders", "-p", "1"]);
-    cli.run_given(0, &["produce", "orders"], "a\nb\n");
+    cli.run_with_input(0, &["produce", "orders"], "a\nb\n");
     broker.stop("-TERM");
 
-    std::fs::remove_dir_all(data.join("__meta-0")).expect("the metadata");
-    let refusal = refusal(&cli, &data);
-    assert!(refusal.contains("--set metadata.log.accept.end.offset=0"), "{refusal}");
-    let mut broker = Starting::begin_with(&cli, &data, &["metadata.log.accept.end.offset=0"]);
+    std::fs::remove_dir_all(data.join("__meta-0")).expect("metadata directory should be removable");
+    let error = startup_error(&cli, &data);
+    assert!(error.contains("--set metadata.log.accept.end.offset=0"), "{error}");
+    let mut broker = BrokerProcess::spawn_with(&cli, &data, &["metadata.log.accept.end.offset=0"]);
     cli.run(0, &["ready", "--wait", "30s"]);
     let dir = data.display().to_string();
     let info = cli.run_plain(0, &["storage", "info", &dir, "--output", "json"]).json();
@@ -35,7 +36,7 @@ fn a_topic_that_the_metadata_lost_is_restored() {
     assert!(cli.run_plain(0, &["storage", "info", &dir]).out.contains("chronik topic restore"));
 
     let unknown = cli.run(1, &["topic", "restore", "invoices"]);
-    assert!(format!("{unknown:?}").contains("no stray partitions of a topic 'invoices'"), "{unknown:?}");
+    assert!(format!("{unknown:?}").contains("no stray partitions of topic 'invoices'"), "{unknown:?}");
     cli.run(0, &["topic", "restore", "orders", "--dry-run"]);
     cli.run(0, &["topic", "restore", "orders"]);
     assert_eq!(cli.run(0, &["consume", "orders", "-e"]).out, "a\nb\n");
@@ -43,30 +44,30 @@ fn a_topic_that_the_metadata_lost_is_restored() {
 }
 
 #[test]
-fn a_lock_file_removed_by_hand_lets_nobody_in() {
-    let cli = Cli::to_nobody();
-    let data = cli.scratch.join("data");
-    let mut broker = Starting::begin(&cli, &data);
+fn directory_stays_locked_if_lock_file_is_deleted() {
+    let cli = Cli::without_broker();
+    let data = cli.temp_dir.join("data");
+    let mut broker = BrokerProcess::spawn(&cli, &data);
     cli.run(0, &["ready", "--wait", "30s"]);
-    std::fs::remove_file(data.join(".lock")).expect("the lock's file");
-    let other = Cli::to_nobody();
-    let refusal = refusal(&other, &data);
-    assert!(refusal.contains("in use by chronik (pid "), "{refusal}");
+    std::fs::remove_file(data.join(".lock")).expect("lock file should be removable");
+    let other = Cli::without_broker();
+    let error = startup_error(&other, &data);
+    assert!(error.contains("in use by chronik (pid "), "{error}");
     broker.stop("-TERM");
 }
 
 #[test]
-fn a_removed_directory_takes_no_records() {
-    let cli = Cli::to_nobody();
-    let data = cli.scratch.join("data");
-    let _broker = Starting::begin(&cli, &data);
+fn produce_fails_after_data_directory_is_deleted() {
+    let cli = Cli::without_broker();
+    let data = cli.temp_dir.join("data");
+    let _broker = BrokerProcess::spawn(&cli, &data);
     cli.run(0, &["ready", "--wait", "30s"]);
     cli.run(0, &["topic", "create", "t"]);
-    cli.run_given(0, &["produce", "t"], "kept\n");
-    // At one blow: the broker makes files as others are being removed.
-    let removed = cli.scratch.join("removed");
-    std::fs::rename(&data, &removed).expect("the data");
-    std::fs::remove_dir_all(&removed).expect("the data");
-    cli.run_given(1, &["produce", "t"], "lost\n");
+    cli.run_with_input(0, &["produce", "t"], "kept\n");
+    // The directory is renamed first, because the broker could create new files during a recursive delete.
+    let removed = cli.temp_dir.join("removed");
+    std::fs::rename(&data, &removed).expect("data directory should be removable");
+    std::fs::remove_dir_all(&removed).expect("data directory should be removable");
+    cli.run_with_input(1, &["produce", "t"], "lost\n");
     assert!(!data.exists());
 }

@@ -1,8 +1,10 @@
-//! The command line, each call a process: what it prints, and with which code it ends.
+//! End-to-end tests of the command line. Each test runs the `chronik` binary and checks its output and exit code.
 //!
-//! Runs against brokers it starts, or with `CHRONIK_WIRE_BOOTSTRAP` set against Apache Kafka.
+//! The tests start their own brokers. Set `CHRONIK_CLI_BOOTSTRAP` or `CHRONIK_WIRE_BOOTSTRAP` to run them against
+//! Apache Kafka.
 
 mod acls;
+mod authorization;
 mod cli;
 mod cluster;
 mod compaction;
@@ -13,10 +15,9 @@ mod kafka_tools;
 mod lost_files;
 mod offline;
 mod records;
-mod rights;
 mod secure;
-mod starts;
-mod stops;
+mod shutdown;
+mod startup;
 mod tls;
 mod topics;
 mod up;

@@ -1,3 +1,5 @@
+//! Tests of `chronik storage` and `chronik meta`, which read a data directory without a broker.
+
 use std::io::{Seek, SeekFrom, Write};
 
 use serde_json::json;
@@ -8,20 +10,26 @@ use crate::cli::Cli;
 fn a_data_directory_is_read_without_a_broker() {
     let cli = Cli::start();
     let Some(dir) = cli.broker.as_ref().and_then(|broker| broker.data_dir()) else {
-        // The files of a broker that was not started here are out of reach.
+        // The data directory of an external broker is not accessible.
         return;
     };
     let dir = dir.display().to_string();
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic]);
-    cli.run_given(0, &["produce", &topic, "-K", ":", "-z", "zstd"], "a:1\nb:2\n");
-    cli.run_given(0, &["produce", &topic], "c\n");
+    cli.run_with_input(0, &["produce", &topic, "-K", ":", "-z", "zstd"], "a:1\nb:2\n");
+    cli.run_with_input(0, &["produce", &topic], "c\n");
 
     let info = cli.run_plain(0, &["storage", "info", &dir, "--output", "json"]).json();
     assert_eq!(info["properties"]["node.id"], "1");
     assert_eq!(info["clean"], false);
     let checked = cli.run_plain(0, &["storage", "check", &dir, "--output", "json"]).json();
-    let row = checked.as_array().into_iter().flatten().find(|row| row["topic"] == *topic).cloned().expect("the topic");
+    let row = checked
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|row| row["topic"] == *topic)
+        .cloned()
+        .expect("topic should be listed");
     assert_eq!((&row["records"], &row["end_offset"], &row["finding"]), (&json!(3), &json!(3), &json!("good")));
 
     let partition = format!("{dir}/{topic}-0");
@@ -36,7 +44,7 @@ fn a_data_directory_is_read_without_a_broker() {
     let topics = cli.run_plain(0, &["meta", "dump", &dir, "--type", "Topic", "--output", "json"]).json();
     let id = cli.json(0, &["topic", "describe", &topic])[0]["topic_id"].clone();
     assert_eq!((&topics["type"], &topics["record"]["name"]), (&json!("Topic"), &json!(topic)));
-    assert!(id.is_string() && topics["record"]["topic_id"] == id, "{topics} is of {id}");
+    assert!(id.is_string() && topics["record"]["topic_id"] == id, "{topics} should have topic ID {id}");
     let verified = cli.run_plain(0, &["meta", "verify", &dir, "--output", "json"]).json();
     assert_eq!((&verified["topics"], &verified["brokers"]), (&json!(1), &json!(1)));
 
@@ -48,35 +56,37 @@ fn a_data_directory_is_read_without_a_broker() {
 }
 
 #[test]
-fn damage_is_found_where_it_is() {
+fn storage_check_and_dump_report_corruption() {
     let cli = Cli::start();
     let Some(dir) = cli.broker.as_ref().and_then(|broker| broker.data_dir()) else { return };
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic]);
-    cli.run_given(0, &["produce", &topic], "a\n");
-    cli.run_given(0, &["produce", &topic], "b\n");
-    let copy = cli.scratch.join("copy");
+    cli.run_with_input(0, &["produce", &topic], "a\n");
+    cli.run_with_input(0, &["produce", &topic], "b\n");
+    let copy = cli.temp_dir.join("copy");
     let partition = copy.join(format!("{topic}-0"));
-    std::fs::create_dir_all(&partition).expect("a directory");
-    std::fs::copy(dir.join("meta.properties"), copy.join("meta.properties")).expect("a copy");
+    std::fs::create_dir_all(&partition).expect("directory should be accessible");
+    std::fs::copy(dir.join("meta.properties"), copy.join("meta.properties")).expect("file should be copied");
     let segment = "00000000000000000000.log";
     let log = partition.join(segment);
-    std::fs::copy(dir.join(format!("{topic}-0")).join(segment), &log).expect("a copy");
+    std::fs::copy(dir.join(format!("{topic}-0")).join(segment), &log).expect("file should be copied");
     let copy = copy.display().to_string();
     let check = ["storage", "check", &copy, "--output", "json"];
-    std::fs::write(cli.scratch.join("copy/.kafka_cleanshutdown"), "").expect("a marker");
+    std::fs::write(cli.temp_dir.join("copy/.kafka_cleanshutdown"), "")
+        .expect("clean shutdown marker should be written");
     cli.run_plain(0, &check);
 
-    let mut file = std::fs::OpenOptions::new().write(true).open(&log).expect("the log");
-    let end = file.seek(SeekFrom::End(-1)).expect("the last byte");
-    file.write_all(b"~").expect("a changed byte");
-    let told = cli.run_plain(1, &check).json();
-    assert!(told[0]["error"]["message"].as_str().is_some_and(|text| text.contains("checksum")), "{told}");
-    // Without a clean stop the end of the log may be a write that was under way.
-    std::fs::remove_file(cli.scratch.join("copy/.kafka_cleanshutdown")).expect("the marker");
-    let told = cli.run_plain(0, &check).json();
-    assert_eq!((&told[0]["records"], &told[0]["end_offset"]), (&json!(1), &json!(1)));
-    file.set_len(end).expect("a shorter log");
+    let mut file = std::fs::OpenOptions::new().write(true).open(&log).expect("log file should be accessible");
+    let end = file.seek(SeekFrom::End(-1)).expect("seek should succeed");
+    file.write_all(b"~").expect("segment file should be writable");
+    let report = cli.run_plain(1, &check).json();
+    assert!(report[0]["error"]["message"].as_str().is_some_and(|text| text.contains("checksum")), "{report}");
+    // After an unclean shutdown, an invalid last batch may be a torn write, so it is not an error.
+    std::fs::remove_file(cli.temp_dir.join("copy/.kafka_cleanshutdown"))
+        .expect("clean shutdown marker should be removable");
+    let report = cli.run_plain(0, &check).json();
+    assert_eq!((&report[0]["records"], &report[0]["end_offset"]), (&json!(1), &json!(1)));
+    file.set_len(end).expect("segment file should be truncated");
     let dumped = cli.run_plain(1, &["storage", "dump", &partition.display().to_string()]);
     assert!(dumped.out.lines().count() == 1 && dumped.err.contains("at byte"), "{dumped:?}");
 }

@@ -1,14 +1,16 @@
+//! Tests of `chronik topic`.
+
 use serde_json::json;
 
-use crate::cli::{Cli, until};
+use crate::cli::{Cli, wait_until};
 
 #[test]
-fn topics_are_made_shown_changed_and_deleted() {
+fn topics_are_created_described_altered_and_deleted() {
     let cli = Cli::start();
     let (a, b) = (cli.name("a"), cli.name("b"));
-    let made = cli.json(0, &["topic", "create", &a, &b, "-p", "2", "-c", "retention.ms=86400000"]);
-    assert_eq!(made.as_array().map(Vec::len), Some(2));
-    assert_eq!(made[0]["result"], "created");
+    let created = cli.json(0, &["topic", "create", &a, &b, "-p", "2", "-c", "retention.ms=86400000"]);
+    assert_eq!(created.as_array().map(Vec::len), Some(2));
+    assert_eq!(created[0]["result"], "created");
 
     let again = cli.run(1, &["topic", "create", &a]);
     assert!(again.err.contains("TOPIC_ALREADY_EXISTS") && again.out.is_empty(), "{again:?}");
@@ -31,8 +33,8 @@ fn topics_are_made_shown_changed_and_deleted() {
     );
 
     cli.run(0, &["topic", "alter", &a, "-p", "3", "-c", "retention.ms=5", "--delete-config", "cleanup.policy"]);
-    // Brokers of Apache Kafka learn of a change a moment after it is answered.
-    until("it is altered", || {
+    // Apache Kafka applies a change on its brokers shortly after responding, so the test polls.
+    wait_until("the topic is altered", || {
         let described = cli.json(0, &["topic", "describe", &a]);
         described[0]["partitions"].as_array().map(Vec::len) == Some(3) && described[0]["configs"]["retention.ms"] == "5"
     });
@@ -47,14 +49,14 @@ fn topics_are_made_shown_changed_and_deleted() {
 }
 
 #[test]
-fn one_failed_item_fails_the_command_and_spoils_no_other() {
+fn failed_item_fails_the_command_but_not_the_other_items() {
     let cli = Cli::start();
     let (good, missing) = (cli.name("good"), cli.name("missing"));
     cli.run(0, &["topic", "create", &good]);
     for command in [["topic", "describe"], ["topic", "offsets"]] {
-        let told = cli.json(1, &[&command[..], &[&good, &missing]].concat());
-        let errors: Vec<_> = told.as_array().into_iter().flatten().map(|row| row["error"]["name"].clone()).collect();
-        assert!(errors.contains(&json!(null)) && errors.contains(&json!("UNKNOWN_TOPIC_OR_PARTITION")), "{told}");
+        let report = cli.json(1, &[&command[..], &[&good, &missing]].concat());
+        let errors: Vec<_> = report.as_array().into_iter().flatten().map(|row| row["error"]["name"].clone()).collect();
+        assert!(errors.contains(&json!(null)) && errors.contains(&json!("UNKNOWN_TOPIC_OR_PARTITION")), "{report}");
         let table = cli.run(1, &[&command[..], &[&good, &missing]].concat());
         assert!(table.out.contains(&good) && table.err.contains(&missing), "{table:?}");
     }
@@ -63,14 +65,14 @@ fn one_failed_item_fails_the_command_and_spoils_no_other() {
 }
 
 #[test]
-fn offsets_are_told_and_records_trimmed() {
+fn offsets_are_listed_and_records_trimmed() {
     let cli = Cli::start();
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic]);
-    cli.run_given(0, &["produce", &topic, "--timestamp", "1000"], "a\nb\n");
-    cli.run_given(0, &["produce", &topic, "--timestamp", "2000"], "c\nd\n");
-    let told = cli.json(0, &["topic", "offsets", &topic]);
-    assert_eq!((&told[0]["start_offset"], &told[0]["end_offset"]), (&json!(0), &json!(4)));
+    cli.run_with_input(0, &["produce", &topic, "--timestamp", "1000"], "a\nb\n");
+    cli.run_with_input(0, &["produce", &topic, "--timestamp", "2000"], "c\nd\n");
+    let report = cli.json(0, &["topic", "offsets", &topic]);
+    assert_eq!((&report[0]["start_offset"], &report[0]["end_offset"]), (&json!(0), &json!(4)));
     assert_eq!(cli.json(0, &["topic", "offsets", &topic, "--at", "1500"])[0]["offset"], 2);
     assert_eq!(cli.json(0, &["topic", "offsets", &topic, "--at", "9000"])[0]["offset"], json!(null));
     assert_eq!(cli.json(0, &["topic", "offsets", &format!("{topic}:0"), "--at", "max-timestamp"])[0]["offset"], 2);

@@ -1,4 +1,4 @@
-//! Who may log in where the listener asks, and what the command line does about it.
+//! Tests of SASL authentication and of managing SCRAM users from the command line.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,8 +14,8 @@ pub const SASL: [&str; 3] = [
     "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"first\";",
 ];
 
-/// A file with a client's settings, as Kafka's tools take them.
-pub fn login(cli: &Cli, mechanism: &str, user: &str, password: &str) -> String {
+/// Writes a client properties file with these SASL credentials and returns its path.
+pub fn client_config(cli: &Cli, mechanism: &str, user: &str, password: &str) -> String {
     let module = if mechanism == "PLAIN" { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
     let settings = format!(
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config=org.apache.kafka.common.security.{module} \
@@ -25,73 +25,89 @@ pub fn login(cli: &Cli, mechanism: &str, user: &str, password: &str) -> String {
 }
 
 #[test]
-fn only_who_has_a_password_is_let_in() {
-    let broker = Broker::start_with(&SASL).expect("a broker");
-    let cli = Cli::to(broker.address.to_string());
+fn only_clients_with_valid_credentials_are_accepted() {
+    let broker = Broker::start_with(&SASL).expect("broker should start");
+    let cli = Cli::for_address(broker.address.to_string());
     let topics = |code: i32, file: &str| cli.run(code, &["topic", "list", "--command-config", file]);
-    let admin = login(&cli, "SCRAM-SHA-512", "admin", "first");
+    let admin = client_config(&cli, "SCRAM-SHA-512", "admin", "first");
     topics(0, &admin);
-    cli.run_given(0, &["user", "add", "ann", "--command-config", &admin], "secret\n");
+    cli.run_with_input(0, &["user", "add", "ann", "--command-config", &admin], "secret\n");
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
-        topics(0, &login(&cli, mechanism, "ann", "secret"));
+        topics(0, &client_config(&cli, mechanism, "ann", "secret"));
     }
-    let refused = topics(1, &login(&cli, "SCRAM-SHA-256", "ann", "wr0ng")).err;
-    assert!(refused.contains("SASL_AUTHENTICATION_FAILED: Authentication failed"), "{refused}");
-    // Nobody learns who exists.
-    assert_eq!(refused, topics(1, &login(&cli, "SCRAM-SHA-256", "eve", "wr0ng")).err);
-    let refused = topics(1, &login(&cli, "PLAIN", "ann", "secret")).err;
-    assert!(refused.contains("the broker takes SCRAM-SHA-256, SCRAM-SHA-512, not PLAIN"), "{refused}");
-    // Whoever says nothing of who it is.
-    let refused = cli.run(1, &["topic", "list"]).err;
-    assert!(refused.contains("has to log in"), "{refused}");
+    let rejected = topics(1, &client_config(&cli, "SCRAM-SHA-256", "ann", "wr0ng")).err;
+    assert!(rejected.contains("SASL_AUTHENTICATION_FAILED: Authentication failed"), "{rejected}");
+    // An unknown user gets the same error as a wrong password, so user names cannot be enumerated.
+    assert_eq!(rejected, topics(1, &client_config(&cli, "SCRAM-SHA-256", "eve", "wr0ng")).err);
+    let rejected = topics(1, &client_config(&cli, "PLAIN", "ann", "secret")).err;
+    assert!(
+        rejected.contains("the broker supports only the SASL mechanisms SCRAM-SHA-256, SCRAM-SHA-512, not PLAIN"),
+        "{rejected}"
+    );
+    // A client that does not authenticate is disconnected.
+    let rejected = cli.run(1, &["topic", "list"]).err;
+    assert!(rejected.contains("requires authentication"), "{rejected}");
     let log = broker.log();
     for secret in ["first", "secret", "wr0ng"] {
         assert!(!log.contains(secret), "{log}");
     }
     cli.run(0, &["user", "remove", "ann", "--command-config", &admin]);
-    topics(1, &login(&cli, "SCRAM-SHA-256", "ann", "secret"));
-    let left = cli.run(0, &["user", "list", "--command-config", &admin]).lines();
-    assert_eq!(left[left.len() - 2..], ["admin SCRAM-SHA-256 4096", "admin SCRAM-SHA-512 4096"]);
+    topics(1, &client_config(&cli, "SCRAM-SHA-256", "ann", "secret"));
+    let remaining = cli.run(0, &["user", "list", "--command-config", &admin]).lines();
+    assert_eq!(remaining[remaining.len() - 2..], ["admin SCRAM-SHA-256 4096", "admin SCRAM-SHA-512 4096"]);
 }
 
-/// What anybody is told who begins to log in under a name.
-fn salt_of(broker: &Broker, user: &str) -> Vec<u8> {
-    let mut conn = broker.connect().expect("a connection");
+/// Starts a SCRAM exchange as `user` and returns the salt that the broker sends.
+fn fetch_salt(broker: &Broker, user: &str) -> Vec<u8> {
+    let mut conn = broker.connect().expect("connection should open");
     let handshake = SaslHandshakeRequest::default().with_mechanism("SCRAM-SHA-256".into());
     let first = SaslAuthenticateRequest::default().with_auth_bytes(format!("n,,n={user},r=nonce").into());
-    conn.send(&request::encode(&handshake, 1, 1, "salts").expect("a request")).expect("sent");
-    conn.recv().expect("an answer");
-    conn.send(&request::encode(&first, 1, 2, "salts").expect("a request")).expect("sent");
-    let answer = request::decode_response::<SaslAuthenticateRequest>(conn.recv().expect("an answer").into(), 1);
-    let told = String::from_utf8(answer.expect("readable").1.auth_bytes.to_vec()).expect("text");
-    BASE64.decode(told.split(',').find_map(|part| part.strip_prefix("s=")).expect("a salt")).expect("Base64")
+    conn.send(&request::encode(&handshake, 1, 1, "salts").expect("request should encode"))
+        .expect("request should be sent");
+    conn.recv().expect("request should get a response");
+    conn.send(&request::encode(&first, 1, 2, "salts").expect("request should encode")).expect("request should be sent");
+    let response = request::decode_response::<SaslAuthenticateRequest>(
+        conn.recv().expect("request should get a response").into(),
+        1,
+    );
+    let server_first = String::from_utf8(response.expect("response should parse").1.auth_bytes.to_vec())
+        .expect("text should be UTF-8");
+    BASE64
+        .decode(
+            server_first
+                .split(',')
+                .find_map(|part| part.strip_prefix("s="))
+                .expect("server-first message should contain a salt"),
+        )
+        .expect("salt should be Base64")
 }
 
-/// Those of users were UUIDs, of which six bits are always the same, and those of nobody were not.
+/// A salt with constant bits, such as the six of a UUID, would distinguish real users from unknown ones.
 #[test]
-fn no_bit_of_a_salt_tells_whether_there_is_such_a_user() {
-    let broker = Broker::start_with(&SASL).expect("a broker");
-    let cli = Cli::to(broker.address.to_string());
-    let admin = login(&cli, "SCRAM-SHA-256", "admin", "first");
-    // By chance a bit is the same in so many once in eight million times.
+fn salt_does_not_reveal_whether_a_user_exists() {
+    let broker = Broker::start_with(&SASL).expect("broker should start");
+    let cli = Cli::for_address(broker.address.to_string());
+    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
+    // With 32 random salts per kind, the chance that some bit is constant is about one in eight million.
     let names = |kind: &str| Vec::from_iter((0..32).map(|number| format!("{kind}-{number}")));
     for name in names("user") {
-        cli.run_given(0, &["user", "add", &name, "--command-config", &admin], "secret\n");
+        cli.run_with_input(0, &["user", "add", &name, "--command-config", &admin], "secret\n");
     }
     for kind in ["user", "nobody"] {
-        let salts = names(kind).into_iter().map(|name| salt_of(&broker, &name).try_into().expect("16 bytes"));
+        let salts =
+            names(kind).into_iter().map(|name| fetch_salt(&broker, &name).try_into().expect("salt should be 16 bytes"));
         let (ones, zeros) =
             salts.map(u128::from_be_bytes).fold((0, 0), |(ones, zeros), salt| (ones | salt, zeros | !salt));
         assert_eq!((ones, zeros), (u128::MAX, u128::MAX), "{kind}");
     }
 }
 
-/// As scripts for Kafka make users.
+/// Provisioning scripts for Kafka create users this way.
 #[test]
 fn kafka_configs_sets_passwords() {
-    let broker = Broker::start_with(&SASL).expect("a broker");
-    let cli = Cli::to(broker.address.to_string());
-    let admin = login(&cli, "SCRAM-SHA-256", "admin", "first");
+    let broker = Broker::start_with(&SASL).expect("broker should start");
+    let cli = Cli::for_address(broker.address.to_string());
+    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
     let configs = |code: i32, args: &[&str]| {
         let args = [&["--command-config", &admin, "--entity-type", "users"], args].concat();
         cli.tool(code, "kafka-configs.sh", &args, "")
@@ -104,7 +120,7 @@ fn kafka_configs_sets_passwords() {
         described.out,
         "SCRAM credential configs for user-principal 'alice' are SCRAM-SHA-256=iterations=8192\n"
     );
-    cli.run(0, &["topic", "list", "--command-config", &login(&cli, "SCRAM-SHA-256", "alice", "alice-secret")]);
+    cli.run(0, &["topic", "list", "--command-config", &client_config(&cli, "SCRAM-SHA-256", "alice", "alice-secret")]);
     configs(1, &["--entity-name", "alice", "--alter", "--add-config", "SCRAM-SHA-256=[iterations=1,password=x]"]);
     configs(0, &["--entity-name", "alice", "--alter", "--delete-config", "SCRAM-SHA-256"]);
     assert_eq!(configs(0, &["--entity-name", "alice", "--describe"]).out, "");

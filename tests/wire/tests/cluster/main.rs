@@ -1,17 +1,18 @@
-//! Several nodes that share one metadata log: what one acknowledges all of them know, whoever is killed, halted or emptied meanwhile.
+//! End-to-end tests of multi-node clusters: metadata consistency, replication and recovery while nodes are killed,
+//! paused or wiped.
 
-mod agreement;
 mod client;
 mod command_line;
+mod consistency;
 mod growth;
-mod mending;
 mod metadata;
 mod metrics;
+mod min_isr;
 mod nodes;
 mod operations;
 mod outages;
 mod placement;
 mod reassignments;
+mod repair;
 mod replicas;
 mod secured;
-mod too_few;

@@ -1,4 +1,4 @@
-//! What nodes tell whoever watches them of the quorum: as metrics, and why in their logs.
+//! Tests the metrics and log messages that describe the metadata quorum.
 
 use std::fs;
 
@@ -11,29 +11,31 @@ const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/promethe
 const RAFT: &str = "kafka_server_raftmetrics_";
 const CONTROLLER: &str = "kafka_controller_kafkacontroller_";
 
-/// The value of a sample, by its name and labels. `None` where a node has no such one.
+/// Returns the value of the sample with this name and labels, or `None` if the node does not export it.
 fn sample(nodes: &Nodes, id: i32, sample: &str) -> Option<f64> {
     let text = nodes.metrics(id);
     text.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// Whether a node has samples of these values.
-fn tells(nodes: &Nodes, id: i32, samples: &[(&str, f64)]) -> Result<(), String> {
-    let is_other = |(name, value): &&(&str, f64)| sample(nodes, id, name) != Some(*value);
-    match samples.iter().find(is_other) {
+/// Checks that a node exports these samples with these values.
+fn check_samples(nodes: &Nodes, id: i32, samples: &[(&str, f64)]) -> Result<(), String> {
+    let differs = |(name, value): &&(&str, f64)| sample(nodes, id, name) != Some(*value);
+    match samples.iter().find(differs) {
         None => Ok(()),
-        Some((name, value)) => Err(format!("node {id} does not tell {name} {value}")),
+        Some((name, value)) => Err(format!("node {id} does not export {name} with value {value}")),
     }
 }
 
-/// Waits until these nodes name the same leader, which is one of them. Returns it with its epoch.
+/// Waits until the nodes in `ids` report the same leader, which must be one of them. Returns the leader and its epoch.
 fn agreed_leader(nodes: &Nodes, ids: &[i32]) -> (i32, f64) {
-    eventually("all name the same leader", || {
+    eventually("all nodes report the same leader", || {
         let names = ["current_leader", "current_epoch"].map(|name| format!("{RAFT}{name}"));
-        let told = |id: &i32| names.each_ref().map(|name| sample(nodes, *id, name));
-        let all: Vec<_> = ids.iter().map(told).collect();
+        let leader_and_epoch = |id: &i32| names.each_ref().map(|name| sample(nodes, *id, name));
+        let all: Vec<_> = ids.iter().map(leader_and_epoch).collect();
         match all[0] {
-            [Some(leader), Some(epoch)] if ids.contains(&(leader as i32)) && all.iter().all(|told| *told == all[0]) => {
+            [Some(leader), Some(epoch)]
+                if ids.contains(&(leader as i32)) && all.iter().all(|reported| *reported == all[0]) =>
+            {
                 Ok((leader as i32, epoch))
             }
             _ => Err(format!("{all:?}")),
@@ -41,8 +43,8 @@ fn agreed_leader(nodes: &Nodes, ids: &[i32]) -> (i32, f64) {
     })
 }
 
-/// What all have to tell while nobody is away and this one leads.
-fn tell_of_leader(nodes: &Nodes, leader: i32) -> Result<(), String> {
+/// Checks every node's quorum metrics for a healthy cluster with this leader.
+fn check_healthy_quorum(nodes: &Nodes, leader: i32) -> Result<(), String> {
     for id in nodes.ids() {
         let is_leader = id == leader;
         let state = if is_leader { "leader" } else { "follower" };
@@ -55,77 +57,82 @@ fn tell_of_leader(nodes: &Nodes, leader: i32) -> Result<(), String> {
             (&format!("{CONTROLLER}metadataerrorcount"), 0.0),
             ("chronik_quorum_missing_voters", 0.0),
         ];
-        tells(nodes, id, &samples)?;
-        tells(nodes, leader, &[(&format!("chronik_quorum_member_lag{{node=\"{id}\"}}"), 0.0)])?;
+        check_samples(nodes, id, &samples)?;
+        check_samples(nodes, leader, &[(&format!("chronik_quorum_member_lag{{node=\"{id}\"}}"), 0.0)])?;
     }
     Ok(())
 }
 
 #[test]
-fn the_quorum_is_told_by_all_of_its_nodes() {
+fn every_node_exports_quorum_metrics() {
     for count in [1, 3] {
         let nodes = Nodes::start(count, &[]);
         let ids: Vec<_> = nodes.ids().collect();
-        eventually("the nodes tell of their quorum", || tell_of_leader(&nodes, agreed_leader(&nodes, &ids).0));
+        eventually("all nodes report a healthy quorum", || check_healthy_quorum(&nodes, agreed_leader(&nodes, &ids).0));
     }
 }
 
 #[test]
-fn what_the_controller_decides_for_another_node_is_counted_there() {
+fn forwarded_requests_are_counted_on_the_forwarding_node() {
     let nodes = Nodes::start(3, &[]);
     let count = |id| {
-        let name = "chronik_forwarded_request_duration_seconds_count{request=\"decision\",outcome=\"answered\"}";
+        let name = "chronik_forwarded_request_duration_seconds_count{request=\"metadata_change\",outcome=\"answered\"}";
         sample(&nodes, id, name).unwrap_or(0.0)
     };
     let before: f64 = nodes.ids().map(count).sum();
     for id in nodes.ids() {
         create(nodes.address(id), &NewTopic::new(&format!("by-{id}"), 1));
     }
-    assert!(nodes.ids().map(count).sum::<f64>() >= before + 2.0, "two of the nodes are not the controller");
+    assert!(
+        nodes.ids().map(count).sum::<f64>() >= before + 2.0,
+        "the two nodes that are not the controller must each forward a request"
+    );
 }
 
 #[test]
-fn a_lost_controller_is_told_with_all_that_follows() {
+fn controller_failure_shows_in_metrics_and_logs() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
     let (lost, epoch) = agreed_leader(&nodes, &[1, 2, 3]);
-    let left: Vec<_> = nodes.ids().filter(|id| *id != lost).collect();
-    let sum = |nodes: &Nodes, name: &str| left.iter().filter_map(|id| sample(nodes, *id, name)).sum::<f64>();
-    let logs = |nodes: &Nodes| left.iter().map(|id| nodes.log(*id)).collect::<String>();
-    let silence = "chronik_quorum_elections_total{reason=\"silence\"}";
+    let survivors: Vec<_> = nodes.ids().filter(|id| *id != lost).collect();
+    let sum = |nodes: &Nodes, name: &str| survivors.iter().filter_map(|id| sample(nodes, *id, name)).sum::<f64>();
+    let logs = |nodes: &Nodes| survivors.iter().map(|id| nodes.log(*id)).collect::<String>();
+    let timeout_elections = "chronik_quorum_elections_total{reason=\"leader_timeout\"}";
     let elected = format!("{CONTROLLER}newactivecontrollerscount");
-    let before = (sum(&nodes, silence), sum(&nodes, &elected));
+    let before = (sum(&nodes, timeout_elections), sum(&nodes, &elected));
     nodes.kill(lost);
 
-    let (_, later) = agreed_leader(&nodes, &left);
-    assert!(later > epoch, "epoch {later} after {epoch}");
-    assert!(sum(&nodes, silence) > before.0 && sum(&nodes, &elected) >= before.1 + 2.0);
-    assert!(sum(&nodes, "chronik_unanswered_heartbeats_total") > 0.0);
-    let why = format!("this node stands for election: no word from the controller, node {lost}, for ");
-    assert!(logs(&nodes).contains(&why), "{}", logs(&nodes));
+    let (_, new_epoch) = agreed_leader(&nodes, &survivors);
+    assert!(new_epoch > epoch, "new epoch {new_epoch} must be greater than {epoch}");
+    assert!(sum(&nodes, timeout_elections) > before.0 && sum(&nodes, &elected) >= before.1 + 2.0);
+    assert!(sum(&nodes, "chronik_heartbeat_failures_total") > 0.0);
+    let expected = format!("starting a metadata quorum election: no message from the controller (node {lost}) for ");
+    assert!(logs(&nodes).contains(&expected), "{}", logs(&nodes));
 
     let samples = [(&*format!("{CONTROLLER}fencedbrokercount"), 1.0), ("chronik_quorum_missing_voters", 1.0)];
-    eventually("the lost node is missed", || left.iter().try_for_each(|id| tells(&nodes, *id, &samples)));
+    eventually("the killed node is reported as fenced and missing", || {
+        survivors.iter().try_for_each(|id| check_samples(&nodes, *id, &samples))
+    });
     assert!(sum(&nodes, &format!("{CONTROLLER}timedoutbrokerheartbeatcount")) > 0.0);
-    assert!(logs(&nodes).contains("the broker is fenced: no heartbeat for "), "{}", logs(&nodes));
+    assert!(logs(&nodes).contains("broker fenced: no heartbeat for "), "{}", logs(&nodes));
 }
 
-/// The names of metrics that alerting rules ask for.
-fn asked_for(rules: &str) -> Vec<&str> {
+/// Returns the metric names that the alerting rules refer to.
+fn referenced_metrics(rules: &str) -> Vec<&str> {
     let expressions = rules.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
     let words = expressions.flat_map(|expression| expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     words.filter(|word| ["chronik_", "kafka_", "process_"].iter().any(|prefix| word.starts_with(prefix))).collect()
 }
 
 #[test]
-fn alerts_ask_for_metrics_that_every_node_has() {
-    let rules = fs::read_to_string(ALERTS).expect("the rules");
-    let names = asked_for(&rules);
+fn alert_rules_use_only_metrics_that_every_node_exports() {
+    let rules = fs::read_to_string(ALERTS).expect("alert rules should be readable");
+    let names = referenced_metrics(&rules);
     assert!(names.len() > 12, "{names:?}");
     for count in [1, 3] {
         let nodes = Nodes::start(count, &[]);
         for id in nodes.ids() {
             let text = nodes.metrics(id);
-            // A family may have no samples while there is nothing to tell.
+            // A metric family may have no samples yet, so its `# TYPE` line also counts.
             let has = |name: &str| {
                 let sample = |line: &str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' ']));
                 text.lines().any(|line| sample(line.strip_prefix("# TYPE ").unwrap_or(line)))

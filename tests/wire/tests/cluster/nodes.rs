@@ -1,4 +1,4 @@
-//! Nodes that share one metadata log, each a process that a test may kill, stop for a while, and start again.
+//! A test cluster of `chronik` processes that can be killed, paused and restarted.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -7,18 +7,18 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 
-use chronik_wire_tests::broker::{self, free_address, get, is_ready, scratch, start_command};
+use chronik_wire_tests::broker::{self, create_temp_dir, free_address, get, is_ready, start_command};
 
 use crate::client::eventually;
 
-/// Dead brokers are noticed sooner than by default.
+/// Settings that make the controller fence a dead broker after two seconds.
 pub const SHORT_SESSIONS: &[&str] = &["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300"];
 
-/// A cluster. Its nodes go by their node ids, from 1 on. Dropping it ends the processes and removes their files.
+/// A cluster whose node IDs start at 1. Dropping it kills the processes and deletes their files.
 pub struct Nodes {
     nodes: Vec<Node>,
     settings: &'static [&'static str],
-    scratch: PathBuf,
+    temp_dir: PathBuf,
 }
 
 struct Node {
@@ -26,27 +26,27 @@ struct Node {
     http: SocketAddr,
     data_dir: PathBuf,
     log: PathBuf,
-    /// What it is started with beside where it is.
+    /// Command-line flags in addition to the data directory and listeners.
     flags: Vec<String>,
-    /// `None` while it is down.
+    /// The process, or `None` while the node is down.
     process: Option<Child>,
 }
 
 impl Nodes {
-    /// Starts new nodes with `settings` (key=value) in place of their defaults, and waits until all serve.
+    /// Starts a new cluster with `settings` (`key=value`) and waits until all nodes are ready.
     pub fn start(count: usize, settings: &'static [&'static str]) -> Nodes {
-        let scratch = scratch().expect("a new directory");
-        let mut nodes = Nodes { nodes: Nodes::lay_out(count, &scratch), settings, scratch };
-        nodes.name_all();
+        let temp_dir = create_temp_dir().expect("temporary directory should be created");
+        let mut nodes = Nodes { nodes: Nodes::allocate(count, &temp_dir), settings, temp_dir };
+        nodes.set_cluster_flags();
         nodes.start_all();
         nodes
     }
 
-    /// As [`Nodes::start`], each node in a rack of its own: `rack-1` and so on.
+    /// Works like [`Nodes::start`], but puts node N in rack `rack-N`.
     pub fn start_in_racks(count: usize, settings: &'static [&'static str]) -> Nodes {
-        let scratch = scratch().expect("a new directory");
-        let mut nodes = Nodes { nodes: Nodes::lay_out(count, &scratch), settings, scratch };
-        nodes.name_all();
+        let temp_dir = create_temp_dir().expect("temporary directory should be created");
+        let mut nodes = Nodes { nodes: Nodes::allocate(count, &temp_dir), settings, temp_dir };
+        nodes.set_cluster_flags();
         for (id, node) in (1..).zip(&mut nodes.nodes) {
             node.flags.extend(["--set".to_owned(), format!("broker.rack=rack-{id}")]);
         }
@@ -54,99 +54,116 @@ impl Nodes {
         nodes
     }
 
-    /// One node that was told of nobody, and of no number for itself.
-    pub fn start_alone(settings: &'static [&'static str]) -> Nodes {
-        let scratch = scratch().expect("a new directory");
-        let mut nodes = Nodes { nodes: Nodes::lay_out(1, &scratch), settings, scratch };
+    /// Starts one node without `--join` or `--node-id`.
+    pub fn start_standalone(settings: &'static [&'static str]) -> Nodes {
+        let temp_dir = create_temp_dir().expect("temporary directory should be created");
+        let mut nodes = Nodes { nodes: Nodes::allocate(1, &temp_dir), settings, temp_dir };
         nodes.start_all();
         nodes
     }
 
-    /// A new node joins while the others run. It is told where the first one is, and nothing else.
+    /// Adds a node to the running cluster. Its only flag is `--join` with the address of node 1.
     pub fn add(&mut self) {
-        let mut node = Nodes::lay_out(self.nodes.len() + 1, &self.scratch).pop().expect("one more");
+        let mut node =
+            Nodes::allocate(self.nodes.len() + 1, &self.temp_dir).pop().expect("new node should be allocated");
         node.flags = vec!["--join".to_owned(), self.address(1).to_string()];
         self.nodes.push(node);
         self.start_all();
     }
 
-    /// The next start of each node is without flags.
-    pub fn forget_flags(&mut self) {
+    /// Clears the flags of all nodes for their next start.
+    pub fn clear_flags(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.flags.clear());
     }
 
-    /// The next starts of a node name these addresses alone.
-    pub fn name(&mut self, id: i32, peers: &str) {
+    /// Replaces a node's flags with `--join PEERS` for its next starts.
+    pub fn set_join(&mut self, id: i32, peers: &str) {
         self.node_mut(id).flags = vec!["--join".to_owned(), peers.to_owned()];
     }
 
-    /// Each node is told its number, and where all are if there are several.
-    fn name_all(&mut self) {
-        let (peers, is_alone) = (self.peers(), self.nodes.len() == 1);
+    /// Sets `--node-id` on each node, and `--join` with all addresses if there are several nodes.
+    fn set_cluster_flags(&mut self) {
+        let (peers, is_standalone) = (self.peers(), self.nodes.len() == 1);
         for (id, node) in (1..).zip(&mut self.nodes) {
             node.flags = vec!["--node-id".to_owned(), id.to_string()];
-            if !is_alone {
+            if !is_standalone {
                 node.flags.extend(["--join".to_owned(), peers.clone()]);
             }
         }
     }
 
-    /// Nodes that were never started.
-    fn lay_out(count: usize, scratch: &Path) -> Vec<Node> {
-        let free = || free_address().expect("a free port");
+    /// Allocates ports and paths for `count` nodes without starting them.
+    fn allocate(count: usize, temp_dir: &Path) -> Vec<Node> {
+        let free = || free_address().expect("a port should be free");
         let node = |id| Node {
             address: free(),
             http: free(),
-            data_dir: scratch.join(format!("data-{id}")),
-            log: scratch.join(format!("log-{id}")),
+            data_dir: temp_dir.join(format!("data-{id}")),
+            log: temp_dir.join(format!("log-{id}")),
             flags: Vec::new(),
             process: None,
         };
         (1..=count).map(node).collect()
     }
 
-    /// As [`Nodes::start`], but the first one ran alone before and was given something to do.
-    pub fn grow(count: usize, alone: impl FnOnce(SocketAddr)) -> Nodes {
+    /// Starts one standalone node, runs `setup` against it, and restarts it as the first of `count` nodes.
+    pub fn grow(count: usize, setup: impl FnOnce(SocketAddr)) -> Nodes {
         let mut nodes = Nodes::start(1, &[]);
-        alone(nodes.address(1));
+        setup(nodes.address(1));
         nodes.stop_all();
-        let more = Nodes::lay_out(count, &nodes.scratch);
+        let more = Nodes::allocate(count, &nodes.temp_dir);
         nodes.nodes.extend(more.into_iter().skip(1));
-        nodes.name_all();
+        nodes.set_cluster_flags();
         nodes.start_all();
         nodes
     }
 
-    /// Starts a process with a copy of a running node's data directory, and waits for its end. Whether that was a good one, and what it said.
+    /// Starts a process on a copy of a running node's data directory and waits for it to exit. Returns whether it
+    /// succeeded, and its standard error.
     pub fn run_copy(&self, id: i32, joins: bool) -> (bool, String) {
-        let copy = self.scratch.join(format!("copy-{joins}"));
-        let copied = Command::new("cp").arg("-r").args([&self.node(id).data_dir, &copy]).status().expect("cp");
+        let copy = self.temp_dir.join(format!("copy-{joins}"));
+        let copied =
+            Command::new("cp").arg("-r").args([&self.node(id).data_dir, &copy]).status().expect("cp should run");
         assert!(copied.success(), "cp: {copied}");
-        self.run_to_end(&copy, id, joins)
+        self.run_until_exit(&copy, id, joins)
     }
 
-    /// Starts a process that is to refuse with the data of a node that is down. As [`Nodes::run_copy`].
-    pub fn run_refused(&self, id: i32) -> (bool, String) {
-        self.run_to_end(&self.node(id).data_dir, id, true)
+    /// Starts a process on the data directory of a stopped node, expecting it to exit. Returns the same as
+    /// [`Nodes::run_copy`].
+    pub fn run_expecting_exit(&self, id: i32) -> (bool, String) {
+        self.run_until_exit(&self.node(id).data_dir, id, true)
     }
 
-    fn run_to_end(&self, data_dir: &Path, id: i32, joins: bool) -> (bool, String) {
-        let free = || free_address().expect("a free port");
-        let mut command = start_command(data_dir, free(), free()).expect("a binary");
+    fn run_until_exit(&self, data_dir: &Path, id: i32, joins: bool) -> (bool, String) {
+        let free = || free_address().expect("a port should be free");
+        let mut command = start_command(data_dir, free(), free()).expect("chronik binary should exist");
         command.args(["--node-id", &id.to_string()]);
         if joins {
             command.args(["--join", &self.peers()]);
         }
-        let mut process =
-            command.stdin(Stdio::null()).stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("the binary");
-        let ended =
-            eventually("the process ends", || process.try_wait().expect("a child").ok_or_else(|| "it runs".to_owned()));
-        let mut said = String::new();
-        process.stderr.take().expect("a pipe").read_to_string(&mut said).expect("text");
-        (ended.success(), said)
+        let mut process = command
+            .stdin(Stdio::null())
+            .stderr(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("chronik should launch");
+        let status = eventually("the process exits", || {
+            process
+                .try_wait()
+                .expect("waiting for the process should succeed")
+                .ok_or_else(|| "still running".to_owned())
+        });
+        let mut stderr = String::new();
+        process
+            .stderr
+            .take()
+            .expect("stream should be piped")
+            .read_to_string(&mut stderr)
+            .expect("text should be UTF-8");
+        (status.success(), stderr)
     }
 
-    /// The addresses of all, as `--join` and clients take them.
+    /// Returns the comma-separated addresses of all nodes, for `--join` or `--bootstrap`.
     pub fn peers(&self) -> String {
         self.nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",")
     }
@@ -155,23 +172,23 @@ impl Nodes {
         1..=self.nodes.len() as i32
     }
 
-    /// Where Kafka clients connect.
+    /// Returns the address of a node's Kafka listener.
     pub fn address(&self, id: i32) -> SocketAddr {
         self.node(id).address
     }
 
-    /// The text of a node's metrics.
+    /// Returns the response of a node's `/metrics` endpoint.
     pub fn metrics(&self, id: i32) -> String {
-        get(self.node(id).http, "/metrics").expect("metrics")
+        get(self.node(id).http, "/metrics").expect("metrics endpoint should respond")
     }
 
     pub fn is_ready(&self, id: i32) -> bool {
         is_ready(self.node(id).http)
     }
 
-    /// All that a node has said so far.
+    /// Returns a node's output from all of its runs so far.
     pub fn log(&self, id: i32) -> String {
-        fs::read_to_string(&self.node(id).log).expect("its log")
+        fs::read_to_string(&self.node(id).log).expect("node log should be readable")
     }
 
     fn node(&self, id: i32) -> &Node {
@@ -182,48 +199,55 @@ impl Nodes {
         &mut self.nodes[id as usize - 1]
     }
 
-    /// Starts all that are down, with the data that they have, and waits until all serve.
+    /// Starts every node that is down and waits until all nodes are ready.
     pub fn start_all(&mut self) {
         let settings = self.settings;
         self.nodes.iter_mut().filter(|node| node.process.is_none()).for_each(|node| node.start(settings));
         self.await_ready();
     }
 
-    /// Starts one node alone, and waits until it serves.
+    /// Starts one node and waits until all running nodes are ready.
     pub fn start_one(&mut self, id: i32) {
         let settings = self.settings;
         self.node_mut(id).start(settings);
         self.await_ready();
     }
 
-    /// Starts a node that ends by itself, and waits for that. Its exit code, and all that it has ever said.
-    pub fn start_to_end(&mut self, id: i32) -> (Option<i32>, String) {
+    /// Starts a node and waits for it to exit. Returns its exit code and its output from all runs.
+    pub fn start_until_exit(&mut self, id: i32) -> (Option<i32>, String) {
         let settings = self.settings;
         let node = self.node_mut(id);
         node.start(settings);
-        let ended = node.ended();
-        (ended.code(), fs::read_to_string(&node.log).expect("its log"))
+        let status = node.wait_for_exit();
+        (status.code(), fs::read_to_string(&node.log).expect("node log should be readable"))
     }
 
-    /// Starts a node, and waits until it serves or has ended. How it has ended.
-    pub fn start_or_end(&mut self, id: i32) -> Option<ExitStatus> {
+    /// Starts a node and waits until it is ready or has exited. Returns the exit status if it exited.
+    pub fn try_start(&mut self, id: i32) -> Option<ExitStatus> {
         let settings = self.settings;
         let node = self.node_mut(id);
         node.start(settings);
-        let ended = eventually(&format!("node {id} serves or ends"), || {
-            let ended = node.process.as_mut().and_then(|process| process.try_wait().expect("a child"));
-            if ended.is_some() || is_ready(node.http) { Ok(ended) } else { Err("it does neither".to_owned()) }
+        let status = eventually(&format!("node {id} is ready or has exited"), || {
+            let status = node
+                .process
+                .as_mut()
+                .and_then(|process| process.try_wait().expect("waiting for the process should succeed"));
+            if status.is_some() || is_ready(node.http) { Ok(status) } else { Err("still starting".to_owned()) }
         });
-        node.process.take_if(|_| ended.is_some());
-        ended
+        node.process.take_if(|_| status.is_some());
+        status
     }
 
-    /// Waits until all that run serve.
+    /// Waits until all running nodes are ready.
     fn await_ready(&mut self) {
-        eventually("every node serves", || {
+        eventually("every node is ready", || {
             for (id, node) in (1..).zip(&mut self.nodes).filter(|(_, node)| node.process.is_some()) {
-                if let Some(ended) = node.process.as_mut().and_then(|process| process.try_wait().expect("a child")) {
-                    panic!("node {id} ended before it was ready: {ended}");
+                if let Some(status) = node
+                    .process
+                    .as_mut()
+                    .and_then(|process| process.try_wait().expect("waiting for the process should succeed"))
+                {
+                    panic!("node {id} exited before it was ready: {status}");
                 }
                 if !is_ready(node.http) {
                     return Err(format!("node {id} is not ready"));
@@ -233,80 +257,82 @@ impl Nodes {
         });
     }
 
-    /// As a loss of power would end it, but for what the operating system still writes.
+    /// Kills a node with SIGKILL. Unlike in a power loss, unflushed writes survive in the page cache.
     pub fn kill(&mut self, id: i32) {
-        let mut process = self.node_mut(id).process.take().expect("a node that runs");
-        process.kill().expect("a signal");
-        process.wait().expect("a child");
+        let mut process = self.node_mut(id).process.take().expect("node should be running");
+        process.kill().expect("SIGKILL should be sent");
+        process.wait().expect("waiting for the process should succeed");
     }
 
-    /// Takes the disk of a node that is down.
-    pub fn empty(&mut self, id: i32) {
+    /// Deletes the data directory of a stopped node.
+    pub fn wipe(&mut self, id: i32) {
         let node = self.node(id);
-        assert!(node.process.is_none(), "node {id} still runs");
-        fs::remove_dir_all(&node.data_dir).expect("its data");
+        assert!(node.process.is_none(), "node {id} is still running");
+        fs::remove_dir_all(&node.data_dir).expect("data directory should be removable");
     }
 
-    /// Where a node has its copy of the metadata.
+    /// Returns the directory of a node's metadata log.
     pub fn metadata_dir(&self, id: i32) -> PathBuf {
         self.node(id).data_dir.join("__meta-0")
     }
 
-    /// Whether a node has a log of a partition.
+    /// Returns whether a node has a log directory for the partition.
     pub fn has_log(&self, id: i32, topic: &str, partition: i32) -> bool {
         self.log_dir(id, topic, partition).exists()
     }
 
-    /// Where a node has its log of a partition.
+    /// Returns the path of a partition's log directory on a node.
     pub fn log_dir(&self, id: i32, topic: &str, partition: i32) -> PathBuf {
         self.node(id).data_dir.join(format!("{topic}-{partition}"))
     }
 
-    /// `chronik cluster recover` on a node that is down. Whether it ended well, and what it said.
+    /// Runs `chronik cluster recover` on a stopped node. Returns whether it succeeded, and its output.
     pub fn recover(&self, id: i32, flags: &[&str]) -> (bool, String) {
-        let mut command = broker::command().expect("a binary");
+        let mut command = broker::command().expect("chronik binary should exist");
         command.args(["cluster", "recover", "--data-dir"]).arg(&self.node(id).data_dir).args(flags);
-        let Output { status, stdout, stderr } = command.output().expect("the binary");
+        let Output { status, stdout, stderr } = command.output().expect("chronik should launch");
         (status.success(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
     }
 
-    /// SIGTERM to one. It has to end well.
+    /// Stops a node with SIGTERM and asserts that it exits successfully.
     pub fn stop(&mut self, id: i32) {
         self.stop_while(id, |_| {});
     }
 
-    /// As [`Nodes::stop`], and does something before the process has ended.
-    pub fn stop_while(&mut self, id: i32, what: impl FnOnce(&Nodes)) {
+    /// Works like [`Nodes::stop`], but runs `action` between sending the signal and waiting for the exit.
+    pub fn stop_while(&mut self, id: i32, action: impl FnOnce(&Nodes)) {
         self.node(id).signal("-TERM");
-        what(self);
-        let ended = self.node_mut(id).ended();
-        assert!(ended.success(), "node {id}: {ended}");
+        action(self);
+        let status = self.node_mut(id).wait_for_exit();
+        assert!(status.success(), "node {id}: {status}");
     }
 
-    /// SIGTERM to all at once. Each has to end well.
+    /// Stops all nodes concurrently with SIGTERM and asserts that each exits successfully.
     pub fn stop_all(&mut self) {
         self.nodes.iter().for_each(|node| node.signal("-TERM"));
         for (id, node) in (1..).zip(&mut self.nodes) {
-            let ended = node.ended();
-            assert!(ended.success(), "node {id}: {ended}");
+            let status = node.wait_for_exit();
+            assert!(status.success(), "node {id}: {status}");
         }
     }
 
-    /// Halts a node as it is. Returns once none of its threads runs any more.
+    /// Pauses a node with SIGSTOP and waits until all of its threads have stopped.
     pub fn pause(&self, id: i32) {
         let node = self.node(id);
         node.signal("-STOP");
         let threads = format!("/proc/{}/task", node.pid());
-        eventually(&format!("node {id} halts"), || {
-            let threads = fs::read_dir(&threads).expect("its threads");
-            let states = threads.map(|thread| fs::read_to_string(thread.expect("a thread").path().join("status")));
-            // One that cannot be read has ended.
-            let runs = states.flatten().any(|status| !status.contains("State:\tT"));
-            if runs { Err("a thread runs".to_owned()) } else { Ok(()) }
+        eventually(&format!("node {id} is paused"), || {
+            let threads = fs::read_dir(&threads).expect("thread list should be readable");
+            let states = threads.map(|thread| {
+                fs::read_to_string(thread.expect("thread entry should be readable").path().join("status"))
+            });
+            // A thread whose status cannot be read has exited.
+            let is_running = states.flatten().any(|status| !status.contains("State:\tT"));
+            if is_running { Err("a thread is still running".to_owned()) } else { Ok(()) }
         });
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     pub fn resume(&self, id: i32) {
         self.node(id).signal("-CONT");
     }
@@ -314,25 +340,30 @@ impl Nodes {
 
 impl Node {
     fn start(&mut self, settings: &[&str]) {
-        let mut command = start_command(&self.data_dir, self.address, self.http).expect("a binary");
+        let mut command = start_command(&self.data_dir, self.address, self.http).expect("chronik binary should exist");
         command.args(&self.flags).args(settings.iter().flat_map(|setting| ["--set", setting]));
-        let log = File::options().create(true).append(true).open(&self.log).expect("a file for its log");
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("the log")).stderr(log);
-        self.process = Some(command.spawn().expect("the binary"));
+        let log = File::options().create(true).append(true).open(&self.log).expect("log file should open");
+        command.stdin(Stdio::null()).stdout(log.try_clone().expect("log file should be accessible")).stderr(log);
+        self.process = Some(command.spawn().expect("chronik should launch"));
     }
 
-    /// Waits until the process has ended.
-    fn ended(&mut self) -> ExitStatus {
-        let mut process = self.process.take().expect("a node that runs");
-        eventually("a node ends", || process.try_wait().expect("a child").ok_or_else(|| "it runs".to_owned()))
+    /// Waits for the process to exit.
+    fn wait_for_exit(&mut self) -> ExitStatus {
+        let mut process = self.process.take().expect("node should be running");
+        eventually("the node exits", || {
+            process
+                .try_wait()
+                .expect("waiting for the process should succeed")
+                .ok_or_else(|| "still running".to_owned())
+        })
     }
 
     fn pid(&self) -> u32 {
-        self.process.as_ref().expect("a node that runs").id()
+        self.process.as_ref().expect("node should be running").id()
     }
 
     fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.pid().to_string()]).status().expect("kill");
+        let sent = Command::new("kill").args([signal, &self.pid().to_string()]).status().expect("kill should run");
         assert!(sent.success(), "kill {signal}: {sent}");
     }
 }
@@ -340,18 +371,18 @@ impl Node {
 impl Drop for Nodes {
     fn drop(&mut self) {
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
-            // An error means that it has ended, which is what was wanted. A paused one is killed too.
+            // An error means that the process has already exited. SIGKILL also kills a paused process.
             let _ = process.kill();
             let _ = process.wait();
         }
         if std::thread::panicking() {
             for node in &self.nodes {
                 let log = fs::read(&node.log).unwrap_or_default();
-                // Captured with the output of the test, which `print` is and a stream is not.
+                // The test harness captures `print!`, but not direct writes to standard output.
                 print!("{}:\n{}", node.log.display(), String::from_utf8_lossy(&log));
             }
         }
-        // What is left is in the temporary directory.
-        let _ = fs::remove_dir_all(&self.scratch);
+        // A failed cleanup only leaves files in the system's temporary directory.
+        let _ = fs::remove_dir_all(&self.temp_dir);
     }
 }

@@ -1,4 +1,4 @@
-//! What an operator does with nodes, through the binary's own commands.
+//! Tests operator workflows through the command line: draining, removing and joining nodes.
 
 use chronik_wire_tests::broker;
 use chronik_wire_tests::requests::NewTopic;
@@ -7,141 +7,146 @@ use serde_json::{Value, json};
 use crate::client::*;
 use crate::nodes::{Nodes, SHORT_SESSIONS};
 
-/// `chronik ARGS`: whether all went well, and the document it prints.
+/// Runs `chronik ARGS --output json` and returns whether it succeeded, and the parsed output.
 pub fn chronik(nodes: &Nodes, args: &[&str]) -> (bool, Value) {
-    let mut command = broker::command().expect("a binary");
+    let mut command = broker::command().expect("chronik binary should exist");
     command.args(args).args(["--output", "json", "--bootstrap", &nodes.peers()]);
-    let ended = command.output().expect("the binary");
-    let told = serde_json::from_slice(&ended.stdout).unwrap_or_else(|e| panic!("{args:?}: {e}: {ended:?}"));
-    (ended.status.success(), told)
+    let output = command.output().expect("chronik should launch");
+    let report = serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{args:?}: {e}: {output:?}"));
+    (output.status.success(), report)
 }
 
-/// What the command says once it goes well.
-fn in_the_end(nodes: &Nodes, args: &[&str]) -> Value {
-    eventually(&format!("{args:?} goes well"), || match chronik(nodes, args) {
-        (true, told) => Ok(told),
-        (false, told) => Err(told.to_string()),
+/// Retries a command until it succeeds and returns its output.
+fn retry_until_ok(nodes: &Nodes, args: &[&str]) -> Value {
+    eventually(&format!("{args:?} succeeds"), || match chronik(nodes, args) {
+        (true, report) => Ok(report),
+        (false, report) => Err(report.to_string()),
     })
 }
 
-/// One column of a document, by row.
+/// Returns one column of a JSON table.
 fn column(rows: &Value, name: &str) -> Vec<Value> {
-    rows.as_array().expect("rows").iter().map(|row| row[name].clone()).collect()
+    rows.as_array().expect("output should be an array").iter().map(|row| row[name].clone()).collect()
 }
 
-fn text_of(rows: &Value, at: usize) -> &str {
-    rows[at]["error"]["message"].as_str().unwrap_or_default()
+fn error_message(rows: &Value, index: usize) -> &str {
+    rows[index]["error"]["message"].as_str().unwrap_or_default()
 }
 
 #[test]
-fn a_node_is_drained_and_removed_and_cannot_come_back_unasked() {
+fn node_is_drained_removed_and_cannot_rejoin() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
     let controller = agreed_metadata(&nodes).controller_id;
     let id = controller.to_string();
     let id = id.as_str();
     create(nodes.address(1), &NewTopic::new("before", 6));
-    in_the_end(&nodes, &["cluster", "status"]);
-    let listed = in_the_end(&nodes, &["node", "list"]);
+    retry_until_ok(&nodes, &["cluster", "status"]);
+    let listed = retry_until_ok(&nodes, &["node", "list"]);
     assert_eq!(column(&listed, "role"), vec![json!("voter"); 3]);
     assert_eq!(column(&listed, "replicas"), vec![json!(2); 3]);
 
-    let (is_good, told) = chronik(&nodes, &["node", "drain", id, "--keep-replicas"]);
+    let (succeeded, report) = chronik(&nodes, &["node", "drain", id, "--keep-replicas"]);
     assert!(
-        !is_good && text_of(&told, 1).contains("only replica") && text_of(&told, 2).contains("only replica"),
-        "{told}"
+        !succeeded
+            && error_message(&report, 1).contains("only replica")
+            && error_message(&report, 2).contains("only replica"),
+        "{report}"
     );
-    assert_eq!((&told[0]["error"], told.as_array().map(Vec::len)), (&json!(null), Some(3)), "{told}");
+    assert_eq!((&report[0]["error"], report.as_array().map(Vec::len)), (&json!(null), Some(3)), "{report}");
     assert_ne!(agreed_metadata(&nodes).controller_id, controller);
     create(nodes.address(1), &NewTopic::new("after", 6));
-    let listed = in_the_end(&nodes, &["node", "list"]);
-    let at = controller as usize - 1;
-    assert_eq!((&listed[at]["state"], &listed[at]["replicas"]), (&json!("drained"), &json!(2)), "{listed}");
-    let (is_good, told) = chronik(&nodes, &["node", "remove", id]);
-    assert!(!is_good && text_of(&told, 0).contains("2 replicas"), "{told}");
+    let listed = retry_until_ok(&nodes, &["node", "list"]);
+    let index = controller as usize - 1;
+    assert_eq!((&listed[index]["state"], &listed[index]["replicas"]), (&json!("drained"), &json!(2)), "{listed}");
+    let (succeeded, report) = chronik(&nodes, &["node", "remove", id]);
+    assert!(!succeeded && error_message(&report, 0).contains("2 replicas"), "{report}");
 
-    in_the_end(&nodes, &["node", "drain", id]);
-    let listed = in_the_end(&nodes, &["node", "list"]);
+    retry_until_ok(&nodes, &["node", "drain", id]);
+    let listed = retry_until_ok(&nodes, &["node", "list"]);
     let replicas: Vec<_> = column(&listed, "replicas").iter().filter_map(Value::as_u64).collect();
-    assert_eq!((replicas[at], replicas.iter().sum::<u64>()), (0, 12), "{listed}");
-    let (is_good, told) = chronik(&nodes, &["node", "remove", id]);
-    assert!(!is_good && text_of(&told, 0).contains("stop it first"), "{told}");
+    assert_eq!((replicas[index], replicas.iter().sum::<u64>()), (0, 12), "{listed}");
+    let (succeeded, report) = chronik(&nodes, &["node", "remove", id]);
+    assert!(!succeeded && error_message(&report, 0).contains("stop it first"), "{report}");
     nodes.stop(controller);
-    in_the_end(&nodes, &["node", "remove", id]);
-    eventually("one of two nodes votes", || {
+    retry_until_ok(&nodes, &["node", "remove", id]);
+    eventually("one of the two remaining nodes is a voter", || {
         let listed = chronik(&nodes, &["node", "list"]).1;
         let mut roles: Vec<String> = column(&listed, "role").iter().map(Value::to_string).collect();
         roles.sort();
         if roles == ["\"observer\"", "\"voter\""] { Ok(()) } else { Err(listed.to_string()) }
     });
-    in_the_end(&nodes, &["cluster", "status"]);
-    let (is_good, said) = nodes.run_refused(controller);
-    assert!(!is_good && said.contains("has given this node up"), "{said}");
+    retry_until_ok(&nodes, &["cluster", "status"]);
+    let (succeeded, output) = nodes.run_expecting_exit(controller);
+    assert!(!succeeded && output.contains("this node was removed from the"), "{output}");
 }
 
-/// The node may still hear of its removal, and know by its own metadata that it is no member any more.
+/// The node may still replicate the record of its removal, so that its own metadata shows that it is no longer a
+/// member.
 #[test]
-fn a_node_that_is_removed_while_it_stops_does_not_come_back() {
+fn node_removed_during_shutdown_cannot_rejoin() {
     let mut nodes = Nodes::start(4, SHORT_SESSIONS);
-    in_the_end(&nodes, &["cluster", "status"]);
+    retry_until_ok(&nodes, &["cluster", "status"]);
     let controller = agreed_metadata(&nodes).controller_id;
-    let id = nodes.ids().rfind(|id| *id != controller).expect("there are four");
-    nodes.stop_while(id, |nodes| drop(in_the_end(nodes, &["node", "remove", &id.to_string()])));
+    let id = nodes.ids().rfind(|id| *id != controller).expect("cluster should have another node");
+    nodes.stop_while(id, |nodes| drop(retry_until_ok(nodes, &["node", "remove", &id.to_string()])));
     for _ in 0..2 {
-        let (code, said) = nodes.start_to_end(id);
-        assert_eq!(code, Some(74), "{said}");
-        assert!(said.contains("has given this node up"), "{said}");
+        let (code, output) = nodes.start_until_exit(id);
+        assert_eq!(code, Some(74), "{output}");
+        assert!(output.contains("this node was removed from the"), "{output}");
     }
     let listed = chronik(&nodes, &["node", "list"]).1;
     assert_eq!(column(&listed, "node").len(), 3, "{listed}");
 }
 
-/// One wrong address among right ones is told, and keeps nobody from starting; nor do addresses that nobody answers at.
+/// A foreign address among valid ones is only logged, and unreachable addresses do not prevent startup either.
 #[test]
-fn a_member_that_is_told_to_join_another_cluster_refuses() {
+fn member_refuses_to_join_another_cluster() {
     let mut nodes = Nodes::start(2, SHORT_SESSIONS);
-    let mut others = Nodes::start_alone(SHORT_SESSIONS);
-    create(others.address(1), &NewTopic::new("theirs", 1));
-    let cluster_id = |nodes: &Nodes| agreed_metadata(nodes).cluster_id.expect("it has one");
-    let ids = [cluster_id(&nodes), cluster_id(&others)];
+    let mut other_cluster = Nodes::start_standalone(SHORT_SESSIONS);
+    create(other_cluster.address(1), &NewTopic::new("theirs", 1));
+    let cluster_id = |nodes: &Nodes| agreed_metadata(nodes).cluster_id.expect("metadata should include the cluster ID");
+    let ids = [cluster_id(&nodes), cluster_id(&other_cluster)];
     nodes.stop(2);
-    nodes.name(2, &others.peers());
-    let (code, said) = nodes.start_to_end(2);
-    assert_ne!(code, Some(0), "{said}");
-    let said =
-        said.lines().find(|line| line.contains("name nodes of its own cluster")).unwrap_or_else(|| panic!("{said}"));
-    assert!(ids.iter().all(|id| said.contains(id.as_str())), "{said}");
+    nodes.set_join(2, &other_cluster.peers());
+    let (code, output) = nodes.start_until_exit(2);
+    assert_ne!(code, Some(0), "{output}");
+    let output = output
+        .lines()
+        .find(|line| line.contains("List only nodes of this node's own cluster in --join"))
+        .unwrap_or_else(|| panic!("{output}"));
+    assert!(ids.iter().all(|id| output.contains(id.as_str())), "{output}");
 
-    nodes.name(2, &format!("{},{}", others.peers(), nodes.address(1)));
+    nodes.set_join(2, &format!("{},{}", other_cluster.peers(), nodes.address(1)));
     nodes.start_one(2);
-    assert!(nodes.log(2).contains("it is passed over"));
+    assert!(nodes.log(2).contains("; ignoring that address"));
     nodes.stop(2);
-    others.stop_all();
-    nodes.name(2, &others.peers());
+    other_cluster.stop_all();
+    nodes.set_join(2, &other_cluster.peers());
     nodes.start_one(2);
-    others.start_all();
-    assert_eq!([cluster_id(&nodes), cluster_id(&others)], ids);
-    assert_eq!(names(&agreed_metadata(&others)), ["theirs"]);
+    other_cluster.start_all();
+    assert_eq!([cluster_id(&nodes), cluster_id(&other_cluster)], ids);
+    assert_eq!(topic_names(&agreed_metadata(&other_cluster)), ["theirs"]);
 }
 
 #[test]
-fn a_voter_that_is_away_is_told_and_the_rest_answers() {
+fn cluster_status_reports_an_offline_voter() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
-    in_the_end(&nodes, &["cluster", "status"]);
-    let away = agreed_metadata(&nodes).controller_id;
-    nodes.kill(away);
-    let status = eventually("the voter is missed", || {
-        let (is_good, status) = chronik(&nodes, &["cluster", "status"]);
+    retry_until_ok(&nodes, &["cluster", "status"]);
+    let offline = agreed_metadata(&nodes).controller_id;
+    nodes.kill(offline);
+    let status = eventually("the voter is reported as offline", || {
+        let (succeeded, status) = chronik(&nodes, &["cluster", "status"]);
         let members = &status["quorum"]["nodes"];
-        // A new controller hears of the others within moments.
-        let is_right = |row: &Value| (row["node"] == away) == row["error"]["message"].is_string();
-        match !is_good && members.as_array().is_some_and(|rows| rows.iter().all(is_right)) {
+        // A new controller may briefly report live voters as offline, until it hears from them.
+        let is_accurate = |row: &Value| (row["node"] == offline) == row["error"]["message"].is_string();
+        match !succeeded && members.as_array().is_some_and(|rows| rows.iter().all(is_accurate)) {
             true => Ok(status),
             false => Err(status.to_string()),
         }
     });
     assert_eq!(column(&status["quorum"]["nodes"], "error").len(), 3, "{status}");
     let listed = chronik(&nodes, &["node", "list"]).1;
-    assert_eq!(listed[away as usize - 1]["state"], "fenced", "{listed}");
+    assert_eq!(listed[offline as usize - 1]["state"], "fenced", "{listed}");
     nodes.start_all();
-    in_the_end(&nodes, &["cluster", "status"]);
+    retry_until_ok(&nodes, &["cluster", "status"]);
 }

@@ -1,4 +1,4 @@
-//! Nodes are killed, halted, emptied and stopped: what was acknowledged stays, and there is one cluster.
+//! Tests that killing, pausing, wiping or restarting nodes neither loses acknowledged metadata nor splits the cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -11,19 +11,19 @@ use chronik_wire_tests::responses::Metadata;
 use crate::client::*;
 use crate::nodes::{Nodes, SHORT_SESSIONS};
 
-/// Creates a topic through each node, whose names begin with `prefix`.
+/// Creates one topic through each node, named `{prefix}-{id}`.
 fn create_through_each(nodes: &Nodes, prefix: &str) {
     for id in nodes.ids() {
         create(nodes.address(id), &NewTopic::new(&format!("{prefix}-{id}"), 1));
     }
 }
 
-/// It is the same cluster, with all that it had, and takes more.
-fn check_goes_on(nodes: &Nodes, before: &Metadata) {
+/// Asserts that the cluster ID and topics are unchanged and that new topics can be created.
+fn assert_cluster_intact(nodes: &Nodes, before: &Metadata) {
     let after = agreed_metadata(nodes);
-    assert_eq!((&after.cluster_id, names(&after)), (&before.cluster_id, names(before)));
+    assert_eq!((&after.cluster_id, topic_names(&after)), (&before.cluster_id, topic_names(before)));
     create_through_each(nodes, "after");
-    assert_eq!(names(&agreed_metadata(nodes)).len(), names(before).len() + 3);
+    assert_eq!(topic_names(&agreed_metadata(nodes)).len(), topic_names(before).len() + 3);
 }
 
 #[test]
@@ -33,8 +33,8 @@ fn nothing_acknowledged_is_lost_when_the_controller_is_killed() {
     let survivor = nodes.address(controller % 3 + 1);
     let acknowledged = Mutex::new(Vec::new());
     let acknowledged = || acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_over = AtomicBool::new(false);
-    let more_are_created = || {
+    let should_stop = AtomicBool::new(false);
+    let wait_for_progress = || {
         let before = acknowledged().len();
         eventually("topics are created", || {
             let now = acknowledged().len();
@@ -43,43 +43,43 @@ fn nothing_acknowledged_is_lost_when_the_controller_is_killed() {
     };
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            // What is refused or not answered may be there or not.
-            for name in (0..).map(|n| format!("t{n:05}")).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            // A topic whose creation failed or timed out may or may not exist, so only successes are recorded.
+            for name in (0..).map(|n| format!("t{n:05}")).take_while(|_| !should_stop.load(Ordering::Relaxed)) {
                 if let Ok(NONE) = try_create(survivor, &name) {
                     acknowledged().push(name);
                 }
             }
         });
-        // Also where a wait below gives up.
-        let _over = SetAtEnd(&is_over);
-        more_are_created();
+        // The guard stops the thread even if a wait below times out and panics.
+        let _stop_guard = SetOnDrop(&should_stop);
+        wait_for_progress();
         nodes.kill(controller);
-        more_are_created();
+        wait_for_progress();
         nodes.start_all();
-        more_are_created();
+        wait_for_progress();
     });
     let metadata = agreed_metadata(&nodes);
-    let names = names(&metadata);
+    let names = topic_names(&metadata);
     let lost: Vec<_> =
         acknowledged().iter().filter(|name| names.binary_search(&name.as_str()).is_err()).cloned().collect();
-    assert!(lost.is_empty(), "{lost:?} of {} are lost", acknowledged().len());
+    assert!(lost.is_empty(), "acknowledged topics {lost:?} were lost, out of {}", acknowledged().len());
 }
 
-/// The one that is left was the controller, or was not.
+/// Covers both cases: the isolated node was the controller, or it was a follower.
 #[test]
-fn a_minority_refuses_changes() {
+fn minority_rejects_metadata_changes() {
     let nodes = Nodes::start(3, SHORT_SESSIONS);
     for is_controller in [true, false] {
         let controller = agreed_metadata(&nodes).controller_id;
-        let left = if is_controller { controller } else { controller % 3 + 1 };
-        let others = || nodes.ids().filter(|id| *id != left);
-        others().for_each(|id| nodes.pause(id));
-        match try_create(nodes.address(left), &format!("by-controller-{is_controller}")) {
-            Ok(NONE) => panic!("node {left} acknowledges a topic that it alone knows"),
+        let isolated = if is_controller { controller } else { controller % 3 + 1 };
+        let other_nodes = || nodes.ids().filter(|id| *id != isolated);
+        other_nodes().for_each(|id| nodes.pause(id));
+        match try_create(nodes.address(isolated), &format!("by-controller-{is_controller}")) {
+            Ok(NONE) => panic!("node {isolated} acknowledged a topic without a majority"),
             Ok(_) | Err(WireError::TimedOut(_)) => {}
-            Err(e) => panic!("node {left}: {e}"),
+            Err(e) => panic!("node {isolated}: {e}"),
         }
-        others().for_each(|id| nodes.resume(id));
+        other_nodes().for_each(|id| nodes.resume(id));
         agreed_metadata(&nodes);
         create_through_each(&nodes, &format!("after-{is_controller}"));
     }
@@ -87,57 +87,57 @@ fn a_minority_refuses_changes() {
 }
 
 #[test]
-fn a_node_whose_disk_was_emptied_comes_back() {
+fn wiped_node_rejoins_the_cluster() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
     create_through_each(&nodes, "before");
     let before = agreed_metadata(&nodes);
-    // Of new nodes the first begins a cluster.
+    // The test wipes node 1, because among new nodes it is the one that would bootstrap a cluster.
     nodes.kill(1);
-    nodes.empty(1);
+    nodes.wipe(1);
     nodes.start_all();
-    check_goes_on(&nodes, &before);
+    assert_cluster_intact(&nodes, &before);
 }
 
 #[test]
-fn all_nodes_stopped_and_started_go_on() {
+fn cluster_survives_a_full_restart() {
     let mut nodes = Nodes::start(3, &[]);
     create_through_each(&nodes, "before");
     let before = agreed_metadata(&nodes);
     nodes.stop_all();
     nodes.start_all();
-    check_goes_on(&nodes, &before);
+    assert_cluster_intact(&nodes, &before);
 }
 
-/// Whoever answers under a node's identity would take its place, and its partitions with it.
+/// A second process with a node's identity would otherwise take over that node's registration and partitions.
 #[test]
-fn a_copied_data_directory_is_refused_and_harms_nobody() {
+fn node_with_copied_data_directory_refuses_to_start() {
     let nodes = Nodes::start(3, SHORT_SESSIONS);
     create_through_each(&nodes, "before");
     for joins in [true, false] {
-        let (is_good, said) = nodes.run_copy(2, joins);
-        assert!(!is_good && said.contains("copy of this node's data directory"), "{said}");
+        let (succeeded, output) = nodes.run_copy(2, joins);
+        assert!(!succeeded && output.contains("copy of this node's data directory"), "{output}");
         create_through_each(&nodes, &format!("after-{joins}"));
     }
-    assert_eq!(names(&agreed_metadata(&nodes)).len(), 9);
+    assert_eq!(topic_names(&agreed_metadata(&nodes)).len(), 9);
 }
 
 #[test]
-fn a_node_that_ran_alone_becomes_the_first_of_several() {
-    let nodes = Nodes::grow(3, |alone| create(alone, &NewTopic::new("of-old", 3)));
+fn standalone_node_grows_into_a_cluster() {
+    let nodes = Nodes::grow(3, |address| create(address, &NewTopic::new("of-old", 3)));
     create_through_each(&nodes, "new");
-    assert_eq!(names(&agreed_metadata(&nodes)).len(), 4);
+    assert_eq!(topic_names(&agreed_metadata(&nodes)).len(), 4);
 }
 
 #[test]
-fn a_node_that_hears_no_other_sends_its_clients_on_and_serves_those_who_come_back() {
+fn isolated_node_disconnects_clients_but_accepts_new_ones() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
-    let mut client = Conn::open(nodes.address(1)).expect("it listens");
-    client.call(API_VERSIONS, 0, &[]).expect("an answer");
+    let mut client = Conn::open(nodes.address(1)).expect("connection should open");
+    client.call(API_VERSIONS, 0, &[]).expect("request should get a response");
     [2, 3].into_iter().for_each(|id| nodes.pause(id));
-    eventually("the connection ends", || client.call(API_VERSIONS, 0, &[]).err().ok_or("it is served".to_owned()));
+    eventually("the connection is closed", || client.call(API_VERSIONS, 0, &[]).err().ok_or("still open".to_owned()));
     assert!(!nodes.is_ready(1));
-    call(nodes.address(1), API_VERSIONS, 0, &[]).expect("an answer");
+    call(nodes.address(1), API_VERSIONS, 0, &[]).expect("request should get a response");
     [2, 3].into_iter().for_each(|id| nodes.resume(id));
-    // Waits until all are ready.
+    // All nodes are already running, so this only waits until they are ready.
     nodes.start_all();
 }

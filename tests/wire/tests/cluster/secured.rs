@@ -1,10 +1,10 @@
-//! Nodes that know each other by certificate or password, and what becomes of whoever only says that it is one.
+//! Tests inter-node authentication with TLS certificates or SASL, and the rejection of unauthenticated nodes.
 
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::LazyLock;
 
-use chronik_wire_tests::broker::{free_address, scratch, start_command};
+use chronik_wire_tests::broker::{create_temp_dir, free_address, start_command};
 
 use crate::client::eventually;
 use crate::command_line::run;
@@ -12,33 +12,34 @@ use crate::nodes::{Nodes, SHORT_SESSIONS};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// Files that Java's tools made.
+/// Returns the location and password settings for a keystore or truststore in the `tls` crate's test data.
 fn store(key: &str, name: &str) -> [String; 2] {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/tls/testdata").join(name);
     [format!("ssl.{key}.location={}", file.display()), format!("ssl.{key}.password=storepass")]
 }
 
-fn settings(own: Vec<String>) -> &'static [&'static str] {
-    let own = own.into_iter().map(|setting| &*setting.leak());
-    own.chain(SHORT_SESSIONS.iter().copied()).collect::<Vec<_>>().leak()
+fn settings(extra: Vec<String>) -> &'static [&'static str] {
+    let extra = extra.into_iter().map(|setting| &*setting.leak());
+    extra.chain(SHORT_SESSIONS.iter().copied()).collect::<Vec<_>>().leak()
 }
 
-/// Each shows the same certificate, whose owner is a super user.
+/// Settings in which all nodes present the same certificate, whose principal is a super user.
 static BY_CERTIFICATE: LazyLock<&[&str]> = LazyLock::new(|| {
-    let own = [
+    let extra = [
         "listener.security.protocol.map=PLAINTEXT:SSL",
         "ssl.client.auth=required",
         "ssl.key.password=keypass1",
         AUTHORIZER,
         "super.users=User:CN=broker,OU=Streams,O=Example",
     ];
-    let own = own.map(str::to_owned).into_iter();
-    settings(own.chain(store("keystore", "broker.jks")).chain(store("truststore", "trust.jks")).collect())
+    let extra = extra.map(str::to_owned).into_iter();
+    settings(extra.chain(store("keystore", "broker.jks")).chain(store("truststore", "trust.jks")).collect())
 });
 
-/// As a compose file has it: one user for nodes and administrators, who is in no metadata before there are any.
+/// Settings typical of a Compose file: nodes and administrators share one user, who must authenticate before any
+/// metadata exists.
 static BY_PASSWORD: LazyLock<&[&str]> = LazyLock::new(|| {
-    let own = [
+    let extra = [
         "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
         "security.inter.broker.protocol=SASL_PLAINTEXT",
         "sasl.enabled.mechanisms=SCRAM-SHA-512",
@@ -47,16 +48,16 @@ static BY_PASSWORD: LazyLock<&[&str]> = LazyLock::new(|| {
         AUTHORIZER,
         "super.users=User:admin",
     ];
-    settings(own.map(str::to_owned).to_vec())
+    settings(extra.map(str::to_owned).to_vec())
 });
 
-/// Three nodes replicate, and two go on without the third, which then catches up.
-fn replicates(settings: &'static [&'static str], client: &str) {
+/// Checks that three nodes replicate, that two keep working without the third, and that the third catches up.
+fn check_replication(settings: &'static [&'static str], client: &str) {
     let mut nodes = Nodes::start(3, settings);
-    let directory = scratch().expect("a directory");
+    let directory = create_temp_dir().expect("directory should be accessible");
     let file = directory.join("client.properties");
-    std::fs::write(&file, client).expect("written");
-    let file = file.to_str().expect("a name");
+    std::fs::write(&file, client).expect("file should be writable");
+    let file = file.to_str().expect("path should be UTF-8");
     let call = |nodes: &Nodes, args: &[&str], input: &str| {
         run(nodes, 0, &[args, &["--command-config", file]].concat(), input).0
     };
@@ -74,47 +75,49 @@ fn replicates(settings: &'static [&'static str], client: &str) {
     );
     nodes.start_one(3);
     nodes.stop_all();
-    std::fs::remove_dir_all(directory).expect("removed");
+    std::fs::remove_dir_all(directory).expect("directory should be removable");
 }
 
 #[test]
-fn nodes_know_each_other_by_certificate() {
+fn nodes_authenticate_with_certificates() {
     let stores = [store("keystore", "broker.jks"), store("truststore", "trust.jks")].concat().join("\n");
-    replicates(*BY_CERTIFICATE, &format!("security.protocol=SSL\nssl.key.password=keypass1\n{stores}\n"));
+    check_replication(*BY_CERTIFICATE, &format!("security.protocol=SSL\nssl.key.password=keypass1\n{stores}\n"));
 }
 
 #[test]
-fn nodes_know_each_other_by_password() {
+fn nodes_authenticate_with_scram() {
     let client = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n\
         sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"secret\";\n";
-    replicates(*BY_PASSWORD, client);
+    check_replication(*BY_PASSWORD, client);
 }
 
-/// It has no password of theirs, and says that it is a node all the same.
 #[test]
-fn a_stranger_does_not_join() {
+fn unauthenticated_node_cannot_join() {
     let mut nodes = Nodes::start(2, *BY_PASSWORD);
-    let (directory, free) = (scratch().expect("a directory"), || free_address().expect("a free port"));
-    let mut stranger = start_command(&directory, free(), free()).expect("a binary");
-    let stranger = stranger.args(["--join", &nodes.peers()]).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut stranger = stranger.spawn().expect("the binary");
-    eventually("the nodes refuse it", || match nodes.log(1).contains("comes before its client has authenticated") {
-        true => Ok(()),
-        false => Err(nodes.log(1)),
+    let (directory, free) =
+        (create_temp_dir().expect("directory should be accessible"), || free_address().expect("a port should be free"));
+    let mut intruder = start_command(&directory, free(), free()).expect("chronik binary should exist");
+    let intruder = intruder.args(["--join", &nodes.peers()]).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut intruder = intruder.spawn().expect("chronik should launch");
+    eventually("the unauthenticated node is rejected", || {
+        match nodes.log(1).contains("before completing SASL authentication") {
+            true => Ok(()),
+            false => Err(nodes.log(1)),
+        }
     });
-    stranger.kill().expect("it runs still");
-    stranger.wait().expect("a child");
-    std::fs::remove_dir_all(directory).expect("removed");
+    intruder.kill().expect("process should still be running");
+    intruder.wait().expect("waiting for the process should succeed");
+    std::fs::remove_dir_all(directory).expect("directory should be removable");
     nodes.stop_all();
 }
 
-/// Its settings would have the others take it for a client.
+/// With an authorizer but no authentication, the other nodes would treat this node as an ordinary client.
 #[test]
-fn a_node_without_the_rights_of_one_does_not_start() {
+fn authorizer_without_inter_node_authentication_aborts_startup() {
     let mut nodes = Nodes::start(1, settings(vec![AUTHORIZER.to_owned()]));
-    nodes.name(1, "127.0.0.1:9");
+    nodes.set_join(1, "127.0.0.1:9");
     nodes.stop_all();
-    let (code, said) = nodes.start_to_end(1);
+    let (code, output) = nodes.start_until_exit(1);
     assert_ne!(code, Some(0));
-    assert!(said.contains("asks nobody who it is"), "{said}");
+    assert!(output.contains("does not authenticate connections"), "{output}");
 }

@@ -1,50 +1,52 @@
-//! What somebody tries who has not logged in, or has and wants more. Of what is ours alone: none of this is asked of Apache Kafka.
+//! Tests attempts to bypass authentication, authorization or auditing. Most are specific to Chronik and are skipped on
+//! Apache Kafka.
 
 use chronik_protocol::messages::*;
-use chronik_protocol::peer::{Ask, PeerRequest};
+use chronik_protocol::peer::{PeerRequest, PeerRequestType};
 use chronik_protocol::{Uuid, api};
 use chronik_wire_tests::errors::*;
 
-use crate::rights::{User, acl_filter, broker, fetch, text, topic};
+use crate::authorization::{User, acl_filter, broker, fetch, text, topic};
 
 const ALL: i8 = 2;
 const EVERY_TOPIC: (i8, &str, i8) = (2, "*", 3);
 
 #[test]
-fn who_has_not_logged_in_is_answered_by_no_api_but_those_for_that() {
+fn only_authentication_apis_are_served_before_authentication() {
     let broker = broker();
     let calls = api::TABLE.iter().flat_map(|api| (api.min..=api.max).map(move |version| (api, version)));
-    let is_for_that = |name| ["ApiVersions", "SaslHandshake", "SaslAuthenticate"].contains(&name);
-    // All at once: each is kept waiting a while.
+    let is_pre_auth = |name| ["ApiVersions", "SaslHandshake", "SaslAuthenticate"].contains(&name);
+    // The requests are sent concurrently, because the broker delays closing each connection.
     let send = |(api, version): (&'static api::Api, i16)| {
-        let mut conn = broker.connect().expect("a connection");
+        let mut conn = broker.connect().expect("connection should open");
         let header = [&api.key.to_be_bytes()[..], &version.to_be_bytes(), &[0; 60]].concat();
-        conn.send(&[&64u32.to_be_bytes()[..], &header].concat()).expect("sent");
+        conn.send(&[&64u32.to_be_bytes()[..], &header].concat()).expect("request should be sent");
         (api.name, version, conn)
     };
-    let calls: Vec<_> = calls.filter(|(api, _)| !is_for_that(api.name)).collect();
-    for some in calls.chunks(50) {
-        for (name, version, mut conn) in some.iter().copied().map(send).collect::<Vec<_>>() {
+    let calls: Vec<_> = calls.filter(|(api, _)| !is_pre_auth(api.name)).collect();
+    for chunk in calls.chunks(50) {
+        for (name, version, mut conn) in chunk.iter().copied().map(send).collect::<Vec<_>>() {
             assert!(matches!(conn.recv(), Err(chronik_wire_tests::conn::WireError::Closed)), "{name} {version}");
         }
     }
 }
 
-/// CVE-2018-1288
+/// A client must not gain access by fetching as a replica (CVE-2018-1288) or by sending inter-node requests.
 #[test]
-fn a_user_who_poses_as_a_node_gets_nothing() {
+fn client_cannot_impersonate_a_node() {
     let broker = broker();
-    if broker.is_oracle() {
+    if broker.is_apache_kafka() {
         return;
     }
-    let mut admin = User::log_in(&broker, "admin");
+    let mut admin = User::authenticate(&broker, "admin");
     admin.create(&["posed".to_owned()]);
     assert_eq!(admin.produce("posed").responses[0].partition_responses[0].error_code, NONE);
-    let topics = admin.ask(12, MetadataRequest::default().with_topics(None)).expect("an answer").topics;
-    let id = topics.iter().find(|known| known.name == Some(topic("posed"))).expect("it is there").topic_id;
+    let topics =
+        admin.call(12, MetadataRequest::default().with_topics(None)).expect("request should get a response").topics;
+    let id = topics.iter().find(|entry| entry.name == Some(topic("posed"))).expect("topic should exist").topic_id;
     let error = |user: &str, version, request: FetchRequest| {
-        let answer = User::log_in(&broker, user).ask(version, request).expect("an answer");
-        let partition = &answer.responses[0].partitions[0];
+        let response = User::authenticate(&broker, user).call(version, request).expect("request should get a response");
+        let partition = &response.responses[0].partitions[0];
         assert!(partition.error_code == NONE || partition.records.as_ref().is_none_or(|records| records.is_empty()));
         partition.error_code
     };
@@ -61,21 +63,26 @@ fn a_user_who_poses_as_a_node_gets_nothing() {
     assert_eq!(error("reader", 15, fetch(15, "", id, 0)), NONE);
     assert_eq!(error("reader", 15, as_replica(2)), TOPIC_AUTHORIZATION_FAILED);
     assert_eq!(error("reader", 12, fetch(12, "__meta", Uuid::nil(), 0)), TOPIC_AUTHORIZATION_FAILED);
-    for ask in [Ask::Greeting, Ask::Log, Ask::Decision, Ask::Piece] {
+    for kind in [PeerRequestType::Discovery, PeerRequestType::Raft, PeerRequestType::Controller, PeerRequestType::Chunk]
+    {
         let (cluster_id, body) = (String::new(), Default::default());
-        let mut reader = User::log_in(&broker, "reader");
-        let request = PeerRequest { correlation_id: 1, cluster_id, ask, link: 1, connection: 1, body };
-        reader.conn.send(&request.encode()).expect("sent");
-        assert!(reader.conn.recv().is_err(), "{ask:?}");
+        let mut reader = User::authenticate(&broker, "reader");
+        let request = PeerRequest { correlation_id: 1, cluster_id, request_type: kind, link: 1, connection: 1, body };
+        reader.conn.send(&request.encode()).expect("request should be sent");
+        assert!(reader.conn.recv().is_err(), "{kind:?}");
     }
-    let said = broker.log();
-    assert!(said.contains("User:reader speaks as a node") && said.contains("User:nobody speaks as a node"), "{said}");
+    let log = broker.log();
+    assert!(
+        log.contains("User:reader sent an inter-node request but is not authorized")
+            && log.contains("User:nobody sent an inter-node request but is not authorized"),
+        "{log}"
+    );
 }
 
 #[test]
-fn no_change_is_hidden_from_the_audit_behind_others() {
+fn padding_a_request_does_not_hide_changes_from_the_audit_log() {
     let broker = broker();
-    if broker.is_oracle() {
+    if broker.is_apache_kafka() {
         return;
     }
     let acl = |user: &str| {
@@ -83,29 +90,29 @@ fn no_change_is_hidden_from_the_audit_behind_others() {
         let acl = acl.with_resource_name(text("t")).with_host(text("*")).with_operation(ALL).with_permission_type(3);
         acl.with_principal(text(format!("User:{user}")))
     };
-    let behind = |copies, user| {
+    let create_padded = |copies, user| {
         let request =
             CreateAclsRequest::default().with_creations([vec![acl("harmless"); copies], vec![acl(user)]].concat());
-        User::log_in(&broker, "admin").ask(3, request)
+        User::authenticate(&broker, "admin").call(3, request)
     };
-    assert!(behind(10_000, "backdoor").is_ok() && behind(50_000, "another").is_err());
-    let told = |user| broker.log().matches(&format!("ALLOW User:{user} ")).count();
-    assert_eq!((told("harmless"), told("backdoor")), (1, 1));
+    assert!(create_padded(10_000, "backdoor").is_ok() && create_padded(50_000, "another").is_err());
+    let audit_count = |user| broker.log().matches(&format!("ALLOW User:{user} ")).count();
+    assert_eq!((audit_count("harmless"), audit_count("backdoor")), (1, 1));
     let all = DeleteAclsRequest::default().with_filters(vec![acl_filter("t")]);
-    let deleted = User::log_in(&broker, "admin").ask(3, all).expect("an answer");
-    assert_eq!(deleted.filter_results[0].matching_acls.len(), 2, "nothing came of what was refused");
+    let deleted = User::authenticate(&broker, "admin").call(3, all).expect("request should get a response");
+    assert_eq!(deleted.filter_results[0].matching_acls.len(), 2, "the rejected request must not create ACLs");
 }
 
-/// Each refused topic was put back by a search through all groups.
+/// Guards against quadratic time when unauthorized topics are merged back into the response for many groups.
 #[test]
-fn offsets_of_very_many_groups_are_refused_each_in_its_place() {
+fn offset_fetch_for_many_groups_rejects_each_topic_in_its_group() {
     const GROUPS: usize = 50_000;
     const EVERY_GROUP: (i8, &str, i8) = (3, "*", 3);
     let broker = broker();
-    if broker.is_oracle() {
+    if broker.is_apache_kafka() {
         return;
     }
-    User::log_in(&broker, "admin").acl("reader", true, ALL, EVERY_GROUP);
+    User::authenticate(&broker, "admin").acl("reader", true, ALL, EVERY_GROUP);
     let group = |number: usize| {
         let hidden = offset_fetch_request::OffsetFetchRequestTopics::default().with_name(topic(number.to_string()));
         let group = offset_fetch_request::OffsetFetchRequestGroup::default();
@@ -114,10 +121,10 @@ fn offsets_of_very_many_groups_are_refused_each_in_its_place() {
             .with_topics(Some(vec![hidden.with_partition_indexes(vec![0])]))
     };
     let request = OffsetFetchRequest::default().with_groups((0..GROUPS).map(group).collect());
-    let groups = User::log_in(&broker, "reader").ask(8, request).expect("an answer").groups;
+    let groups = User::authenticate(&broker, "reader").call(8, request).expect("request should get a response").groups;
     assert_eq!(groups.len(), GROUPS);
     for group in groups {
-        let told: Vec<_> = group.topics.iter().map(|topic| (&topic.name.0, topic.partitions[0].error_code)).collect();
-        assert_eq!(told, [(&group.group_id.0, TOPIC_AUTHORIZATION_FAILED)]);
+        let errors: Vec<_> = group.topics.iter().map(|topic| (&topic.name.0, topic.partitions[0].error_code)).collect();
+        assert_eq!(errors, [(&group.group_id.0, TOPIC_AUTHORIZATION_FAILED)]);
     }
 }

@@ -1,4 +1,4 @@
-//! Fetch: waiting and waking, limits, sessions, offsets in each answer.
+//! Tests of Fetch: long polling, size limits, fetch sessions and the offsets in responses.
 
 use std::time::{Duration, Instant};
 
@@ -17,24 +17,27 @@ fn a_waiting_fetch_is_woken_by_an_append() {
     let name = "wake";
     topic(&broker, name);
     let (mut reader, mut writer) = (connect(&broker), connect(&broker));
-    let waiting = Fetch { max_wait_ms: 30_000, min_bytes: 1, ..Fetch::default() };
+    let waiting = FetchParams { max_wait_ms: 30_000, min_bytes: 1, ..FetchParams::default() };
     let body = fetch(12, waiting, &[(Topic::named(name), vec![FetchPartition::at(0, 0)])]);
-    let first = reader.post(FETCH, 12, &body).expect("sent");
-    // The answer to a request behind a waiting one waits with it.
-    let second = reader.post(API_VERSIONS, 0, &[]).expect("sent");
-    assert!(is_quiet(&mut reader), "the fetch waits");
+    let first = reader.send_request(FETCH, 12, &body).expect("request should be sent");
+    // Responses are sent in request order, so this one waits behind the fetch.
+    let second = reader.send_request(API_VERSIONS, 0, &[]).expect("request should be sent");
+    assert!(is_quiet(&mut reader), "the fetch must wait for data");
     assert_eq!(write(&mut writer, name, 0, &Batch::one(b"awake")).error, 0);
-    // Patience ends well before max_wait does.
-    let answer = reader.answer(FETCH, 12, first).expect("an answer because of the append");
-    let got = responses::fetch(12, &answer).expect("readable").partitions.remove(0);
-    assert_eq!(parse_batches(&got.records).expect("batches")[0].values, vec![b"awake".to_vec()]);
-    assert_eq!(got.high_watermark, 1);
-    reader.answer(API_VERSIONS, 0, second).expect("the second answer");
+    // The connection's timeout is shorter than `max_wait_ms`, so only the append can complete the fetch in time.
+    let response = reader.recv_response(FETCH, 12, first).expect("append should complete the fetch");
+    let fetched = responses::fetch(12, &response).expect("response should parse").partitions.remove(0);
+    assert_eq!(
+        parse_batches(&fetched.records).expect("record batches should parse")[0].values,
+        vec![b"awake".to_vec()]
+    );
+    assert_eq!(fetched.high_watermark, 1);
+    reader.recv_response(API_VERSIONS, 0, second).expect("second response should arrive");
 }
 
-/// Whether nothing arrives for a moment; only a broker that answers at once is caught.
+/// Returns whether no data arrives within 200 ms. This detects only a broker that responds immediately.
 fn is_quiet(conn: &mut Conn) -> bool {
-    conn.stream().set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
+    conn.stream().set_read_timeout(Some(Duration::from_millis(200))).expect("read timeout should be set");
     conn.stream().peek(&mut [0]).is_err()
 }
 
@@ -45,55 +48,60 @@ fn a_fetch_waits_for_min_bytes_or_max_wait() {
     topic(&broker, name);
     let (mut reader, mut writer) = (connect(&broker), connect(&broker));
     write(&mut writer, name, 0, &Batch::one(b"little"));
-    let waiting = Fetch { max_wait_ms: 400, min_bytes: 1 << 20, ..Fetch::default() };
-    let begun = Instant::now();
-    let got = read_with(&mut reader, waiting, name, FetchPartition::at(0, 0));
-    assert!(begun.elapsed() >= Duration::from_millis(390), "answered after {:?}", begun.elapsed());
-    assert_eq!(parse_batches(&got.records).expect("batches").len(), 1, "what is there comes all the same");
-    // Two appends together make up min_bytes: the first alone does not wake the fetch, the second does.
-    let waiting = Fetch { max_wait_ms: 30_000, min_bytes: 1500, ..Fetch::default() };
+    let waiting = FetchParams { max_wait_ms: 400, min_bytes: 1 << 20, ..FetchParams::default() };
+    let started = Instant::now();
+    let fetched = read_with(&mut reader, waiting, name, FetchPartition::at(0, 0));
+    assert!(started.elapsed() >= Duration::from_millis(390), "the fetch returned after only {:?}", started.elapsed());
+    assert_eq!(
+        parse_batches(&fetched.records).expect("record batches should parse").len(),
+        1,
+        "the available data must be returned when the wait expires"
+    );
+    // It takes both appends to reach `min_bytes`, so only the second one completes the fetch.
+    let waiting = FetchParams { max_wait_ms: 30_000, min_bytes: 1500, ..FetchParams::default() };
     let body = fetch(12, waiting, &[(Topic::named(name), vec![FetchPartition::at(0, 1)])]);
-    let asked = reader.post(FETCH, 12, &body).expect("sent");
+    let correlation_id = reader.send_request(FETCH, 12, &body).expect("request should be sent");
     for _ in 0..2 {
         write(&mut writer, name, 0, &Batch::one(&[1; 1000]));
     }
-    let answer = reader.answer(FETCH, 12, asked).expect("an answer because of the appends");
-    let got = responses::fetch(12, &answer).expect("readable").partitions.remove(0);
-    assert_eq!(parse_batches(&got.records).expect("batches").len(), 2);
+    let response = reader.recv_response(FETCH, 12, correlation_id).expect("appends should complete the fetch");
+    let fetched = responses::fetch(12, &response).expect("response should parse").partitions.remove(0);
+    assert_eq!(parse_batches(&fetched.records).expect("record batches should parse").len(), 2);
 }
 
 #[test]
-fn records_sent_from_their_file_take_no_memory() {
+fn fetching_from_segment_files_does_not_grow_memory() {
     const BATCHES: i64 = 24;
     let broker = broker();
     let name = "from-file";
     topic(&broker, name);
     let mut conn = connect(&broker);
-    // All at once, so that the broker has used much memory before.
+    // The requests are pipelined so that the broker's memory use is already high before the measurement.
     let body = produce_one(9, Topic::named(name), 0, &Batch::one(&[5; 1_000_000]).encode());
-    let sent: Vec<_> = (0..BATCHES).map(|_| conn.post(PRODUCE, 9, &body).expect("sent")).collect();
+    let sent: Vec<_> =
+        (0..BATCHES).map(|_| conn.send_request(PRODUCE, 9, &body).expect("request should be sent")).collect();
     for id in sent {
-        conn.answer(PRODUCE, 9, id).expect("an answer to Produce");
+        conn.recv_response(PRODUCE, 9, id).expect("Produce should get a response");
     }
-    let Some((before, _)) = broker.resident_kib() else { return };
+    let Some((before, _)) = broker.rss_kib() else { return };
     for offset in 0..BATCHES {
         assert_eq!(read(&mut conn, name, offset).error, NONE);
     }
-    let (after, _) = broker.resident_kib().expect("it runs");
-    assert!(after < before + 8 * 1024, "{before} KiB before, {after} after");
+    let (after, _) = broker.rss_kib().expect("broker RSS should be readable");
+    assert!(after < before + 8 * 1024, "RSS grew from {before} KiB to {after} KiB");
 }
 
 #[test]
-fn an_error_is_answered_at_once() {
+fn fetch_error_is_returned_without_waiting() {
     let broker = broker();
     let name = "at-once";
     topic(&broker, name);
     let mut conn = connect(&broker);
-    let waiting = Fetch { max_wait_ms: 30_000, min_bytes: 1, ..Fetch::default() };
+    let waiting = FetchParams { max_wait_ms: 30_000, min_bytes: 1, ..FetchParams::default() };
     assert_eq!(read_with(&mut conn, waiting, name, FetchPartition::at(0, 5)).error, OFFSET_OUT_OF_RANGE);
 }
 
-/// Five batches of one record of 1,000 bytes each.
+/// Creates a topic with five batches of one 1,000-byte record each. Returns the size of a batch in bytes.
 fn five_batches(broker: &Broker, name: &str) -> usize {
     topic(broker, name);
     let mut conn = connect(broker);
@@ -105,38 +113,45 @@ fn five_batches(broker: &Broker, name: &str) -> usize {
 }
 
 #[test]
-fn the_first_batch_comes_whole_whatever_the_limit() {
+fn first_batch_is_returned_even_if_it_exceeds_the_limit() {
     let broker = broker();
     let name = "whole";
     let size = five_batches(&broker, name);
     let mut conn = connect(&broker);
-    let whole = |conn: &mut Conn, max_bytes: i32, partition_max: i32, offset: i64| {
+    let base_offsets = |conn: &mut Conn, max_bytes: i32, partition_max: i32, offset: i64| {
         let p = FetchPartition { max_bytes: partition_max, ..FetchPartition::at(0, offset) };
-        let got = read_with(conn, Fetch { max_bytes, ..Fetch::default() }, name, p);
-        parse_batches(&got.records).expect("batches").iter().map(|b| b.base_offset).collect::<Vec<_>>()
+        let fetched = read_with(conn, FetchParams { max_bytes, ..FetchParams::default() }, name, p);
+        parse_batches(&fetched.records)
+            .expect("record batches should parse")
+            .iter()
+            .map(|b| b.base_offset)
+            .collect::<Vec<_>>()
     };
     let two_and_a_half = (size * 5 / 2) as i32;
-    assert_eq!(whole(&mut conn, 1, 1, 0), [0]);
-    assert_eq!(whole(&mut conn, 1, 1 << 20, 3), [3]);
-    assert_eq!(whole(&mut conn, 0, 0, 4), [4]);
-    assert_eq!(whole(&mut conn, 1 << 20, two_and_a_half, 0), [0, 1]);
-    assert_eq!(whole(&mut conn, two_and_a_half, 1 << 20, 1), [1, 2]);
-    assert_eq!(whole(&mut conn, 1 << 20, 1 << 20, 0), [0, 1, 2, 3, 4]);
+    assert_eq!(base_offsets(&mut conn, 1, 1, 0), [0]);
+    assert_eq!(base_offsets(&mut conn, 1, 1 << 20, 3), [3]);
+    assert_eq!(base_offsets(&mut conn, 0, 0, 4), [4]);
+    assert_eq!(base_offsets(&mut conn, 1 << 20, two_and_a_half, 0), [0, 1]);
+    assert_eq!(base_offsets(&mut conn, two_and_a_half, 1 << 20, 1), [1, 2]);
+    assert_eq!(base_offsets(&mut conn, 1 << 20, 1 << 20, 0), [0, 1, 2, 3, 4]);
 }
 
 #[test]
-fn only_the_first_partition_may_pass_the_limit() {
+fn only_the_first_partition_may_exceed_the_limit() {
     let broker = broker();
     let (one, two) = ("limit.1", "limit.2");
     five_batches(&broker, one);
     five_batches(&broker, two);
-    let small = Fetch { max_bytes: 10, ..Fetch::default() };
+    let small = FetchParams { max_bytes: 10, ..FetchParams::default() };
     let at = || vec![FetchPartition::at(0, 0)];
     let body = fetch(12, small, &[(Topic::named(one), at()), (Topic::named(two), at())]);
-    let answer = connect(&broker).call(FETCH, 12, &body).expect("an answer");
-    let got = responses::fetch(12, &answer).expect("readable");
-    let batches: Vec<usize> =
-        got.partitions.iter().map(|p| parse_batches(&p.records).expect("batches").len()).collect();
+    let response = connect(&broker).call(FETCH, 12, &body).expect("request should get a response");
+    let fetched = responses::fetch(12, &response).expect("response should parse");
+    let batches: Vec<usize> = fetched
+        .partitions
+        .iter()
+        .map(|p| parse_batches(&p.records).expect("record batches should parse").len())
+        .collect();
     assert_eq!(batches, [1, 0]);
 }
 
@@ -147,138 +162,161 @@ fn a_fetch_from_within_a_batch_gets_the_whole_batch() {
     topic(&broker, name);
     let mut conn = connect(&broker);
     write(&mut conn, name, 0, &Batch::of(&[b"0", b"1", b"2"]));
-    let got = read(&mut conn, name, 2);
-    let batch = parse_batches(&got.records).expect("batches").remove(0);
+    let fetched = read(&mut conn, name, 2);
+    let batch = parse_batches(&fetched.records).expect("record batches should parse").remove(0);
     assert_eq!((batch.base_offset, batch.last_offset_delta), (0, 2));
 }
 
-/// One session in use: its id, the next epoch, and what it has been told.
-struct Session {
+/// The client side of a fetch session (KIP-227): its connection, ID and next epoch.
+struct FetchSession {
     conn: Conn,
     id: i32,
     epoch: i32,
 }
 
-impl Session {
+impl FetchSession {
     fn next(
         &mut self,
         add: &[(Topic<'_>, Vec<FetchPartition>)],
         forget: &[(Topic<'_>, Vec<i32>)],
-    ) -> responses::Fetched {
-        let how = Fetch { session_id: self.id, session_epoch: self.epoch, ..Fetch::default() };
-        let answer = self.conn.call(FETCH, 13, &fetch_forgetting(13, how, add, forget)).expect("an answer");
-        let got = responses::fetch(13, &answer).expect("readable");
-        assert_eq!(got.error, NONE, "at epoch {}", self.epoch);
-        (self.id, self.epoch) = (got.session_id, self.epoch + 1);
-        got
+    ) -> responses::FetchResult {
+        let params = FetchParams { session_id: self.id, session_epoch: self.epoch, ..FetchParams::default() };
+        let response = self
+            .conn
+            .call(FETCH, 13, &fetch_forgetting(13, params, add, forget))
+            .expect("request should get a response");
+        let fetched = responses::fetch(13, &response).expect("response should parse");
+        assert_eq!(fetched.error, NONE, "at epoch {}", self.epoch);
+        (self.id, self.epoch) = (fetched.session_id, self.epoch + 1);
+        fetched
     }
 }
 
-fn indexes(got: &responses::Fetched) -> Vec<i32> {
-    let mut all: Vec<i32> = got.partitions.iter().map(|p| p.index).collect();
+fn indexes(fetched: &responses::FetchResult) -> Vec<i32> {
+    let mut all: Vec<i32> = fetched.partitions.iter().map(|p| p.index).collect();
     all.sort_unstable();
     all
 }
 
 #[test]
-fn a_fetch_session_tells_only_what_changed() {
+fn incremental_fetch_returns_only_changed_partitions() {
     let broker = broker();
     let name = "session";
-    let id = broker.fresh_topic_with(NewTopic::new(name, 3)).expect("a topic");
+    let id = broker.fresh_topic_with(NewTopic::new(name, 3)).expect("topic should be created");
     let topic = Topic::with_id(id);
     let mut writer = connect(&broker);
-    let mut session = Session { conn: connect(&broker), id: 0, epoch: 0 };
+    let mut session = FetchSession { conn: connect(&broker), id: 0, epoch: 0 };
 
     let all = (0..3).map(|i| FetchPartition::at(i, 0)).collect();
-    assert_eq!(indexes(&session.next(&[(topic, all)], &[])), [0, 1, 2], "the first answer is full");
-    assert_ne!(session.id, 0, "a session is given");
-    assert_eq!(indexes(&session.next(&[], &[])), [] as [i32; 0], "nothing changed");
+    assert_eq!(
+        indexes(&session.next(&[(topic, all)], &[])),
+        [0, 1, 2],
+        "the first response must include all partitions"
+    );
+    assert_ne!(session.id, 0, "the broker must create a session");
+    assert_eq!(indexes(&session.next(&[], &[])), [] as [i32; 0], "unchanged partitions must be omitted");
 
     write(&mut writer, name, 1, &Batch::one(b"v"));
-    let got = session.next(&[], &[]);
-    assert_eq!(indexes(&got), [1]);
-    assert_eq!((got.partitions[0].high_watermark, got.partitions[0].records.is_empty()), (1, false));
+    let fetched = session.next(&[], &[]);
+    assert_eq!(indexes(&fetched), [1]);
+    assert_eq!((fetched.partitions[0].high_watermark, fetched.partitions[0].records.is_empty()), (1, false));
 
     let onward = vec![FetchPartition::at(1, 1)];
-    assert_eq!(indexes(&session.next(&[(topic, onward)], &[])), [] as [i32; 0], "read to the end");
+    assert_eq!(
+        indexes(&session.next(&[(topic, onward)], &[])),
+        [] as [i32; 0],
+        "a fully read partition must be omitted"
+    );
     write(&mut writer, name, 0, &Batch::one(b"v"));
     assert_eq!(
         indexes(&session.next(&[], &[(topic, vec![0])])),
         [] as [i32; 0],
-        "a forgotten partition is not told of"
+        "a forgotten partition must be omitted"
     );
 
     let last = session.id;
     session.epoch = -1;
-    assert_eq!(session.next(&[], &[]).session_id, 0, "the session is closed");
-    let how = Fetch { session_id: last, session_epoch: 5, ..Fetch::default() };
-    let answer = session.conn.call(FETCH, 13, &fetch(13, how, &[])).expect("an answer");
-    assert_eq!(responses::fetch(13, &answer).expect("readable").error, FETCH_SESSION_ID_NOT_FOUND);
+    assert_eq!(session.next(&[], &[]).session_id, 0, "epoch -1 must close the session");
+    let params = FetchParams { session_id: last, session_epoch: 5, ..FetchParams::default() };
+    let response = session.conn.call(FETCH, 13, &fetch(13, params, &[])).expect("request should get a response");
+    assert_eq!(responses::fetch(13, &response).expect("response should parse").error, FETCH_SESSION_ID_NOT_FOUND);
 }
 
 #[test]
-fn a_session_tells_a_topic_that_is_gone_from_one_made_again() {
+fn fetch_session_distinguishes_deleted_and_recreated_topics() {
     let broker = broker();
     let name = "gone";
     let old = Topic::with_id(topic(&broker, name));
-    let mut session = Session { conn: connect(&broker), id: 0, epoch: 0 };
-    let errors = |got: &responses::Fetched| {
-        let mut errors: Vec<_> = got.partitions.iter().map(|p| (p.index, p.error)).collect();
+    let mut session = FetchSession { conn: connect(&broker), id: 0, epoch: 0 };
+    let errors = |fetched: &responses::FetchResult| {
+        let mut errors: Vec<_> = fetched.partitions.iter().map(|p| (p.index, p.error)).collect();
         errors.sort_unstable();
         errors
     };
-    // The id with partition 7 is never anybody's.
-    let asked = [(old, vec![FetchPartition::at(0, 0)]), (Topic::with_id([7; 16]), vec![FetchPartition::at(7, 0)])];
-    assert_eq!(errors(&session.next(&asked, &[])), [(0, NONE), (7, UNKNOWN_TOPIC_ID)]);
+    // The topic ID used with partition 7 never exists.
+    let topics = [(old, vec![FetchPartition::at(0, 0)]), (Topic::with_id([7; 16]), vec![FetchPartition::at(7, 0)])];
+    assert_eq!(errors(&session.next(&topics, &[])), [(0, NONE), (7, UNKNOWN_TOPIC_ID)]);
 
-    let mut until = |wanted| {
+    let mut await_error = |expected| {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
-            let got = errors(&session.next(&[], &[]));
-            if got == [(0, wanted), (7, UNKNOWN_TOPIC_ID)] {
+            let fetched = errors(&session.next(&[], &[]));
+            if fetched == [(0, expected), (7, UNKNOWN_TOPIC_ID)] {
                 return;
             }
-            // Kafka learns of a change only after it has been answered.
-            assert!(broker.is_oracle() && Instant::now() < deadline, "{got:?}, not {wanted}");
+            // Apache Kafka applies a change on its brokers only after responding.
+            assert!(
+                broker.is_apache_kafka() && Instant::now() < deadline,
+                "expected error {expected}, got {fetched:?}"
+            );
             std::thread::sleep(Duration::from_millis(10));
         }
     };
-    connect(&broker).call(DELETE_TOPICS, 6, &delete_topics(6, &[Topic::named(name)])).expect("an answer");
-    until(UNKNOWN_TOPIC_OR_PARTITION);
+    connect(&broker)
+        .call(DELETE_TOPICS, 6, &delete_topics(6, &[Topic::named(name)]))
+        .expect("request should get a response");
+    await_error(UNKNOWN_TOPIC_OR_PARTITION);
     let new = Topic::with_id(topic(&broker, name));
-    until(INCONSISTENT_TOPIC_ID);
+    await_error(INCONSISTENT_TOPIC_ID);
 
-    // Named again it stays what it was, beside the new one.
-    let got = session.next(&[(old, vec![FetchPartition::at(0, 1)]), (new, vec![FetchPartition::at(0, 0)])], &[]);
-    assert_eq!(errors(&got), [(0, NONE), (0, INCONSISTENT_TOPIC_ID), (7, UNKNOWN_TOPIC_ID)]);
+    // Adding the old topic ID again does not change its error, and the new ID works in the same session.
+    let fetched = session.next(&[(old, vec![FetchPartition::at(0, 1)]), (new, vec![FetchPartition::at(0, 0)])], &[]);
+    assert_eq!(errors(&fetched), [(0, NONE), (0, INCONSISTENT_TOPIC_ID), (7, UNKNOWN_TOPIC_ID)]);
     for epoch in [0, -1] {
-        let how = Fetch { session_epoch: epoch, ..Fetch::default() };
-        let answer = session.conn.call(FETCH, 13, &fetch(13, how, &asked)).expect("an answer");
-        let got = responses::fetch(13, &answer).expect("readable");
-        assert_eq!(errors(&got), [(0, UNKNOWN_TOPIC_ID), (7, UNKNOWN_TOPIC_ID)], "who begins never knew it");
+        let params = FetchParams { session_epoch: epoch, ..FetchParams::default() };
+        let response =
+            session.conn.call(FETCH, 13, &fetch(13, params, &topics)).expect("request should get a response");
+        let fetched = responses::fetch(13, &response).expect("response should parse");
+        assert_eq!(
+            errors(&fetched),
+            [(0, UNKNOWN_TOPIC_ID), (7, UNKNOWN_TOPIC_ID)],
+            "a full fetch must treat the old ID as unknown"
+        );
     }
 }
 
 #[test]
-fn a_fetch_that_waits_is_told_that_its_topic_is_gone() {
+fn waiting_fetch_fails_when_its_topic_is_deleted() {
     let broker = broker();
     let name = "gone.meanwhile";
     let id = topic(&broker, name);
     let mut reader = connect(&broker);
-    let waiting = Fetch { max_wait_ms: 30_000, ..Fetch::default() };
+    let waiting = FetchParams { max_wait_ms: 30_000, ..FetchParams::default() };
     let body = fetch(13, waiting, &[(Topic::with_id(id), vec![FetchPartition::at(0, 0)])]);
-    let asked = reader.post(FETCH, 13, &body).expect("sent");
-    assert!(is_quiet(&mut reader), "the fetch waits");
-    connect(&broker).call(DELETE_TOPICS, 6, &delete_topics(6, &[Topic::named(name)])).expect("an answer");
-    let answer = reader.answer(FETCH, 13, asked).expect("an answer because of the deletion");
-    let error = responses::fetch(13, &answer).expect("readable").partitions[0].error;
+    let correlation_id = reader.send_request(FETCH, 13, &body).expect("request should be sent");
+    assert!(is_quiet(&mut reader), "the fetch must wait for data");
+    connect(&broker)
+        .call(DELETE_TOPICS, 6, &delete_topics(6, &[Topic::named(name)]))
+        .expect("request should get a response");
+    let response = reader.recv_response(FETCH, 13, correlation_id).expect("deletion should complete the fetch");
+    let error = responses::fetch(13, &response).expect("response should parse").partitions[0].error;
     let allowed = [UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER];
-    // Kafka may stop leading the partition before it forgets the topic.
-    assert!(allowed[..if broker.is_oracle() { 2 } else { 1 }].contains(&error), "{error}");
+    // Apache Kafka may resign leadership before it removes the topic from its metadata.
+    assert!(allowed[..if broker.is_apache_kafka() { 2 } else { 1 }].contains(&error), "{error}");
 }
 
 #[test]
-fn every_answer_holds_high_watermark_and_log_start() {
+fn responses_include_high_watermark_and_log_start_offset() {
     let broker = broker();
     let name = "marks";
     topic(&broker, name);
@@ -286,48 +324,54 @@ fn every_answer_holds_high_watermark_and_log_start() {
     for _ in 0..5 {
         write(&mut conn, name, 0, &Batch::one(b"v"));
     }
-    let answer = conn.call(DELETE_RECORDS, 2, &delete_records(2, name, &[(0, 3)])).expect("an answer");
-    assert_eq!(responses::delete_records(2, &answer).expect("readable"), vec![(3, NONE)]);
-    let got = read(&mut conn, name, 3);
-    assert_eq!((got.error, got.log_start_offset, got.high_watermark, got.last_stable_offset), (NONE, 3, 5, 5));
+    let response =
+        conn.call(DELETE_RECORDS, 2, &delete_records(2, name, &[(0, 3)])).expect("request should get a response");
+    assert_eq!(responses::delete_records(2, &response).expect("response should parse"), vec![(3, NONE)]);
+    let fetched = read(&mut conn, name, 3);
+    assert_eq!(
+        (fetched.error, fetched.log_start_offset, fetched.high_watermark, fetched.last_stable_offset),
+        (NONE, 3, 5, 5)
+    );
     let end = read(&mut conn, name, 5);
     assert_eq!((end.error, end.log_start_offset, end.high_watermark, end.records.len()), (NONE, 3, 5, 0));
-    assert_eq!(read(&mut conn, name, 2).error, OFFSET_OUT_OF_RANGE, "below the log start");
+    assert_eq!(read(&mut conn, name, 2).error, OFFSET_OUT_OF_RANGE, "a fetch below the log start offset must fail");
     assert_eq!(list_offset(&mut conn, name, -2).offset, 3);
     assert_eq!(write(&mut conn, name, 0, &Batch::one(b"v")).log_start_offset, 3);
-    // -1 stands for the high watermark.
-    let answer = conn.call(DELETE_RECORDS, 2, &delete_records(2, name, &[(0, -1)])).expect("an answer");
-    assert_eq!(responses::delete_records(2, &answer).expect("readable"), vec![(6, NONE)]);
+    // Offset -1 deletes up to the high watermark.
+    let response =
+        conn.call(DELETE_RECORDS, 2, &delete_records(2, name, &[(0, -1)])).expect("request should get a response");
+    assert_eq!(responses::delete_records(2, &response).expect("response should parse"), vec![(6, NONE)]);
 }
 
 #[test]
-fn a_fetch_passes_over_what_compaction_emptied() {
+fn fetch_skips_batches_emptied_by_compaction() {
     let broker = Broker::start_with(&["log.cleaner.backoff.ms=0"]).unwrap_or_else(|e| panic!("{e}"));
-    if broker.is_oracle() {
-        // It answers with the emptied batches alone.
+    if broker.is_apache_kafka() {
+        // Apache Kafka can return a response that contains only empty batches.
         return;
     }
     let name = "emptied";
     let compacted = NewTopic::new(name, 1).config("cleanup.policy", Some("compact"));
-    broker.fresh_topic_with(compacted.config("segment.bytes", Some("1048576"))).expect("a topic");
+    broker.fresh_topic_with(compacted.config("segment.bytes", Some("1048576"))).expect("topic should be created");
     let mut conn = connect(&broker);
-    // A segment each, all with the same key, by producers whose last sequence outlives the record.
+    // Each record fills a segment and has the same key. Compaction removes the record but keeps its empty batch to
+    // preserve the producer's last sequence number.
     for _ in 0..8 {
-        let id = producer::new_id(&mut conn).expect("a producer id");
+        let id = producer::new_id(&mut conn).expect("producer ID should be assigned");
         assert_eq!(write(&mut conn, name, 0, &Batch::one(&[7; 600_000]).from_producer(id, 0, 0)).error, NONE);
     }
-    let deadline = Instant::now() + conn.patience;
+    let deadline = Instant::now() + conn.timeout;
     for max_bytes in [1, 100, 1 << 20] {
         let at_start = FetchPartition { max_bytes, ..FetchPartition::at(0, 0) };
         loop {
-            let got = read_with(&mut conn, Fetch::default(), name, at_start);
-            let batches = parse_batches(&got.records).expect("batches");
+            let fetched = read_with(&mut conn, FetchParams::default(), name, at_start);
+            let batches = parse_batches(&fetched.records).expect("record batches should parse");
             let first = batches.iter().find(|batch| !batch.values.is_empty());
-            // The last segment is not compacted, and the record before it is the last with its key.
-            if first.expect("never an answer without a record").base_offset == 6 {
+            // The active segment is not compacted, so the first surviving record is the one before it.
+            if first.expect("every response should contain a record").base_offset == 6 {
                 break;
             }
-            assert!(Instant::now() < deadline, "not compacted");
+            assert!(Instant::now() < deadline, "timed out waiting for compaction");
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -1,4 +1,4 @@
-//! What groups commit for topics that are named by id.
+//! Tests of OffsetCommit and OffsetFetch with topic IDs.
 
 use chronik_wire_tests::conn::Conn;
 use chronik_wire_tests::errors::*;
@@ -8,22 +8,27 @@ use chronik_wire_tests::responses::{self, FetchedOffset};
 use crate::client::*;
 
 fn commit(conn: &mut Conn, version: i16, group: &str, topic: Topic<'_>, offsets: &[(i32, i64)]) -> Vec<i16> {
-    let answer = conn.call(OFFSET_COMMIT, version, &offset_commit(version, group, topic, offsets)).expect("an answer");
-    let mut errors = responses::offset_commit(version, &answer).expect("readable");
+    let response = conn
+        .call(OFFSET_COMMIT, version, &offset_commit(version, group, topic, offsets))
+        .expect("request should get a response");
+    let mut errors = responses::offset_commit(version, &response).expect("response should parse");
     errors.sort_unstable();
     errors
 }
 
-/// (offset, error) of partitions 0 and 7, or of all that are committed.
+/// Returns (offset, error code) for partitions 0 and 7 of `topic`, or for all committed partitions if `topic` is
+/// `None`.
 fn committed(conn: &mut Conn, version: i16, group: &str, topic: Option<Topic<'_>>) -> Vec<(i64, i16)> {
-    let asked = topic.map(|topic| (topic, &[0, 7][..]));
-    let answer = conn.call(OFFSET_FETCH, version, &offset_fetch(version, group, asked)).expect("an answer");
-    let offsets = responses::offset_fetch(version, &answer).expect("readable");
+    let partitions = topic.map(|topic| (topic, &[0, 7][..]));
+    let response = conn
+        .call(OFFSET_FETCH, version, &offset_fetch(version, group, partitions))
+        .expect("request should get a response");
+    let offsets = responses::offset_fetch(version, &response).expect("response should parse");
     offsets.into_iter().map(|FetchedOffset { offset, error, .. }| (offset, error)).collect()
 }
 
 #[test]
-fn a_commit_for_a_topic_that_is_gone_is_not_the_next_ones_of_its_name() {
+fn offsets_of_deleted_topic_do_not_apply_to_recreated_topic() {
     let broker = broker();
     let name = "committed";
     let old = Topic::with_id(topic(&broker, name));

@@ -1,15 +1,16 @@
-//! Ordinary behaviour, byte by byte: order, silence, waiting, limits, sessions, ids, idempotence, offsets by time.
+//! Protocol-level tests with well-formed requests: ordering, long polling, size limits, fetch sessions, topic IDs,
+//! idempotence, offset lookup and authorization.
 //!
-//! Runs against brokers it starts, or with `CHRONIK_WIRE_BOOTSTRAP` set against Apache Kafka.
+//! The tests start their own brokers. Set `CHRONIK_WIRE_BOOTSTRAP` to run them against Apache Kafka.
 
 mod acls;
 mod attacks;
+mod authorization;
 mod client;
 mod consume;
 mod group_offsets;
 mod offsets;
 mod produce;
 mod quotas;
-mod rights;
 mod topics;
 mod versions;

@@ -1,4 +1,4 @@
-//! Produce: order, silence, bytes kept, idempotence, append time.
+//! Tests of Produce: response order, `acks`, preservation of batch bytes, idempotence and log append time.
 
 use chronik_wire_tests::batch::{Batch, TIMESTAMP_TYPE_BIT, parse_batches};
 use chronik_wire_tests::conn::request;
@@ -8,7 +8,7 @@ use chronik_wire_tests::{codec, producer, responses};
 use crate::client::*;
 
 #[test]
-fn pipelined_produces_are_answered_in_order() {
+fn pipelined_produce_responses_arrive_in_order() {
     const REQUESTS: i32 = 100;
     let broker = broker();
     let name = "order";
@@ -18,15 +18,21 @@ fn pipelined_produces_are_answered_in_order() {
         request(PRODUCE, 9, n, &produce_one(9, Topic::named(name), 0, &Batch::one(n.to_string().as_bytes()).encode()))
     };
     let all: Vec<u8> = (0..REQUESTS).flat_map(one).collect();
-    conn.send(&all).expect("room for the requests");
+    conn.send(&all).expect("requests should be sent");
     for n in 0..REQUESTS {
-        let answer = conn.answer(PRODUCE, 9, n).expect("the next answer in order");
-        let partition = responses::produce(9, &answer).expect("readable").pop().expect("one partition");
+        let response = conn.recv_response(PRODUCE, 9, n).expect("responses should arrive in order");
+        let partition = responses::produce(9, &response)
+            .expect("response should parse")
+            .pop()
+            .expect("response should include the partition");
         assert_eq!((partition.error, partition.base_offset), (0, i64::from(n)));
     }
     let fetched = read(&mut conn, name, 0);
-    let values: Vec<Vec<u8>> =
-        parse_batches(&fetched.records).expect("batches").into_iter().flat_map(|b| b.values).collect();
+    let values: Vec<Vec<u8>> = parse_batches(&fetched.records)
+        .expect("record batches should parse")
+        .into_iter()
+        .flat_map(|b| b.values)
+        .collect();
     let sent: Vec<Vec<u8>> = (0..REQUESTS).map(|n| n.to_string().into_bytes()).collect();
     assert_eq!(values, sent);
 }
@@ -42,59 +48,62 @@ fn different_requests_on_one_connection_keep_their_order() {
         request(PRODUCE, 9, 1, &write),
         request(API_VERSIONS, 0, 2, &[]),
         request(PRODUCE, 9, 3, &write),
-        request(METADATA, 12, 4, &metadata_of(name)),
+        request(METADATA, 12, 4, &metadata_request(name)),
         request(LIST_OFFSETS, 7, 5, &list_offsets(7, 0, name, &[(0, -1, -1)])),
     ];
-    conn.send(&all.concat()).expect("room for the requests");
-    conn.answer(PRODUCE, 9, 1).expect("first");
-    conn.answer(API_VERSIONS, 0, 2).expect("second");
-    conn.answer(PRODUCE, 9, 3).expect("third");
-    conn.answer(METADATA, 12, 4).expect("fourth");
-    let listed = conn.answer(LIST_OFFSETS, 7, 5).expect("fifth");
-    // What was asked after a produce on the same connection sees that produce.
-    assert_eq!(responses::list_offsets(7, &listed).expect("readable")[0].offset, 2);
+    conn.send(&all.concat()).expect("requests should be sent");
+    conn.recv_response(PRODUCE, 9, 1).expect("first response should arrive");
+    conn.recv_response(API_VERSIONS, 0, 2).expect("second response should arrive");
+    conn.recv_response(PRODUCE, 9, 3).expect("third response should arrive");
+    conn.recv_response(METADATA, 12, 4).expect("fourth response should arrive");
+    let listed = conn.recv_response(LIST_OFFSETS, 7, 5).expect("fifth response should arrive");
+    // A request sees the effect of every Produce request that preceded it on the same connection.
+    assert_eq!(responses::list_offsets(7, &listed).expect("response should parse")[0].offset, 2);
 }
 
-fn metadata_of(name: &str) -> Vec<u8> {
+fn metadata_request(name: &str) -> Vec<u8> {
     metadata(12, Some(&[Topic::named(name)]), false)
 }
 
 #[test]
-fn acks_0_is_answered_by_silence() {
+fn acks_0_gets_no_response() {
     let broker = broker();
     let name = "silence";
     topic(&broker, name);
     let mut conn = connect(&broker);
     for n in 0..3 {
         let body = produce(9, 0, &[(Topic::named(name), &[(0, Some(&Batch::one(&[n]).encode()))])]);
-        conn.post(PRODUCE, 9, &body).expect("sent");
+        conn.send_request(PRODUCE, 9, &body).expect("request should be sent");
     }
-    // The next frame to come is the answer to this request, not to those before it.
-    conn.call(API_VERSIONS, 0, &[]).expect("the only answer");
-    let waiting = Fetch { max_wait_ms: 10_000, min_bytes: 1, ..Fetch::default() };
+    // The next frame must be the response to this request, because the Produce requests get none.
+    conn.call(API_VERSIONS, 0, &[]).expect("next response should be for ApiVersions");
+    let waiting = FetchParams { max_wait_ms: 10_000, min_bytes: 1, ..FetchParams::default() };
     let last = read_with(&mut conn, waiting, name, FetchPartition::at(0, 2));
-    assert_eq!(last.error, 0, "the last record is at offset 2 or on its way there");
-    let batches = parse_batches(&last.records).expect("batches");
+    assert_eq!(last.error, 0, "a fetch from the last record's offset must succeed");
+    let batches = parse_batches(&last.records).expect("record batches should parse");
     let values: Vec<Vec<u8>> = batches.into_iter().flat_map(|b| b.values).collect();
     assert_eq!(values, [[2]], "high watermark {}", last.high_watermark);
 }
 
 #[test]
-fn acks_1_and_all_answer_with_offset_and_log_start() {
+fn acks_1_and_all_return_base_and_log_start_offsets() {
     let broker = broker();
     let name = "acks";
     topic(&broker, name);
     let mut conn = connect(&broker);
     for (n, acks) in [1, -1, 1].into_iter().enumerate() {
         let body = produce(9, acks, &[(Topic::named(name), &[(0, Some(&Batch::of(&[b"a", b"b"]).encode()))])]);
-        let answer = conn.call(PRODUCE, 9, &body).expect("an answer");
-        let p = responses::produce(9, &answer).expect("readable").pop().expect("one partition");
+        let response = conn.call(PRODUCE, 9, &body).expect("request should get a response");
+        let p = responses::produce(9, &response)
+            .expect("response should parse")
+            .pop()
+            .expect("response should include the partition");
         assert_eq!((p.error, p.base_offset, p.log_append_time_ms, p.log_start_offset), (0, 2 * n as i64, -1, 0));
     }
 }
 
 #[test]
-fn a_batch_comes_back_as_it_went_but_for_offset_and_epoch() {
+fn batch_is_unchanged_except_for_offset_and_epoch() {
     let broker = broker();
     let name = "bytes";
     topic(&broker, name);
@@ -106,31 +115,31 @@ fn a_batch_comes_back_as_it_went_but_for_offset_and_epoch() {
         batch.records[1].value = None;
         batch.records[2].headers = vec![("h".into(), Some(b"x".to_vec())), ("empty".into(), None)];
         let bytes = batch.encode();
-        let answer = write_bytes(&mut conn, name, 0, &bytes);
-        assert_eq!((answer.error, answer.base_offset), (0, 3 * i64::from(codec)), "{}", codec::name(codec));
+        let response = write_bytes(&mut conn, name, 0, &bytes);
+        assert_eq!((response.error, response.base_offset), (0, 3 * i64::from(codec)), "{}", codec::name(codec));
         sent.push(bytes);
     }
     let fetched = read(&mut conn, name, 0).records;
-    let batches = parse_batches(&fetched).expect("batches");
+    let batches = parse_batches(&fetched).expect("record batches should parse");
     assert_eq!(batches.len(), sent.len());
     let mut at = 0;
     for (i, (batch, sent)) in batches.iter().zip(&sent).enumerate() {
         assert_eq!(batch.base_offset, 3 * i as i64);
-        assert!(batch.leader_epoch >= 0, "the leader's epoch is stamped");
-        assert!(batch.crc_is_right);
-        // Base offset and leader epoch end at byte 16; between them stands the length.
+        assert!(batch.leader_epoch >= 0, "the broker must set the leader epoch");
+        assert!(batch.is_crc_valid);
+        // The first 16 bytes are the base offset, the batch length and the leader epoch.
         assert_eq!(&fetched[at + 16..at + batch.size], &sent[16..], "{}", codec::name(i as i16));
         at += batch.size;
     }
 }
 
 #[test]
-fn a_duplicate_is_answered_with_its_first_offset() {
+fn duplicate_batch_returns_its_original_offset() {
     let broker = broker();
     let name = "duplicates";
     topic(&broker, name);
     let mut conn = connect(&broker);
-    let id = producer::new_id(&mut conn).expect("a producer id");
+    let id = producer::new_id(&mut conn).expect("producer ID should be assigned");
     let batch = |sequence: i32| Batch::of(&[b"a", b"b"]).from_producer(id, 0, sequence);
     for n in 0..5 {
         assert_eq!(write(&mut conn, name, 0, &batch(2 * n)).base_offset, i64::from(2 * n));
@@ -139,19 +148,19 @@ fn a_duplicate_is_answered_with_its_first_offset() {
         let again = write(&mut conn, name, 0, &batch(2 * n));
         assert_eq!((again.error, again.base_offset), (0, i64::from(2 * n)), "the batch at sequence {}", 2 * n);
     }
-    assert_eq!(list_offset(&mut conn, name, -1).offset, 10, "nothing was appended twice");
+    assert_eq!(list_offset(&mut conn, name, -1).offset, 10, "duplicates must not be appended");
     let after = write(&mut conn, name, 0, &batch(10));
     assert_eq!((after.error, after.base_offset), (0, 10));
 }
 
 #[test]
-fn a_sequence_wraps_from_the_largest_to_0() {
+fn sequence_number_wraps_around_to_0() {
     let broker = broker();
     let name = "wrap";
     topic(&broker, name);
     let mut conn = connect(&broker);
-    let id = producer::new_id(&mut conn).expect("a producer id");
-    // A producer the partition does not know may begin anywhere.
+    let id = producer::new_id(&mut conn).expect("producer ID should be assigned");
+    // A producer that is unknown to the partition may start at any sequence number.
     for (sequence, values) in [(i32::MAX - 1, 3), (1, 1)] {
         let batch = Batch::of(&vec![b"v".as_slice(); values]).from_producer(id, 0, sequence);
         assert_eq!(write(&mut conn, name, 0, &batch).error, 0, "at sequence {sequence}");
@@ -159,27 +168,28 @@ fn a_sequence_wraps_from_the_largest_to_0() {
 }
 
 #[test]
-fn log_append_time_is_stamped_and_the_crc_follows() {
+fn log_append_time_is_set_and_crc_is_recomputed() {
     let broker = broker();
     let name = "append-time";
     broker
         .fresh_topic_with(NewTopic::new(name, 1).config("message.timestamp.type", Some("LogAppendTime")))
-        .expect("a topic");
+        .expect("topic should be created");
     let mut conn = connect(&broker);
     for (n, codec) in [codec::NONE, codec::LZ4].into_iter().enumerate() {
         let batch = Batch { base_timestamp: 1000, ..Batch::of(&[b"a", b"b"]) }.compressed(codec);
-        let answer = write(&mut conn, name, 0, &batch);
-        assert_eq!(answer.error, 0);
-        assert!(answer.log_append_time_ms > 1_600_000_000_000, "{}", answer.log_append_time_ms);
-        let fetched = parse_batches(&read(&mut conn, name, 2 * n as i64).records).expect("batches").remove(0);
+        let response = write(&mut conn, name, 0, &batch);
+        assert_eq!(response.error, 0);
+        assert!(response.log_append_time_ms > 1_600_000_000_000, "{}", response.log_append_time_ms);
+        let fetched =
+            parse_batches(&read(&mut conn, name, 2 * n as i64).records).expect("record batches should parse").remove(0);
         assert_ne!(fetched.attributes & TIMESTAMP_TYPE_BIT, 0);
-        assert_eq!(fetched.max_timestamp, answer.log_append_time_ms);
-        assert!(fetched.crc_is_right);
+        assert_eq!(fetched.max_timestamp, response.log_append_time_ms);
+        assert!(fetched.is_crc_valid);
     }
 }
 
 #[test]
-fn a_wrong_partition_does_not_harm_a_right_one() {
+fn corrupt_batch_does_not_fail_other_partitions() {
     let broker = broker();
     let name = "half";
     topic(&broker, name);
@@ -188,11 +198,12 @@ fn a_wrong_partition_does_not_harm_a_right_one() {
     let mut bad = Batch::one(b"bad");
     bad.crc = Some(7);
     let bad = bad.encode();
-    broker.fresh_topic("half.bad").expect("a topic");
+    broker.fresh_topic("half.bad").expect("topic should be created");
     let body =
         produce(9, -1, &[(Topic::named("half.bad"), &[(0, Some(&bad))]), (Topic::named(name), &[(0, Some(&good))])]);
-    let answer = conn.call(PRODUCE, 9, &body).expect("an answer");
-    let errors: Vec<i16> = responses::produce(9, &answer).expect("readable").iter().map(|p| p.error).collect();
+    let response = conn.call(PRODUCE, 9, &body).expect("request should get a response");
+    let errors: Vec<i16> =
+        responses::produce(9, &response).expect("response should parse").iter().map(|p| p.error).collect();
     assert!(errors == [2, 0] || errors == [0, 2], "{errors:?}");
     assert_eq!(list_offset(&mut conn, name, -1).offset, 1);
     assert_eq!(list_offset(&mut conn, "half.bad", -1).offset, 0);

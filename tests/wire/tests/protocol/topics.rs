@@ -1,4 +1,4 @@
-//! Topics: ids, creation on demand, deletion and creation anew.
+//! Tests of topic IDs and of creating, auto-creating, deleting and recreating topics.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use chronik_wire_tests::responses;
 use crate::client::*;
 
 #[test]
-fn a_topic_is_known_by_its_id() {
+fn topic_can_be_addressed_by_id() {
     let broker = broker();
     let name = "ids";
     let id = topic(&broker, name);
@@ -20,46 +20,50 @@ fn a_topic_is_known_by_its_id() {
     let by_id = &describe(&mut conn, Some(&[Topic::with_id(id)]), false).topics[0];
     assert_eq!((by_id.error, by_id.name.as_deref(), by_id.id), (NONE, Some(name), id));
 
-    let answer = conn
+    let response = conn
         .call(PRODUCE, 13, &produce_one(13, Topic::with_id(id), 0, &Batch::one(b"by id").encode()))
-        .expect("an answer");
-    assert_eq!(responses::produce(13, &answer).expect("readable")[0].error, NONE);
-    let body = fetch(13, Fetch::default(), &[(Topic::with_id(id), vec![FetchPartition::at(0, 0)])]);
-    let answer = conn.call(FETCH, 13, &body).expect("an answer");
-    let got = responses::fetch(13, &answer).expect("readable").partitions.remove(0);
-    assert_eq!(parse_batches(&got.records).expect("batches")[0].values, vec![b"by id".to_vec()]);
+        .expect("request should get a response");
+    assert_eq!(responses::produce(13, &response).expect("response should parse")[0].error, NONE);
+    let body = fetch(13, FetchParams::default(), &[(Topic::with_id(id), vec![FetchPartition::at(0, 0)])]);
+    let response = conn.call(FETCH, 13, &body).expect("request should get a response");
+    let fetched = responses::fetch(13, &response).expect("response should parse").partitions.remove(0);
+    assert_eq!(
+        parse_batches(&fetched.records).expect("record batches should parse")[0].values,
+        vec![b"by id".to_vec()]
+    );
 }
 
 #[test]
-fn metadata_creates_a_topic_and_answers_with_it() {
+fn metadata_auto_creates_a_topic_and_returns_it() {
     let broker = broker();
     let name = format!("demand.{}", chronik_wire_tests::batch::now_ms());
     let mut conn = connect(&broker);
-    let asked = [Topic::named(&name)];
+    let topics = [Topic::named(&name)];
     assert_eq!(
-        describe(&mut conn, Some(&asked), false).topics[0].error,
+        describe(&mut conn, Some(&topics), false).topics[0].error,
         UNKNOWN_TOPIC_OR_PARTITION,
-        "not without leave"
+        "the topic must not be created unless the request allows it"
     );
     let deadline = Instant::now() + Duration::from_secs(20);
     let created = loop {
-        let topic = describe(&mut conn, Some(&asked), true).topics.remove(0);
+        let topic = describe(&mut conn, Some(&topics), true).topics.remove(0);
         if topic.error == NONE {
             break topic;
         }
-        // Kafka creates it behind the request and lets the client ask again; here the first answer already has it.
-        assert!(broker.is_oracle(), "error {} in the answer that creates the topic", topic.error);
+        // Apache Kafka creates the topic asynchronously and the client retries. Chronik returns it in the first
+        // response.
+        assert!(broker.is_apache_kafka(), "error {} in the response that auto-creates the topic", topic.error);
         assert!(Instant::now() < deadline, "still error {}", topic.error);
         std::thread::sleep(Duration::from_millis(10));
     };
     assert_ne!(created.id, NO_UUID);
     assert_eq!(created.partitions.len(), 1);
-    assert!(created.partitions[0].2 >= 0, "a leader is named");
+    assert!(created.partitions[0].2 >= 0, "the partition must have a leader");
     assert_eq!(write(&mut conn, &name, 0, &Batch::one(b"v")).error, NONE);
 }
 
 #[test]
-fn null_asks_for_all_topics_and_an_empty_list_for_none() {
+fn null_topic_list_means_all_and_empty_means_none() {
     let broker = broker();
     topic(&broker, "all.1");
     topic(&broker, "all.2");
@@ -69,44 +73,56 @@ fn null_asks_for_all_topics_and_an_empty_list_for_none() {
         assert!(all.topics.iter().any(|t| t.name.as_deref() == Some(name)), "{name}");
     }
     assert!(describe(&mut conn, Some(&[]), false).topics.is_empty());
-    let v0 = conn.call(METADATA, 0, &metadata(0, Some(&[]), false)).expect("an answer");
-    assert!(responses::metadata(0, &v0).expect("readable").topics.len() >= 2, "version 0 means all by an empty list");
+    let v0 = conn.call(METADATA, 0, &metadata(0, Some(&[]), false)).expect("request should get a response");
+    assert!(
+        responses::metadata(0, &v0).expect("response should parse").topics.len() >= 2,
+        "in v0, an empty list means all topics"
+    );
     let brokers = all.brokers;
     assert_eq!(brokers.len(), 1);
-    assert_eq!(i32::from(broker.address.port()), brokers[0].2, "the address that was dialed");
+    assert_eq!(
+        i32::from(broker.address.port()),
+        brokers[0].2,
+        "the broker must advertise the port that the client connected to"
+    );
 }
 
 #[test]
-fn an_answer_about_all_topics_is_given_again_only_as_long_as_it_holds() {
+fn cached_all_topics_metadata_is_invalidated_by_changes() {
     let broker = broker();
     let mut conn = connect(&broker);
-    let mut partitions_of = |name: &str| {
-        // Twice, so that each version is asked for after another and after itself.
+    let mut partition_counts = |name: &str| {
+        // Each version is requested twice, so that it follows both a different version and itself.
         let versions = (0..=13).flat_map(|version| [version, version]);
-        let known = versions.map(|version| {
+        let counts = versions.map(|version| {
             let all = if version == 0 { Some(&[][..]) } else { None };
-            let answer = conn.call(METADATA, version, &metadata(version, all, false)).expect("an answer");
-            let topics = responses::metadata(version, &answer).expect("an answer of that version").topics;
+            let response =
+                conn.call(METADATA, version, &metadata(version, all, false)).expect("request should get a response");
+            let topics =
+                responses::metadata(version, &response).expect("response should parse in the requested version").topics;
             topics.into_iter().find(|topic| topic.name.as_deref() == Some(name)).map(|topic| topic.partitions.len())
         });
-        let mut known: Vec<_> = known.collect();
-        known.dedup();
-        known
+        let mut counts: Vec<_> = counts.collect();
+        counts.dedup();
+        counts
     };
     let name = "all.changes";
     topic(&broker, name);
-    assert_eq!(partitions_of(name), [Some(1)]);
+    assert_eq!(partition_counts(name), [Some(1)]);
     let mut other = connect(&broker);
-    let answer = other.call(CREATE_PARTITIONS, 3, &create_partitions(3, &[(name, 3)], false)).expect("an answer");
-    assert_eq!(responses::error_codes(CREATE_PARTITIONS, 3, &answer).expect("readable"), [NONE]);
-    assert_eq!(partitions_of(name), [Some(3)]);
-    let answer = other.call(DELETE_TOPICS, 6, &delete_topics(6, &[Topic::named(name)])).expect("an answer");
-    assert_eq!(responses::error_codes(DELETE_TOPICS, 6, &answer).expect("readable"), [NONE]);
-    assert_eq!(partitions_of(name), [None]);
+    let response = other
+        .call(CREATE_PARTITIONS, 3, &create_partitions(3, &[(name, 3)], false))
+        .expect("request should get a response");
+    assert_eq!(responses::error_codes(CREATE_PARTITIONS, 3, &response).expect("response should parse"), [NONE]);
+    assert_eq!(partition_counts(name), [Some(3)]);
+    let response =
+        other.call(DELETE_TOPICS, 6, &delete_topics(6, &[Topic::named(name)])).expect("request should get a response");
+    assert_eq!(responses::error_codes(DELETE_TOPICS, 6, &response).expect("response should parse"), [NONE]);
+    assert_eq!(partition_counts(name), [None]);
 }
 
 #[test]
-fn a_topic_created_anew_has_a_new_id_and_nothing_of_the_old_one() {
+fn recreated_topic_has_a_new_id_and_no_old_records() {
     let broker = broker();
     let name = "anew";
     let old = topic(&broker, name);
@@ -117,50 +133,55 @@ fn a_topic_created_anew_has_a_new_id_and_nothing_of_the_old_one() {
     let new = topic(&broker, name);
     assert_ne!(old, new);
     let deadline = Instant::now() + Duration::from_secs(20);
-    // Kafka answers from the old log until it has replayed the deletion; here the new topic is there when its creation is answered.
-    while broker.is_oracle() && list_offset(&mut conn, name, -1).offset != 0 {
-        assert!(Instant::now() < deadline, "the old log stays");
+    // Apache Kafka serves the old log until it has replayed the deletion. In Chronik, the new topic is ready when
+    // CreateTopics returns.
+    while broker.is_apache_kafka() && list_offset(&mut conn, name, -1).offset != 0 {
+        assert!(Instant::now() < deadline, "the old log was not deleted");
         std::thread::sleep(Duration::from_millis(10));
     }
     assert_eq!([-2, -1].map(|at| list_offset(&mut conn, name, at).offset), [0, 0]);
     assert_eq!(describe(&mut conn, Some(&[Topic::with_id(old)]), false).topics[0].error, UNKNOWN_TOPIC_ID);
     let written = conn
         .call(PRODUCE, 13, &produce_one(13, Topic::with_id(old), 0, &Batch::one(b"v").encode()))
-        .expect("an answer");
-    assert_eq!(responses::produce(13, &written).expect("readable")[0].error, UNKNOWN_TOPIC_ID);
+        .expect("request should get a response");
+    assert_eq!(responses::produce(13, &written).expect("response should parse")[0].error, UNKNOWN_TOPIC_ID);
     assert_eq!(write(&mut conn, name, 0, &Batch::one(b"new")).base_offset, 0);
-    let got = read(&mut conn, name, 0);
-    assert_eq!(parse_batches(&got.records).expect("batches")[0].values, vec![b"new".to_vec()]);
+    let fetched = read(&mut conn, name, 0);
+    assert_eq!(parse_batches(&fetched.records).expect("record batches should parse")[0].values, vec![b"new".to_vec()]);
 }
 
 #[test]
-fn a_check_creates_nothing() {
+fn validate_only_creates_nothing() {
     let broker = broker();
     let name = format!("checked.{}", chronik_wire_tests::batch::now_ms());
     let mut conn = connect(&broker);
-    let answer = conn.call(CREATE_TOPICS, 7, &create_topics(7, &[NewTopic::new(&name, 1)], true)).expect("an answer");
-    assert_eq!(responses::create_topics(7, &answer).expect("readable")[0].0, NONE);
+    let response = conn
+        .call(CREATE_TOPICS, 7, &create_topics(7, &[NewTopic::new(&name, 1)], true))
+        .expect("request should get a response");
+    assert_eq!(responses::create_topics(7, &response).expect("response should parse")[0].0, NONE);
     assert_eq!(describe(&mut conn, Some(&[Topic::named(&name)]), false).topics[0].error, UNKNOWN_TOPIC_OR_PARTITION);
 }
 
 #[test]
-fn a_topic_grows_by_partitions() {
+fn create_partitions_adds_writable_partitions() {
     let broker = broker();
     let name = "grow";
     topic(&broker, name);
     let mut conn = connect(&broker);
-    let answer = conn.call(CREATE_PARTITIONS, 3, &create_partitions(3, &[(name, 3)], false)).expect("an answer");
-    assert_eq!(responses::error_codes(CREATE_PARTITIONS, 3, &answer).expect("readable"), [NONE]);
+    let response = conn
+        .call(CREATE_PARTITIONS, 3, &create_partitions(3, &[(name, 3)], false))
+        .expect("request should get a response");
+    assert_eq!(responses::error_codes(CREATE_PARTITIONS, 3, &response).expect("response should parse"), [NONE]);
     let deadline = Instant::now() + Duration::from_secs(20);
     while write(&mut conn, name, 2, &Batch::one(b"v")).error != NONE {
-        assert!(Instant::now() < deadline, "the new partition takes no record");
+        assert!(Instant::now() < deadline, "the new partition does not accept records");
         std::thread::sleep(Duration::from_millis(10));
     }
     assert_eq!(describe(&mut conn, Some(&[Topic::named(name)]), false).topics[0].partitions.len(), 3);
 }
 
 #[test]
-fn a_request_that_leaves_no_time_changes_nothing() {
+fn admin_request_with_non_positive_timeout_changes_nothing() {
     let broker = broker();
     let (name, new) = ("timeless", format!("timeless.{}", chronik_wire_tests::batch::now_ms()));
     topic(&broker, name);
@@ -171,33 +192,36 @@ fn a_request_that_leaves_no_time_changes_nothing() {
             (CREATE_PARTITIONS, 3, create_partitions(3, &[(name, 3)], false)),
             (DELETE_TOPICS, 6, delete_topics(6, &[Topic::named(name)])),
         ] {
-            let answer = conn.call(api, version, &within(timeout_ms, body)).expect("an answer");
-            let errors = responses::error_codes(api, version, &answer).expect("readable");
-            assert_eq!(errors, [REQUEST_TIMED_OUT], "API {api} within {timeout_ms} ms");
+            let response =
+                conn.call(api, version, &with_timeout(timeout_ms, body)).expect("request should get a response");
+            let errors = responses::error_codes(api, version, &response).expect("response should parse");
+            assert_eq!(errors, [REQUEST_TIMED_OUT], "API {api} with a timeout of {timeout_ms} ms");
         }
     }
     assert_eq!(describe(&mut conn, Some(&[Topic::named(name)]), false).topics[0].partitions.len(), 1);
     assert_eq!(describe(&mut conn, Some(&[Topic::named(&new)]), false).topics[0].error, UNKNOWN_TOPIC_OR_PARTITION);
 }
 
-/// An administrative request with another timeout.
-fn within(timeout_ms: i32, mut body: Vec<u8>) -> Vec<u8> {
-    let at =
-        body.windows(4).rposition(|bytes| bytes == 10_000_i32.to_be_bytes()).expect("the timeout it was built with");
+/// Replaces the 10,000 ms timeout in an encoded admin request.
+fn with_timeout(timeout_ms: i32, mut body: Vec<u8>) -> Vec<u8> {
+    let at = body
+        .windows(4)
+        .rposition(|bytes| bytes == 10_000_i32.to_be_bytes())
+        .expect("request should contain the default timeout");
     body[at..at + 4].copy_from_slice(&timeout_ms.to_be_bytes());
     body
 }
 
-/// `None` where the metrics have no such sample.
+/// Returns the value of a metric sample, or `None` if the broker does not export it.
 fn metric(broker: &Broker, sample: &str) -> Option<u64> {
-    let text = broker.metrics()?.expect("metrics");
+    let text = broker.metrics()?.expect("metrics endpoint should respond");
     text.lines().find_map(|line| line.strip_prefix(sample)?.trim().parse().ok())
 }
 
 #[test]
-fn a_topic_that_nobody_uses_keeps_its_size_in_the_metrics() {
+fn idle_topic_keeps_its_size_in_the_metrics() {
     let broker = Broker::start_with(&["log.flush.offset.checkpoint.interval.ms=20"]).unwrap_or_else(|e| panic!("{e}"));
-    if broker.is_oracle() {
+    if broker.is_apache_kafka() {
         return;
     }
     let name = "idle";
@@ -205,7 +229,7 @@ fn a_topic_that_nobody_uses_keeps_its_size_in_the_metrics() {
     write(&mut connect(&broker), name, 0, &Batch::one(b"v"));
     let deadline = Instant::now() + Duration::from_secs(20);
     while metric(&broker, "chronik_partitions_open ") != Some(0) {
-        assert!(Instant::now() < deadline, "the log stays open");
+        assert!(Instant::now() < deadline, "the idle log was not closed");
         std::thread::sleep(Duration::from_millis(10));
     }
     let size = metric(&broker, "chronik_log_size_bytes{topic=\"idle\"} ");

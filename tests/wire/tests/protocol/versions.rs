@@ -1,4 +1,4 @@
-//! ApiVersions, and every advertised version of every request: asked in its own form, answered in its own form.
+//! Tests ApiVersions, and that every advertised version of these APIs gets a response in that version's format.
 
 use chronik_wire_tests::batch::Batch;
 use chronik_wire_tests::broker::Broker;
@@ -9,7 +9,8 @@ use chronik_wire_tests::responses;
 
 use crate::client::*;
 
-/// What is advertised: key, first, last. Produce says 0 for the sake of librdkafka and serves from 3 on.
+/// The advertised (API key, minimum version, maximum version). Produce advertises v0 for compatibility with librdkafka,
+/// but only v3+ is served.
 const ADVERTISED: [(i16, i16, i16); 22] = [
     (PRODUCE, 0, 13),
     (FETCH, 4, 18),
@@ -36,28 +37,33 @@ const ADVERTISED: [(i16, i16, i16); 22] = [
 ];
 
 #[test]
-fn api_versions_lists_what_works() {
+fn api_versions_lists_the_supported_ranges() {
     let broker = broker();
     let mut conn = connect(&broker);
     for version in 0..=4 {
-        let body = conn.call(API_VERSIONS, version, &api_versions(version, "wire-tests", "1.0")).expect("an answer");
-        // The tag section of later versions is read by the parser and may hold features.
-        let answer = responses::api_versions(version, &body).expect("readable");
-        assert_eq!(answer.error, NONE);
+        let body = conn
+            .call(API_VERSIONS, version, &api_versions(version, "wire-tests", "1.0"))
+            .expect("request should get a response");
+        // Flexible versions may carry features in tagged fields, which the parser skips.
+        let response = responses::api_versions(version, &body).expect("response should parse");
+        assert_eq!(response.error, NONE);
         for row in ADVERTISED {
-            let found =
-                answer.keys.iter().find(|k| k.0 == row.0).unwrap_or_else(|| panic!("key {} is not advertised", row.0));
-            if broker.is_oracle() {
-                assert!(found.1 <= row.1 && found.2 >= row.2, "key {}: {found:?}", row.0);
+            let range = response
+                .keys
+                .iter()
+                .find(|k| k.0 == row.0)
+                .unwrap_or_else(|| panic!("key {} is not advertised", row.0));
+            if broker.is_apache_kafka() {
+                assert!(range.1 <= row.1 && range.2 >= row.2, "key {}: {range:?}", row.0);
             } else {
-                assert_eq!(*found, row);
+                assert_eq!(*range, row);
             }
         }
     }
 }
 
 #[test]
-fn every_version_is_answered_in_its_own_form() {
+fn every_advertised_version_gets_a_valid_response() {
     let broker = broker();
     let name = "versions";
     let id = topic(&broker, name);
@@ -68,10 +74,10 @@ fn every_version_is_answered_in_its_own_form() {
     for (api, first, last) in ADVERTISED {
         let first = if api == PRODUCE { 3 } else { first };
         for version in first..=last {
-            let answered = connect(&broker).call(api, version, &ordinary(api, version, name, id));
-            let codes = answered.and_then(|answer| Ok(responses::error_codes(api, version, &answer)?));
+            let result = connect(&broker).call(api, version, &typical_request(api, version, name, id));
+            let codes = result.and_then(|response| Ok(responses::error_codes(api, version, &response)?));
             match codes {
-                Ok(codes) if !codes.is_empty() && codes.iter().all(|c| *c == expected(api)) => {}
+                Ok(codes) if !codes.is_empty() && codes.iter().all(|c| *c == expected_error(api)) => {}
                 other => failures.push(format!("key {api} version {version}: {other:?}")),
             }
         }
@@ -79,12 +85,12 @@ fn every_version_is_answered_in_its_own_form() {
     assert!(failures.is_empty(), "{}\nlog:\n{}", failures.join("\n"), broker.log());
 }
 
-/// A request that names the test's topic; a deletion names none that exists.
-fn ordinary(api: i16, version: i16, name: &str, id: [u8; 16]) -> Vec<u8> {
+/// Builds a typical request for the test topic. DeleteTopics names a topic that does not exist.
+fn typical_request(api: i16, version: i16, name: &str, id: [u8; 16]) -> Vec<u8> {
     let topic = Topic { name, id };
     match api {
         PRODUCE => produce_one(version, topic, 0, &Batch::one(b"v").encode()),
-        FETCH => fetch(version, Fetch::default(), &[(topic, vec![FetchPartition::at(0, 0)])]),
+        FETCH => fetch(version, FetchParams::default(), &[(topic, vec![FetchPartition::at(0, 0)])]),
         LIST_OFFSETS => list_offsets(version, 0, name, &[(0, -1, -1)]),
         METADATA => metadata(version, Some(&[Topic::named(name)]), false),
         OFFSET_COMMIT => offset_commit(version, name, topic, &[(0, 1)]),
@@ -108,7 +114,7 @@ fn ordinary(api: i16, version: i16, name: &str, id: [u8; 16]) -> Vec<u8> {
     }
 }
 
-fn expected(api: i16) -> i16 {
+fn expected_error(api: i16) -> i16 {
     match api {
         DELETE_TOPICS => UNKNOWN_TOPIC_OR_PARTITION,
         DESCRIBE_ACLS | CREATE_ACLS | DELETE_ACLS => SECURITY_DISABLED,
@@ -117,15 +123,15 @@ fn expected(api: i16) -> i16 {
 }
 
 #[test]
-fn advertised_but_refused_produce_versions_close() {
+fn produce_v0_to_v2_close_the_connection() {
     let broker = broker();
     for version in 0..3 {
         let body = produce_one(version, Topic::named("any"), 0, &Batch::one(b"v").encode());
-        assert!(closes(&broker, version, &body), "version {version}");
+        assert!(closes_connection(&broker, version, &body), "version {version}");
     }
 }
 
-fn closes(broker: &Broker, version: i16, body: &[u8]) -> bool {
+fn closes_connection(broker: &Broker, version: i16, body: &[u8]) -> bool {
     let mut conn: Conn = connect(broker);
     matches!(conn.call(PRODUCE, version, body), Err(WireError::Closed))
 }

@@ -1,4 +1,4 @@
-//! Changes, and what only operators see.
+//! Authorization guards for administrative APIs: topics, configs, quotas, SCRAM credentials and cluster operations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use chronik_protocol::messages::create_topics_response::CreatableTopicResult;
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use chronik_protocol::messages::describe_producers_response::{PartitionResponse, TopicResponse};
-use chronik_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as IncrementallyAltered;
+use chronik_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as IncrementalResourceResponse;
 use chronik_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest,
@@ -33,16 +33,16 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded, split};
+use super::{Allowed, Guarded, take_denied};
 use crate::access::Access;
 use crate::handlers::admin::elect_leaders;
 use crate::handlers::admin::resource_type::{GROUP, TOPIC};
 use crate::handlers::text;
 
-const CLUSTER_REFUSED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
-const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
+const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
+const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
-/// The words of Kafka's brokers.
+/// Returns the message that Apache Kafka sends with `CLUSTER_AUTHORIZATION_FAILED`.
 fn cluster_message() -> Option<StrBytes> {
     Some(text("Cluster authorization failed."))
 }
@@ -51,23 +51,24 @@ fn topic_message() -> Option<StrBytes> {
     Some(text("Topic authorization failed."))
 }
 
-/// What is allowed on the cluster or not at all.
-macro_rules! of_cluster {
+/// Implements [`Guarded`] for requests that require one operation on the cluster resource and are otherwise denied as a
+/// whole.
+macro_rules! guard_by_cluster_acl {
     ($($request:ident => $response:ident, $operation:ident $(, $message:ident)?;)*) => { $(
         impl Guarded for $request {
             type Response = $response;
 
             fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-                match access.on_cluster(Operation::$operation) {
+                match access.authorize_cluster(Operation::$operation) {
                     true => Ok(Allowed::whole(self)),
-                    false => Err($response::default().with_error_code(CLUSTER_REFUSED)$(.$message(cluster_message()))?),
+                    false => Err($response::default().with_error_code(CLUSTER_DENIED)$(.$message(cluster_message()))?),
                 }
             }
         }
     )* };
 }
 
-of_cluster! {
+guard_by_cluster_acl! {
     DescribeAclsRequest => DescribeAclsResponse, Describe, with_error_message;
     DescribeLogDirsRequest => DescribeLogDirsResponse, Describe;
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, Alter, with_error_message;
@@ -84,12 +85,12 @@ impl Guarded for ElectLeadersRequest {
     type Response = ElectLeadersResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        match access.on_cluster(Operation::Alter) {
+        match access.authorize_cluster(Operation::Alter) {
             true => Ok(Allowed::whole(self)),
             false => {
                 let error = ErrorCode::ClusterAuthorizationFailed;
-                let why = "Cluster authorization failed.";
-                Err(elect_leaders::refused(self.topic_partitions, access.version, error, why))
+                let message = "Cluster authorization failed.";
+                Err(elect_leaders::error_response(self.topic_partitions, access.version, error, message))
             }
         }
     }
@@ -98,7 +99,7 @@ impl Guarded for ElectLeadersRequest {
 impl Guarded for ListTransactionsRequest {
     type Response = ListTransactionsResponse;
 
-    /// There are none that could be seen.
+    /// Always allows the request, because Chronik has no transactions to list.
     fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         Ok(Allowed::whole(self))
     }
@@ -107,22 +108,24 @@ impl Guarded for ListTransactionsRequest {
 impl Guarded for CreateTopicsRequest {
     type Response = CreateTopicsResponse;
 
-    /// Whoever may not see settings is not told those of a topic that it makes (KIP-525).
+    /// Requires `Create` on the cluster or on the topic. Without `DescribeConfigs` on a created topic, the response
+    /// omits its configs, partition count and replication factor (KIP-525).
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let may_create_all = access.has_on_cluster(Operation::Create);
-        let refused =
-            split(&mut self.topics, |topic| may_create_all || access.on_topic(Operation::Create, &topic.name));
+        let may_create_all = access.is_allowed_on_cluster(Operation::Create);
+        let denied = take_denied(&mut self.topics, |topic| {
+            may_create_all || access.authorize_topic(Operation::Create, &topic.name)
+        });
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
-            let is_made = |topic: &&mut CreatableTopicResult| topic.error_code == ErrorCode::None.code();
-            for topic in response.topics.iter_mut().filter(is_made) {
-                if !access.has(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
-                    topic.topic_config_error_code = TOPIC_REFUSED;
+            let is_created = |topic: &&mut CreatableTopicResult| topic.error_code == ErrorCode::None.code();
+            for topic in response.topics.iter_mut().filter(is_created) {
+                if !access.is_allowed(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+                    topic.topic_config_error_code = TOPIC_DENIED;
                     (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, None);
                 }
             }
-            response.topics.extend(refused.into_iter().map(|topic| {
-                let result = CreatableTopicResult::default().with_name(topic.name).with_error_code(TOPIC_REFUSED);
+            response.topics.extend(denied.into_iter().map(|topic| {
+                let result = CreatableTopicResult::default().with_name(topic.name).with_error_code(TOPIC_DENIED);
                 let result = result.with_error_message(Some(text("Authorization failed.")));
                 result.with_num_partitions(-1).with_replication_factor(-1).with_configs(Some(Vec::new()))
             }));
@@ -133,27 +136,31 @@ impl Guarded for CreateTopicsRequest {
 impl Guarded for DeleteTopicsRequest {
     type Response = DeleteTopicsResponse;
 
-    /// Whoever may not describe a topic that it knows the id of does not learn its name.
+    /// Requires `Delete` on each topic. If a deletion by topic ID is denied, the response does not reveal the topic's
+    /// name.
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused_names = split(&mut self.topic_names, |name| access.on_topic(Operation::Delete, name));
-        let refused = split(&mut self.topics, |topic| match &topic.name {
-            Some(name) => access.on_topic(Operation::Delete, name),
-            // The controller may know it.
-            None => access.name_of(topic.topic_id).is_some_and(|name| access.on_topic(Operation::Delete, &name)),
+        let denied_names = take_denied(&mut self.topic_names, |name| access.authorize_topic(Operation::Delete, name));
+        let denied = take_denied(&mut self.topics, |topic| match &topic.name {
+            Some(name) => access.authorize_topic(Operation::Delete, name),
+            // An ID that is unknown here cannot be authorized. It must not be forwarded, because the controller may
+            // already know the topic and would delete it.
+            None => {
+                access.topic_name(topic.topic_id).is_some_and(|name| access.authorize_topic(Operation::Delete, &name))
+            }
         });
-        let refused_names = refused_names.into_iter().map(|name| (Some(name), Default::default()));
-        let refused = refused.into_iter().map(|topic| (topic.name, topic.topic_id));
-        let answer = |(name, topic_id): (Option<TopicName>, _)| {
-            let is_unknown = name.is_none() && access.name_of(topic_id).is_none();
+        let denied_names = denied_names.into_iter().map(|name| (Some(name), Default::default()));
+        let denied = denied.into_iter().map(|topic| (topic.name, topic.topic_id));
+        let to_result = |(name, topic_id): (Option<TopicName>, _)| {
+            let is_unknown = name.is_none() && access.topic_name(topic_id).is_none();
             let (error, message) = match is_unknown {
                 true => (ErrorCode::UnknownTopicId.code(), None),
-                false => (TOPIC_REFUSED, topic_message()),
+                false => (TOPIC_DENIED, topic_message()),
             };
             let result = DeletableTopicResult::default().with_name(name).with_topic_id(topic_id);
             result.with_error_code(error).with_error_message(message)
         };
-        let refused: Vec<_> = refused_names.chain(refused).map(answer).collect();
-        Ok(Allowed::with(self, |response| response.responses.extend(refused)))
+        let denied: Vec<_> = denied_names.chain(denied).map(to_result).collect();
+        Ok(Allowed::with(self, |response| response.responses.extend(denied)))
     }
 }
 
@@ -161,11 +168,11 @@ impl Guarded for CreatePartitionsRequest {
     type Response = CreatePartitionsResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.topics, |topic| access.on_topic(Operation::Alter, &topic.name));
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Alter, &topic.name));
         Ok(Allowed::with(self, |response| {
-            response.results.extend(refused.into_iter().map(|topic| {
+            response.results.extend(denied.into_iter().map(|topic| {
                 let result = CreatePartitionsTopicResult::default().with_name(topic.name);
-                result.with_error_code(TOPIC_REFUSED).with_error_message(topic_message())
+                result.with_error_code(TOPIC_DENIED).with_error_message(topic_message())
             }));
         }))
     }
@@ -175,12 +182,12 @@ impl Guarded for DescribeProducersRequest {
     type Response = DescribeProducersResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.topics, |topic| access.on_topic(Operation::Read, &topic.name));
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
         Ok(Allowed::with(self, |response| {
-            response.topics.extend(refused.into_iter().map(|topic| {
+            response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partition_indexes.into_iter().map(|index| {
-                    let answer = PartitionResponse::default().with_partition_index(index);
-                    answer.with_error_code(TOPIC_REFUSED).with_error_message(None)
+                    let partition = PartitionResponse::default().with_partition_index(index);
+                    partition.with_error_code(TOPIC_DENIED).with_error_message(None)
                 });
                 let partitions = partitions.collect();
                 TopicResponse::default().with_name(topic.name).with_partitions(partitions)
@@ -189,7 +196,7 @@ impl Guarded for DescribeProducersRequest {
     }
 }
 
-/// Why a resource's settings may not be seen or changed.
+/// Returns the error code and message if `operation` on a resource's configs is denied, or `None` if it is allowed.
 fn config_error(
     access: &Access,
     operation: Operation,
@@ -197,26 +204,26 @@ fn config_error(
     name: &str,
 ) -> Option<(i16, Option<StrBytes>)> {
     let (is_allowed, error, message) = match resource_type {
-        TOPIC => (access.on_topic(operation, name), ErrorCode::TopicAuthorizationFailed, topic_message()),
+        TOPIC => (access.authorize_topic(operation, name), ErrorCode::TopicAuthorizationFailed, topic_message()),
         GROUP => {
             let message = Some(text("Group authorization failed."));
-            (access.on_group(operation, name), ErrorCode::GroupAuthorizationFailed, message)
+            (access.authorize_group(operation, name), ErrorCode::GroupAuthorizationFailed, message)
         }
-        _ => (access.on_cluster(operation), ErrorCode::ClusterAuthorizationFailed, cluster_message()),
+        _ => (access.authorize_cluster(operation), ErrorCode::ClusterAuthorizationFailed, cluster_message()),
     };
     (!is_allowed).then(|| (error.code(), message))
 }
 
-/// Takes out of the resources of a request those whose settings are refused, and answers them.
-macro_rules! of_configs {
+/// Implements [`Guarded`] for config requests: removes the denied resources and adds an error for each to the response.
+macro_rules! guard_by_config_acl {
     ($($request:ident => $response:ident, $list:ident of $result:ident, $operation:ident;)*) => { $(
         impl Guarded for $request {
             type Response = $response;
 
             fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
                 let error = |resource_type, name: &str| config_error(access, Operation::$operation, resource_type, name);
-                let refused = split(&mut self.resources, |r| error(r.resource_type, &r.resource_name).is_none());
-                let answers = refused.into_iter().map(|resource| {
+                let denied = take_denied(&mut self.resources, |r| error(r.resource_type, &r.resource_name).is_none());
+                let results = denied.into_iter().map(|resource| {
                     let (code, message) = error(resource.resource_type, &resource.resource_name).unwrap_or_default();
                     $result::default()
                         .with_resource_type(resource.resource_type)
@@ -224,34 +231,34 @@ macro_rules! of_configs {
                         .with_error_code(code)
                         .with_error_message(message)
                 });
-                let answers: Vec<_> = answers.collect();
-                Ok(Allowed::with(self, |response| response.$list.extend(answers)))
+                let results: Vec<_> = results.collect();
+                Ok(Allowed::with(self, |response| response.$list.extend(results)))
             }
         }
     )* };
 }
 
-of_configs! {
+guard_by_config_acl! {
     DescribeConfigsRequest => DescribeConfigsResponse, results of DescribeConfigsResult, DescribeConfigs;
     AlterConfigsRequest => AlterConfigsResponse, responses of AlterConfigsResourceResponse, AlterConfigs;
-    IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse, responses of IncrementallyAltered, AlterConfigs;
+    IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse, responses of IncrementalResourceResponse, AlterConfigs;
 }
 
 impl Guarded for AlterReplicaLogDirsRequest {
     type Response = AlterReplicaLogDirsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if access.on_cluster(Operation::Alter) {
+        if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
         }
-        let mut refused = BTreeMap::<_, Vec<i32>>::new();
+        let mut denied = BTreeMap::<_, Vec<i32>>::new();
         for topic in self.dirs.into_iter().flat_map(|dir| dir.topics) {
-            refused.entry(topic.name).or_default().extend(topic.partitions);
+            denied.entry(topic.name).or_default().extend(topic.partitions);
         }
-        let results = refused.into_iter().map(|(name, indexes)| {
+        let results = denied.into_iter().map(|(name, indexes)| {
             let partitions = indexes.into_iter().map(|index| {
                 let result = AlterReplicaLogDirPartitionResult::default().with_partition_index(index);
-                result.with_error_code(CLUSTER_REFUSED)
+                result.with_error_code(CLUSTER_DENIED)
             });
             let partitions = partitions.collect();
             AlterReplicaLogDirTopicResult::default().with_topic_name(name).with_partitions(partitions)
@@ -264,15 +271,15 @@ impl Guarded for AlterClientQuotasRequest {
     type Response = AlterClientQuotasResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if access.on_cluster(Operation::AlterConfigs) {
+        if access.authorize_cluster(Operation::AlterConfigs) {
             return Ok(Allowed::whole(self));
         }
         let entries = self.entries.into_iter().map(|entry| {
             let entity = entry.entity.into_iter().map(|part| {
                 EntityData::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name)
             });
-            let answer = EntryData::default().with_entity(entity.collect());
-            answer.with_error_code(CLUSTER_REFUSED).with_error_message(cluster_message())
+            let result = EntryData::default().with_entity(entity.collect());
+            result.with_error_code(CLUSTER_DENIED).with_error_message(cluster_message())
         });
         Err(AlterClientQuotasResponse::default().with_entries(entries.collect()))
     }
@@ -282,7 +289,7 @@ impl Guarded for AlterUserScramCredentialsRequest {
     type Response = AlterUserScramCredentialsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if access.on_cluster(Operation::Alter) {
+        if access.authorize_cluster(Operation::Alter) {
             return Ok(Allowed::whole(self));
         }
         let deleted = self.deletions.into_iter().map(|deletion| deletion.name);
@@ -292,7 +299,7 @@ impl Guarded for AlterUserScramCredentialsRequest {
         users.dedup();
         let results = users.into_iter().map(|user| {
             let result = AlterUserScramCredentialsResult::default().with_user(user);
-            result.with_error_code(CLUSTER_REFUSED).with_error_message(cluster_message())
+            result.with_error_code(CLUSTER_DENIED).with_error_message(cluster_message())
         });
         Err(AlterUserScramCredentialsResponse::default().with_results(results.collect()))
     }

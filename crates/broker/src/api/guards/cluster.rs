@@ -1,4 +1,4 @@
-//! What there is.
+//! Authorization guards for Metadata, DescribeTopicPartitions, DescribeCluster and FindCoordinator.
 
 use std::sync::Arc;
 
@@ -13,72 +13,76 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded, split};
+use super::{Allowed, Guarded, take_denied};
 use crate::access::Access;
 
-const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
+const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
-/// The first version in which a client can say that it does not want topics to be made.
-const FIRST_WITHOUT_CREATION: i16 = 4;
+/// The first Metadata version with the `allow_auto_topic_creation` field.
+const FIRST_WITH_AUTO_CREATE_FLAG: i16 = 4;
 
-/// Takes out the topics that may not be described, or not be made where they would be; their answers. Whether one exists is not told.
-pub(super) fn refuse_topics(access: &Access, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
-    let creates = access.version < FIRST_WITHOUT_CREATION || request.allow_auto_topic_creation;
+/// Removes the topics that the principal may not describe, or would auto-create without being authorized to, and
+/// returns their error responses. Without `Describe`, the error does not reveal whether a topic name exists.
+pub(super) fn take_denied_topics(access: &Access, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
+    let creates = access.version < FIRST_WITH_AUTO_CREATE_FLAG || request.allow_auto_topic_creation;
     let may_create = |name: &str| {
-        !(creates && access.would_make(name))
-            || access.has_on_cluster(Operation::Create)
-            || access.on_topic(Operation::Create, name)
+        !(creates && access.would_auto_create(name))
+            || access.is_allowed_on_cluster(Operation::Create)
+            || access.authorize_topic(Operation::Create, name)
     };
     let Some(topics) = &mut request.topics else { return Vec::new() };
-    let refused = split(topics, |topic| match topic.name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => access.on_topic(Operation::Describe, name) && may_create(name),
-        // Of what is found only meanwhile `describe_metadata` leaves nothing that may not be seen.
-        None => access.name_of(topic.topic_id).is_none_or(|name| access.on_topic(Operation::Describe, &name)),
+    let denied = take_denied(topics, |topic| match topic.name.as_deref().filter(|name| !name.is_empty()) {
+        Some(name) => access.authorize_topic(Operation::Describe, name) && may_create(name),
+        // An unknown ID is passed on. If the topic appears in the meantime, `filter_metadata` removes it from the
+        // response unless the principal may describe it.
+        None => access.topic_name(topic.topic_id).is_none_or(|name| access.authorize_topic(Operation::Describe, &name)),
     });
-    let answer = |topic: chronik_protocol::messages::metadata_request::MetadataRequestTopic| {
-        let answer = MetadataResponseTopic::default().with_error_code(TOPIC_REFUSED).with_name(topic.name);
-        answer.with_topic_id(topic.topic_id).with_topic_authorized_operations(i32::MIN)
+    let to_response = |topic: chronik_protocol::messages::metadata_request::MetadataRequestTopic| {
+        let response = MetadataResponseTopic::default().with_error_code(TOPIC_DENIED).with_name(topic.name);
+        response.with_topic_id(topic.topic_id).with_topic_authorized_operations(i32::MIN)
     };
-    refused.into_iter().map(answer).collect()
+    denied.into_iter().map(to_response).collect()
 }
 
-/// Leaves of an answer what may be seen.
-pub(super) fn describe_metadata(access: &Access, response: &mut MetadataResponse) {
+/// Removes the topics that the principal may not describe from a Metadata response, and restricts the
+/// authorized-operations fields to the permitted operations.
+pub(super) fn filter_metadata(access: &Access, response: &mut MetadataResponse) {
     let name = |topic: &MetadataResponseTopic| topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-    response.topics.retain(|topic| topic.name.is_none() || access.sees_topic(&name(topic)));
+    response.topics.retain(|topic| topic.name.is_none() || access.can_describe_topic(&name(topic)));
     for topic in &mut response.topics {
         topic.topic_authorized_operations =
-            access.limit(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
+            access.authorized_operations(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
     }
-    response.cluster_authorized_operations = access.limit_on_cluster(response.cluster_authorized_operations);
+    response.cluster_authorized_operations =
+        access.authorized_cluster_operations(response.cluster_authorized_operations);
 }
 
 impl Guarded for DescribeTopicPartitionsRequest {
     type Response = DescribeTopicPartitionsResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let is_about_all = self.topics.is_empty();
-        let refused = split(&mut self.topics, |topic| access.on_topic(Operation::Describe, &topic.name));
-        let answers = refused.into_iter().map(|topic| {
-            let answer = DescribeTopicPartitionsResponseTopic::default().with_error_code(TOPIC_REFUSED);
-            answer.with_name(Some(topic.name)).with_topic_authorized_operations(i32::MIN)
+        let wants_all_topics = self.topics.is_empty();
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
+        let denied_topics = denied.into_iter().map(|topic| {
+            let response = DescribeTopicPartitionsResponseTopic::default().with_error_code(TOPIC_DENIED);
+            response.with_name(Some(topic.name)).with_topic_authorized_operations(i32::MIN)
         });
-        let answers: Vec<_> = answers.collect();
-        if self.topics.is_empty() && !is_about_all {
-            // What is left would ask for all.
-            return Err(DescribeTopicPartitionsResponse::default().with_topics(answers).with_next_cursor(None));
+        let denied_topics: Vec<_> = denied_topics.collect();
+        if self.topics.is_empty() && !wants_all_topics {
+            // Every topic was denied. The request cannot be passed on, because an empty list means all topics.
+            return Err(DescribeTopicPartitionsResponse::default().with_topics(denied_topics).with_next_cursor(None));
         }
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
             let name = |topic: &DescribeTopicPartitionsResponseTopic| {
                 topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default()
             };
-            response.topics.retain(|topic| access.sees_topic(&name(topic)));
+            response.topics.retain(|topic| access.can_describe_topic(&name(topic)));
             for topic in &mut response.topics {
                 topic.topic_authorized_operations =
-                    access.limit(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
+                    access.authorized_operations(topic.topic_authorized_operations, ResourceType::Topic, &name(topic));
             }
-            response.topics.extend(answers);
+            response.topics.extend(denied_topics);
         }))
     }
 }
@@ -89,14 +93,15 @@ impl Guarded for DescribeClusterRequest {
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
-            response.cluster_authorized_operations = access.limit_on_cluster(response.cluster_authorized_operations);
+            response.cluster_authorized_operations =
+                access.authorized_cluster_operations(response.cluster_authorized_operations);
         }))
     }
 }
 
-/// Kafka's type of keys that are groups; others are transactional ids.
+/// The FindCoordinator key type for a group ID. Any other type is authorized as a transactional ID.
 const GROUP: i8 = 0;
-/// The first version that asks for several keys at once.
+/// The first FindCoordinator version that looks up multiple keys in one request (KIP-699).
 const FIRST_BATCHED: i16 = 4;
 
 impl Guarded for FindCoordinatorRequest {
@@ -105,8 +110,8 @@ impl Guarded for FindCoordinatorRequest {
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let is_group = self.key_type == GROUP;
         let is_allowed = |key: &str| match is_group {
-            true => access.on_group(Operation::Describe, key),
-            false => access.on_transactional_id(Operation::Describe, key),
+            true => access.authorize_group(Operation::Describe, key),
+            false => access.authorize_transactional_id(Operation::Describe, key),
         };
         let error = match is_group {
             true => ErrorCode::GroupAuthorizationFailed,
@@ -121,11 +126,11 @@ impl Guarded for FindCoordinatorRequest {
                 }
             };
         }
-        let refused = split(&mut self.coordinator_keys, |key| is_allowed(key));
+        let denied = take_denied(&mut self.coordinator_keys, |key| is_allowed(key));
         Ok(Allowed::with(self, move |response| {
-            response.coordinators.extend(refused.into_iter().map(|key| {
-                let answer = Coordinator::default().with_key(key).with_error_code(error.code());
-                answer.with_error_message(None).with_node_id(BrokerId(-1)).with_port(-1)
+            response.coordinators.extend(denied.into_iter().map(|key| {
+                let coordinator = Coordinator::default().with_key(key).with_error_code(error.code());
+                coordinator.with_error_message(None).with_node_id(BrokerId(-1)).with_port(-1)
             }));
         }))
     }

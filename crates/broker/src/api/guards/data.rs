@@ -1,4 +1,4 @@
-//! Records.
+//! Authorization guards for Produce, ListOffsets, OffsetForLeaderEpoch, DeleteRecords and InitProducerId.
 
 use std::sync::Arc;
 
@@ -13,38 +13,40 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::Operation;
 
-use super::{Allowed, Guarded, split, split_refused};
+use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
 use crate::access::Access;
 
-const REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
+const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
-/// Takes out the topics that may not be written to, or are not there; their answers.
-pub(super) fn refuse_topics(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
-    let refused =
-        split_refused(&mut request.topic_data, |topic| access.on_named(Operation::Write, &topic.name, topic.topic_id));
-    let answer = |index, error| {
-        let answer = PartitionProduceResponse::default().with_index(index).with_error_code(error);
-        answer.with_base_offset(-1).with_log_append_time_ms(-1).with_log_start_offset(-1).with_error_message(None)
+/// Removes the topics that the principal may not write to, or whose topic ID is unknown, and returns their error
+/// responses.
+pub(super) fn take_denied_topics(access: &Access, request: &mut ProduceRequest) -> Vec<TopicProduceResponse> {
+    let denied = take_denied_with_errors(&mut request.topic_data, |topic| {
+        access.authorize_topic_by_name_or_id(Operation::Write, &topic.name, topic.topic_id)
+    });
+    let partition_error = |index, error| {
+        let response = PartitionProduceResponse::default().with_index(index).with_error_code(error);
+        response.with_base_offset(-1).with_log_append_time_ms(-1).with_log_start_offset(-1).with_error_message(None)
     };
-    let answers = refused.into_iter().map(|(topic, error)| {
-        let partitions = topic.partition_data.iter().map(|data| answer(data.index, error)).collect();
+    let responses = denied.into_iter().map(|(topic, error)| {
+        let partitions = topic.partition_data.iter().map(|data| partition_error(data.index, error)).collect();
         let named = TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id);
         named.with_partition_responses(partitions)
     });
-    answers.collect()
+    responses.collect()
 }
 
 impl Guarded for ListOffsetsRequest {
     type Response = ListOffsetsResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.topics, |topic| access.on_topic(Operation::Describe, &topic.name));
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.name));
         Ok(Allowed::with(self, |response| {
-            response.topics.extend(refused.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|asked| {
+            response.topics.extend(denied.into_iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|partition| {
                     ListOffsetsPartitionResponse::default()
-                        .with_partition_index(asked.partition_index)
-                        .with_error_code(REFUSED)
+                        .with_partition_index(partition.partition_index)
+                        .with_error_code(TOPIC_DENIED)
                 });
                 let partitions = partitions.collect();
                 ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions)
@@ -57,13 +59,16 @@ impl Guarded for OffsetForLeaderEpochRequest {
     type Response = OffsetForLeaderEpochResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let is_broker = access.has_on_cluster(Operation::ClusterAction);
-        let refused = split(&mut self.topics, |topic| is_broker || access.on_topic(Operation::Describe, &topic.topic));
+        let is_broker = access.is_allowed_on_cluster(Operation::ClusterAction);
+        let denied = take_denied(&mut self.topics, |topic| {
+            is_broker || access.authorize_topic(Operation::Describe, &topic.topic)
+        });
         Ok(Allowed::with(self, |response| {
-            response.topics.extend(refused.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|asked| {
-                    let answer = EpochEndOffset::default().with_partition(asked.partition).with_error_code(REFUSED);
-                    answer.with_leader_epoch(-1).with_end_offset(-1)
+            response.topics.extend(denied.into_iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|partition| {
+                    let result =
+                        EpochEndOffset::default().with_partition(partition.partition).with_error_code(TOPIC_DENIED);
+                    result.with_leader_epoch(-1).with_end_offset(-1)
                 });
                 let partitions = partitions.collect();
                 OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions)
@@ -76,14 +81,14 @@ impl Guarded for DeleteRecordsRequest {
     type Response = DeleteRecordsResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.topics, |topic| access.on_topic(Operation::Delete, &topic.name));
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Delete, &topic.name));
         Ok(Allowed::with(self, |response| {
-            response.topics.extend(refused.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|asked| {
+            response.topics.extend(denied.into_iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|partition| {
                     DeleteRecordsPartitionResult::default()
-                        .with_partition_index(asked.partition_index)
+                        .with_partition_index(partition.partition_index)
                         .with_low_watermark(-1)
-                        .with_error_code(REFUSED)
+                        .with_error_code(TOPIC_DENIED)
                 });
                 let partitions = partitions.collect();
                 DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
@@ -97,19 +102,23 @@ impl Guarded for InitProducerIdRequest {
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let error = match &self.transactional_id {
-            Some(id) if access.on_transactional_id(Operation::Write, id) => None,
+            Some(id) if access.authorize_transactional_id(Operation::Write, id) => None,
             Some(_) => Some(ErrorCode::TransactionalIdAuthorizationFailed),
-            // Whoever may write may do so without doubles (KIP-679).
-            None if access.on_any_topic(Operation::Write) || access.on_cluster(Operation::IdempotentWrite) => None,
+            // `Write` on any topic is sufficient for idempotent producing (KIP-679).
+            None if access.is_allowed_on_any_topic(Operation::Write)
+                || access.authorize_cluster(Operation::IdempotentWrite) =>
+            {
+                None
+            }
             None => Some(ErrorCode::ClusterAuthorizationFailed),
         };
-        let refused = |error: ErrorCode| {
+        let error_response = |error: ErrorCode| {
             let response = InitProducerIdResponse::default().with_error_code(error.code());
             response.with_producer_id(ProducerId(-1)).with_producer_epoch(-1)
         };
         match error {
             None => Ok(Allowed::whole(self)),
-            Some(error) => Err(refused(error)),
+            Some(error) => Err(error_response(error)),
         }
     }
 }

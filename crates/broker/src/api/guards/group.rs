@@ -1,4 +1,4 @@
-//! Groups and their offsets.
+//! Authorization guards for the group membership, offset and group administration APIs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,30 +26,30 @@ use chronik_protocol::messages::{
 };
 use chronik_security::acl::{Operation, ResourceType};
 
-use super::{Allowed, Guarded, split, split_refused};
+use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
 use crate::access::Access;
 use crate::handlers::text;
 
-const GROUP_REFUSED: i16 = ErrorCode::GroupAuthorizationFailed as i16;
-const TOPIC_REFUSED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
+const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed as i16;
+const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 
-/// Members read.
-macro_rules! of_members {
+/// Implements [`Guarded`] for classic group membership requests, which require `Read` on the group.
+macro_rules! guard_by_group_read_acl {
     ($($request:ident => $response:ident;)*) => { $(
         impl Guarded for $request {
             type Response = $response;
 
             fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-                match access.on_group(Operation::Read, &self.group_id) {
+                match access.authorize_group(Operation::Read, &self.group_id) {
                     true => Ok(Allowed::whole(self)),
-                    false => Err($response::default().with_error_code(GROUP_REFUSED)),
+                    false => Err($response::default().with_error_code(GROUP_DENIED)),
                 }
             }
         }
     )* };
 }
 
-of_members! {
+guard_by_group_read_acl! {
     JoinGroupRequest => JoinGroupResponse;
     SyncGroupRequest => SyncGroupResponse;
     HeartbeatRequest => HeartbeatResponse;
@@ -61,21 +61,22 @@ impl Guarded for ConsumerGroupHeartbeatRequest {
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let response = ConsumerGroupHeartbeatResponse::default().with_error_message(None);
-        if !access.on_group(Operation::Read, &self.group_id) {
-            return Err(response.with_error_code(GROUP_REFUSED));
+        if !access.authorize_group(Operation::Read, &self.group_id) {
+            return Err(response.with_error_code(GROUP_DENIED));
         }
-        // A pattern matches what its member may know of.
+        // Only topics subscribed by name are checked here. A regex subscription matches only topics that the member may
+        // describe.
         let mut names = self.subscribed_topic_names.iter().flatten();
-        match names.all(|name| access.on_topic(Operation::Describe, name)) {
+        match names.all(|name| access.authorize_topic(Operation::Describe, name)) {
             true => Ok(Allowed::whole(self)),
-            false => Err(response.with_error_code(TOPIC_REFUSED)),
+            false => Err(response.with_error_code(TOPIC_DENIED)),
         }
     }
 }
 
-fn refused_commit(topic: OffsetCommitRequestTopic, error: i16) -> OffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().map(|asked| {
-        OffsetCommitResponsePartition::default().with_partition_index(asked.partition_index).with_error_code(error)
+fn commit_error_response(topic: OffsetCommitRequestTopic, error: i16) -> OffsetCommitResponseTopic {
+    let partitions = topic.partitions.iter().map(|partition| {
+        OffsetCommitResponsePartition::default().with_partition_index(partition.partition_index).with_error_code(error)
     });
     let partitions = partitions.collect();
     OffsetCommitResponseTopic::default().with_name(topic.name).with_topic_id(topic.topic_id).with_partitions(partitions)
@@ -85,24 +86,26 @@ impl Guarded for OffsetCommitRequest {
     type Response = OffsetCommitResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if !access.on_group(Operation::Read, &self.group_id) {
-            let topics = self.topics.into_iter().map(|topic| refused_commit(topic, GROUP_REFUSED));
+        if !access.authorize_group(Operation::Read, &self.group_id) {
+            let topics = self.topics.into_iter().map(|topic| commit_error_response(topic, GROUP_DENIED));
             return Err(OffsetCommitResponse::default().with_topics(topics.collect()));
         }
-        let refused =
-            split_refused(&mut self.topics, |topic| access.on_named(Operation::Read, &topic.name, topic.topic_id));
+        let denied = take_denied_with_errors(&mut self.topics, |topic| {
+            access.authorize_topic_by_name_or_id(Operation::Read, &topic.name, topic.topic_id)
+        });
         Ok(Allowed::with(self, |response| {
-            response.topics.extend(refused.into_iter().map(|(topic, error)| refused_commit(topic, error)));
+            response.topics.extend(denied.into_iter().map(|(topic, error)| commit_error_response(topic, error)));
         }))
     }
 }
 
-/// The first version of OffsetFetch with an error for all, and the first that asks for several groups at once.
+/// The first OffsetFetch version with a top-level error code.
 const FIRST_WITH_ERROR: i16 = 2;
+/// The first OffsetFetch version that fetches offsets for multiple groups in one request (KIP-709).
 const FIRST_BATCHED: i16 = 8;
 
-fn refused_offsets(
-    asked: Vec<(chronik_protocol::messages::TopicName, Vec<i32>)>,
+fn offset_error_responses(
+    topics: Vec<(chronik_protocol::messages::TopicName, Vec<i32>)>,
     error: i16,
 ) -> Vec<OffsetFetchResponseTopic> {
     let partition = |index| {
@@ -115,13 +118,14 @@ fn refused_offsets(
         let partitions = indexes.into_iter().map(partition).collect();
         OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions)
     };
-    asked.into_iter().map(topic).collect()
+    topics.into_iter().map(topic).collect()
 }
 
 impl Guarded for OffsetFetchRequest {
     type Response = OffsetFetchResponse;
 
-    /// Who asks for all topics of a group sees those that it may know of.
+    /// Requires `Describe` on the group and on each topic. A request for all of a group's offsets returns only the
+    /// topics that the principal may describe.
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         if access.version >= FIRST_BATCHED {
             return Ok(guard_groups(self, access));
@@ -129,39 +133,45 @@ impl Guarded for OffsetFetchRequest {
         let named = |topics: Vec<chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic>| {
             topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>()
         };
-        if !access.on_group(Operation::Describe, &self.group_id) {
+        if !access.authorize_group(Operation::Describe, &self.group_id) {
             let response = OffsetFetchResponse::default();
             return Err(match access.version >= FIRST_WITH_ERROR {
-                true => response.with_error_code(GROUP_REFUSED),
-                false => response.with_topics(refused_offsets(named(self.topics.unwrap_or_default()), GROUP_REFUSED)),
+                true => response.with_error_code(GROUP_DENIED),
+                false => {
+                    response.with_topics(offset_error_responses(named(self.topics.unwrap_or_default()), GROUP_DENIED))
+                }
             });
         }
-        let may = |name: &str| access.on_topic(Operation::Describe, name);
-        let refused = self.topics.as_mut().map(|topics| named(split(topics, |topic| may(&topic.name))));
+        let may_describe = |name: &str| access.authorize_topic(Operation::Describe, name);
+        let denied = self.topics.as_mut().map(|topics| named(take_denied(topics, |topic| may_describe(&topic.name))));
         let access = access.clone();
-        Ok(Allowed::with(self, move |response| match refused {
-            Some(refused) => response.topics.extend(refused_offsets(refused, TOPIC_REFUSED)),
-            None => response.topics.retain(|topic| access.sees_topic(&topic.name)),
+        Ok(Allowed::with(self, move |response| match denied {
+            Some(denied) => response.topics.extend(offset_error_responses(denied, TOPIC_DENIED)),
+            None => response.topics.retain(|topic| access.can_describe_topic(&topic.name)),
         }))
     }
 }
 
 fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowed<OffsetFetchRequest> {
-    let refused = split(&mut request.groups, |group| access.on_group(Operation::Describe, &group.group_id));
-    let refused: Vec<_> = refused.into_iter().map(|group| group.group_id).collect();
-    let mut of_groups = BTreeMap::<_, Vec<_>>::new();
+    let denied = take_denied(&mut request.groups, |group| access.authorize_group(Operation::Describe, &group.group_id));
+    let denied: Vec<_> = denied.into_iter().map(|group| group.group_id).collect();
+    let mut denied_topics_by_group = BTreeMap::<_, Vec<_>>::new();
     for group in &mut request.groups {
         let Some(topics) = &mut group.topics else { continue };
-        let refused = split_refused(topics, |topic| access.on_named(Operation::Describe, &topic.name, topic.topic_id));
-        if !refused.is_empty() {
-            of_groups.entry(group.group_id.clone()).or_default().extend(refused);
+        let denied = take_denied_with_errors(topics, |topic| {
+            access.authorize_topic_by_name_or_id(Operation::Describe, &topic.name, topic.topic_id)
+        });
+        if !denied.is_empty() {
+            denied_topics_by_group.entry(group.group_id.clone()).or_default().extend(denied);
         }
     }
     let access = access.clone();
     Allowed::with(request, move |response| {
         for group in &mut response.groups {
-            group.topics.retain(|topic| access.on_named(Operation::Describe, &topic.name, topic.topic_id).is_ok());
-            let topics = of_groups.remove(&group.group_id).unwrap_or_default();
+            group.topics.retain(|topic| {
+                access.authorize_topic_by_name_or_id(Operation::Describe, &topic.name, topic.topic_id).is_ok()
+            });
+            let topics = denied_topics_by_group.remove(&group.group_id).unwrap_or_default();
             group.topics.extend(topics.into_iter().map(|(topic, error)| {
                 let partitions = topic.partition_indexes.into_iter().map(|index| {
                     OffsetFetchResponsePartitions::default()
@@ -174,9 +184,11 @@ fn guard_groups(mut request: OffsetFetchRequest, access: &Arc<Access>) -> Allowe
                 named.with_partitions(partitions)
             }));
         }
-        response.groups.extend(refused.into_iter().map(|group_id| {
-            OffsetFetchResponseGroup::default().with_group_id(group_id).with_error_code(GROUP_REFUSED)
-        }));
+        response.groups.extend(
+            denied.into_iter().map(|group_id| {
+                OffsetFetchResponseGroup::default().with_group_id(group_id).with_error_code(GROUP_DENIED)
+            }),
+        );
     })
 }
 
@@ -184,16 +196,16 @@ impl Guarded for OffsetDeleteRequest {
     type Response = OffsetDeleteResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if !access.on_group(Operation::Delete, &self.group_id) {
-            return Err(OffsetDeleteResponse::default().with_error_code(GROUP_REFUSED));
+        if !access.authorize_group(Operation::Delete, &self.group_id) {
+            return Err(OffsetDeleteResponse::default().with_error_code(GROUP_DENIED));
         }
-        let refused = split(&mut self.topics, |topic| access.on_topic(Operation::Read, &topic.name));
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Read, &topic.name));
         Ok(Allowed::with(self, |response| {
-            response.topics.extend(refused.into_iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|asked| {
+            response.topics.extend(denied.into_iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|partition| {
                     OffsetDeleteResponsePartition::default()
-                        .with_partition_index(asked.partition_index)
-                        .with_error_code(TOPIC_REFUSED)
+                        .with_partition_index(partition.partition_index)
+                        .with_error_code(TOPIC_DENIED)
                 });
                 let partitions: Vec<_> = partitions.collect();
                 OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
@@ -206,11 +218,14 @@ impl Guarded for DeleteGroupsRequest {
     type Response = DeleteGroupsResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.groups_names, |group_id| access.on_group(Operation::Delete, group_id));
+        let denied =
+            take_denied(&mut self.groups_names, |group_id| access.authorize_group(Operation::Delete, group_id));
         Ok(Allowed::with(self, |response| {
-            response.results.extend(refused.into_iter().map(|group_id| {
-                DeletableGroupResult::default().with_group_id(group_id).with_error_code(GROUP_REFUSED)
-            }));
+            response.results.extend(
+                denied.into_iter().map(|group_id| {
+                    DeletableGroupResult::default().with_group_id(group_id).with_error_code(GROUP_DENIED)
+                }),
+            );
         }))
     }
 }
@@ -219,16 +234,16 @@ impl Guarded for DescribeGroupsRequest {
     type Response = DescribeGroupsResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.groups, |group_id| access.on_group(Operation::Describe, group_id));
+        let denied = take_denied(&mut self.groups, |group_id| access.authorize_group(Operation::Describe, group_id));
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
             for group in &mut response.groups {
                 group.authorized_operations =
-                    access.limit(group.authorized_operations, ResourceType::Group, &group.group_id);
+                    access.authorized_operations(group.authorized_operations, ResourceType::Group, &group.group_id);
             }
-            response.groups.extend(refused.into_iter().map(|group_id| {
+            response.groups.extend(denied.into_iter().map(|group_id| {
                 let group = DescribedGroup::default().with_group_id(group_id).with_error_message(None);
-                group.with_error_code(GROUP_REFUSED).with_authorized_operations(i32::MIN)
+                group.with_error_code(GROUP_DENIED).with_authorized_operations(i32::MIN)
             }));
         }))
     }
@@ -238,12 +253,14 @@ impl Guarded for ListGroupsRequest {
     type Response = ListGroupsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        if access.has_on_cluster(Operation::Describe) {
+        if access.is_allowed_on_cluster(Operation::Describe) {
             return Ok(Allowed::whole(self));
         }
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
-            response.groups.retain(|group| access.has(Operation::Describe, ResourceType::Group, &group.group_id));
+            response
+                .groups
+                .retain(|group| access.is_allowed(Operation::Describe, ResourceType::Group, &group.group_id));
         }))
     }
 }
@@ -252,32 +269,33 @@ impl Guarded for ConsumerGroupDescribeRequest {
     type Response = ConsumerGroupDescribeResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let refused = split(&mut self.group_ids, |group_id| access.on_group(Operation::Describe, group_id));
+        let denied = take_denied(&mut self.group_ids, |group_id| access.authorize_group(Operation::Describe, group_id));
         let access = access.clone();
         Ok(Allowed::with(self, move |response| {
-            let may_know = |member: &ConsumerMember| {
+            let may_describe_topics = |member: &ConsumerMember| {
                 let assigned = [&member.assignment, &member.target_assignment];
-                let assigned =
-                    assigned.into_iter().flat_map(|of| of.topic_partitions.iter().map(|topic| &topic.topic_name));
+                let assigned = assigned
+                    .into_iter()
+                    .flat_map(|assignment| assignment.topic_partitions.iter().map(|topic| &topic.topic_name));
                 let mut names = member.subscribed_topic_names.iter().chain(assigned);
-                names.all(|name| access.on_topic(Operation::Describe, name))
+                names.all(|name| access.authorize_topic(Operation::Describe, name))
             };
             for group in &mut response.groups {
-                if !group.members.iter().all(may_know) {
+                if !group.members.iter().all(may_describe_topics) {
                     let message = "The group has described topic(s) that the client is not authorized to describe.";
-                    *group = refused_consumer_group(std::mem::take(&mut group.group_id), TOPIC_REFUSED)
+                    *group = consumer_group_error(std::mem::take(&mut group.group_id), TOPIC_DENIED)
                         .with_error_message(Some(text(message)));
                 }
                 group.authorized_operations =
-                    access.limit(group.authorized_operations, ResourceType::Group, &group.group_id);
+                    access.authorized_operations(group.authorized_operations, ResourceType::Group, &group.group_id);
             }
-            let refused = refused.into_iter().map(|group_id| refused_consumer_group(group_id, GROUP_REFUSED));
-            response.groups.extend(refused);
+            let denied = denied.into_iter().map(|group_id| consumer_group_error(group_id, GROUP_DENIED));
+            response.groups.extend(denied);
         }))
     }
 }
 
-fn refused_consumer_group(group_id: chronik_protocol::messages::GroupId, error: i16) -> DescribedConsumerGroup {
+fn consumer_group_error(group_id: chronik_protocol::messages::GroupId, error: i16) -> DescribedConsumerGroup {
     let group = DescribedConsumerGroup::default().with_group_id(group_id).with_error_message(None);
     group.with_error_code(error).with_authorized_operations(i32::MIN)
 }

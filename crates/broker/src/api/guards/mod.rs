@@ -1,5 +1,8 @@
-//! What each API asks of ACLs, as Kafka's brokers do. No handler sees a request before it went through here: what of it is not allowed
-//! is taken out, and added to the answer as refused. What may not be described is not there.
+//! Authorization guards: the ACL checks for each API, matching those of Apache Kafka's brokers.
+//!
+//! Every request passes its guard before it reaches a handler. The guard removes the resources that the principal is
+//! not authorized for and adds authorization errors for them to the response. Listings omit resources that the
+//! principal may not describe.
 
 mod admin;
 mod cluster;
@@ -17,26 +20,31 @@ use chronik_protocol::messages::{
 
 use crate::access::Access;
 
-/// What a guard gives, and without which a handler is given nothing of the broker. Nobody else can make one.
+/// Proof that a request has passed its guard. Only guards can create one, and a handler's context cannot be obtained
+/// without it.
 pub(super) struct Permit(());
 
-/// Finishes the answer to a request of which something was refused.
-type Complete<R> = Box<dyn FnOnce(&mut R) + Send>;
+/// A callback that completes a handler's response, by adding errors for denied resources or filtering out unauthorized
+/// ones.
+type ResponseFinisher<R> = Box<dyn FnOnce(&mut R) + Send>;
 
-/// A request that is about resources.
+/// A request that is authorized against ACLs before it is handled.
 pub(super) trait Guarded: Sized {
     type Response;
 
+    /// Removes the unauthorized resources from the request and returns the rest.
+    ///
     /// # Errors
-    /// Nothing of it is allowed, and this is the answer.
+    ///
+    /// Returns the complete error response if the request is denied as a whole.
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response>;
 }
 
-/// What is left of a request.
+/// The authorized part of a request, with the callback that completes its response.
 pub(super) struct Allowed<R: Guarded> {
     pub(super) request: R,
     pub(super) permit: Permit,
-    pub(super) complete: Complete<R::Response>,
+    pub(super) complete: ResponseFinisher<R::Response>,
 }
 
 impl<R: Guarded> Allowed<R> {
@@ -52,13 +60,13 @@ impl<R: Guarded> Allowed<R> {
 impl Guarded for ApiVersionsRequest {
     type Response = ApiVersionsResponse;
 
-    /// It comes before a client has said who it is.
+    /// Always allows the request, because clients send ApiVersions before they authenticate.
     fn guard(self, _: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         Ok(Allowed::whole(self))
     }
 }
 
-/// Without an authorizer all of it is allowed.
+/// Authorizes a request. The whole request is allowed if no authorizer is configured (`access` is `None`).
 pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Result<Allowed<R>, R::Response> {
     match access {
         None => Ok(Allowed::whole(request)),
@@ -66,44 +74,47 @@ pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Res
     }
 }
 
-/// Of a produce, which may have no answer to complete: those of the topics that were taken out.
+/// Removes the denied topics from a Produce request and returns their error responses. Produce does not use [`Guarded`]
+/// because with `acks=0` there is no response to complete.
 pub(super) fn guard_produce(
     access: Option<&Arc<Access>>,
     request: &mut ProduceRequest,
 ) -> (Permit, Vec<TopicProduceResponse>) {
-    (Permit(()), access.map_or(Vec::new(), |access| data::refuse_topics(access, request)))
+    (Permit(()), access.map_or(Vec::new(), |access| data::take_denied_topics(access, request)))
 }
 
-/// Of Metadata, with what finishes its answer. Whoever may see everything needs none, and gets the answer that was made for others like it.
+/// Authorizes a Metadata request and returns the callback that completes its response. The callback is `None` if the
+/// principal is unrestricted, which allows the cached all-topics response to be sent as is.
 pub(super) fn guard_metadata(
     access: Option<&Arc<Access>>,
     request: &mut MetadataRequest,
-) -> (Permit, Option<Complete<MetadataResponse>>) {
-    let complete = access.filter(|access| !access.is_unlimited()).cloned().map(|access| {
-        let refused = cluster::refuse_topics(&access, request);
+) -> (Permit, Option<ResponseFinisher<MetadataResponse>>) {
+    let complete = access.filter(|access| !access.is_super_user()).cloned().map(|access| {
+        let denied = cluster::take_denied_topics(&access, request);
         Box::new(move |response: &mut MetadataResponse| {
-            cluster::describe_metadata(&access, response);
-            response.topics.extend(refused);
-        }) as Complete<_>
+            cluster::filter_metadata(&access, response);
+            response.topics.extend(denied);
+        }) as ResponseFinisher<_>
     });
     (Permit(()), complete)
 }
 
-/// A fetch waits, and its session outlasts it: its handler asks the ACLs at each look at a partition.
+/// Returns a permit without checking anything. The Fetch handler checks the ACLs itself each time it reads a partition,
+/// because ACLs can change while a fetch is waiting or during a fetch session.
 pub(super) fn guard_fetch(_: &FetchRequest) -> Permit {
     Permit(())
 }
 
-/// Takes out what is refused, each with its error.
-fn split_refused<T>(all: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
+/// Removes the items that fail `check` and returns each with its error code.
+fn take_denied_with_errors<T>(items: &mut Vec<T>, check: impl Fn(&T) -> Result<(), ErrorCode>) -> Vec<(T, i16)> {
     let mut errors = Vec::new();
-    let refused = split(all, |one| check(one).map_err(|error| errors.push(error.code())).is_ok());
-    refused.into_iter().zip(errors).collect()
+    let denied = take_denied(items, |item| check(item).map_err(|error| errors.push(error.code())).is_ok());
+    denied.into_iter().zip(errors).collect()
 }
 
-/// Takes out what is not allowed.
-fn split<T>(all: &mut Vec<T>, is_allowed: impl FnMut(&T) -> bool) -> Vec<T> {
-    let (allowed, refused) = std::mem::take(all).into_iter().partition(is_allowed);
-    *all = allowed;
-    refused
+/// Removes the items that are not allowed and returns them.
+fn take_denied<T>(items: &mut Vec<T>, is_allowed: impl FnMut(&T) -> bool) -> Vec<T> {
+    let (allowed, denied) = std::mem::take(items).into_iter().partition(is_allowed);
+    *items = allowed;
+    denied
 }

@@ -1,4 +1,4 @@
-//! ACLs themselves, and delegation tokens.
+//! Authorization guards for the ACL and delegation token APIs.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::{Allowed, Guarded};
 use crate::access::Access;
 use crate::handlers::admin::{acls, delegation_tokens};
 
-fn refusals<T: Clone>(count: usize) -> Vec<Result<T, acls::Refusal>> {
+fn authorization_errors<T: Clone>(count: usize) -> Vec<Result<T, acls::AclApiError>> {
     vec![Err((ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".to_owned())); count]
 }
 
@@ -23,9 +23,9 @@ impl Guarded for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        match access.on_cluster(Operation::Alter) {
+        match access.authorize_cluster(Operation::Alter) {
             true => Ok(Allowed::whole(self)),
-            false => Err(acls::created(refusals(self.creations.len()))),
+            false => Err(acls::create_response(authorization_errors(self.creations.len()))),
         }
     }
 }
@@ -34,9 +34,9 @@ impl Guarded for DeleteAclsRequest {
     type Response = DeleteAclsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        match access.on_cluster(Operation::Alter) {
+        match access.authorize_cluster(Operation::Alter) {
             true => Ok(Allowed::whole(self)),
-            false => Err(acls::deleted(refusals(self.filters.len()))),
+            false => Err(acls::delete_response(authorization_errors(self.filters.len()))),
         }
     }
 }
@@ -47,16 +47,17 @@ impl Guarded for CreateDelegationTokenRequest {
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let requester = access.principal();
         let owner = delegation_tokens::owner(&self, requester);
-        if owner == *requester || access.may(Operation::CreateTokens, ResourceType::User, &owner.to_string()) {
+        if owner == *requester || access.authorize(Operation::CreateTokens, ResourceType::User, &owner.to_string()) {
             return Ok(Allowed::whole(self));
         }
-        let answer = delegation_tokens::without_token(&owner, requester, access.version);
-        Err(answer.with_error_code(ErrorCode::DelegationTokenAuthorizationFailed.code()))
+        let response = delegation_tokens::base_response(&owner, requester, access.version);
+        Err(response.with_error_code(ErrorCode::DelegationTokenAuthorizationFailed.code()))
     }
 }
 
-/// Each token says who may, which is held against who asks where the token is found.
-macro_rules! of_token {
+/// Implements [`Guarded`] as a pass-through. Access to an existing token depends on its owner, requester and renewers,
+/// so the check happens when the token is looked up.
+macro_rules! guard_deferred_to_token {
     ($($request:ident => $response:ident;)*) => { $(
         impl Guarded for $request {
             type Response = $response;
@@ -68,7 +69,7 @@ macro_rules! of_token {
     )* };
 }
 
-of_token! {
+guard_deferred_to_token! {
     DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
     RenewDelegationTokenRequest => RenewDelegationTokenResponse;
     ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;

@@ -1,4 +1,4 @@
-//! A connection to another node, made when there is something to say and again after it was lost.
+//! A connection to another node that is opened on demand and reopened after it is lost.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use chronik_config::HostPort;
 use chronik_env::Env;
 use chronik_env::net::Stream;
-use chronik_protocol::peer::{self, Ask, PeerRequest};
+use chronik_protocol::peer::{self, PeerRequest, PeerRequestType};
 use chronik_quorum::SubmitError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -19,193 +19,219 @@ use tracing::{debug, warn};
 
 use crate::cluster::dialer::Dialer;
 
-/// Requests that may wait to be sent; more are lost.
+/// Maximum number of requests waiting to be sent. Further requests fail immediately.
 const MAX_QUEUED: usize = 1024;
-/// Bytes that are handed to the connection together, about.
+/// Size of the output buffer, in bytes, at which the link stops taking requests from its queue.
 const MAX_BUFFERED: usize = 1 << 20;
-/// How long nothing is tried after a connection could not be made.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Backoff after a failed connection attempt. Requests fail immediately during the backoff.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What is asked on a link, and who waits for the answer.
-pub(super) struct Asked {
+/// A request waiting to be sent on a link, with the channel for its response.
+pub(super) struct QueuedRequest {
     pub cluster_id: String,
-    pub ask: Ask,
+    pub kind: PeerRequestType,
     pub body: Bytes,
-    /// Told [`SubmitError::NotController`] where the request was certainly not sent, and [`SubmitError::OutcomeUnknown`] where its answer
-    /// is lost.
+    /// Channel for the response. It receives [`SubmitError::NotController`] if the request was definitely not sent, and
+    /// [`SubmitError::OutcomeUnknown`] if the request may have been sent but no response arrived.
     pub reply: oneshot::Sender<Result<Bytes, SubmitError>>,
 }
 
-pub(super) struct Link(mpsc::Sender<Asked>);
+/// Handle to the task that owns the connection. Dropping the handle stops the task.
+pub(super) struct Link(mpsc::Sender<QueuedRequest>);
 
 impl Link {
-    /// Where the oldest request is unanswered for longer than `patience`, the node is taken for gone, and all links to it that share `lost`
-    /// are made anew: a connection may be silent for much longer than the network was cut. `refuses` says whether the port was closed when
-    /// this was last tried.
+    /// Spawns the task for a link to `address`.
+    ///
+    /// If the oldest in-flight request gets no response within `request_timeout`, all links that share `lost`
+    /// reconnect, because a TCP connection can stall for much longer than the network partition lasted.
+    /// `connection_refused` is set to whether the last connection attempt found the port closed.
     pub fn new(
         env: &Env,
         dialer: Arc<Dialer>,
         address: HostPort,
-        patience: Duration,
+        request_timeout: Duration,
         lost: watch::Sender<()>,
-        refuses: Arc<AtomicBool>,
+        connection_refused: Arc<AtomicBool>,
     ) -> Self {
         let (requests, inbox) = mpsc::channel(MAX_QUEUED);
         let id = env.random.next_u64();
-        let task = Task { dialer, id, connections: 0, address, patience, lost, refuses, told: None, inbox };
+        let task = LinkTask {
+            dialer,
+            id,
+            connections: 0,
+            address,
+            request_timeout,
+            lost,
+            connection_refused,
+            last_warning: None,
+            inbox,
+        };
         env.tasks.spawn_control(Box::pin(task.run()));
         Link(requests)
     }
 
-    /// Sends after all that was sent before, or loses it with them.
-    pub fn send(&self, asked: Asked) {
-        if let Err(error) = self.0.try_send(asked) {
-            let (mpsc::error::TrySendError::Full(asked) | mpsc::error::TrySendError::Closed(asked)) = error;
-            asked.lose(SubmitError::NotController);
+    /// Queues a request. Requests are sent in order, and a lost connection fails all requests that are in flight or
+    /// queued.
+    pub fn send(&self, request: QueuedRequest) {
+        if let Err(error) = self.0.try_send(request) {
+            let (mpsc::error::TrySendError::Full(request) | mpsc::error::TrySendError::Closed(request)) = error;
+            request.fail(SubmitError::NotController);
         }
     }
 }
 
-impl Asked {
-    fn lose(self, error: SubmitError) {
-        // Nobody may be waiting any more.
+impl QueuedRequest {
+    fn fail(self, error: SubmitError) {
+        // The caller may have stopped waiting for the response.
         let _ = self.reply.send(Err(error));
     }
 }
 
-struct Task {
+struct LinkTask {
     dialer: Arc<Dialer>,
-    /// See [`PeerRequest`].
+    /// Random link ID. With the connection number in each [`PeerRequest`], it lets the receiver detect stale requests.
     id: u64,
     connections: u64,
     address: HostPort,
-    patience: Duration,
+    request_timeout: Duration,
     lost: watch::Sender<()>,
-    refuses: Arc<AtomicBool>,
-    /// The last reason that was given to the operator.
-    told: Option<String>,
-    inbox: mpsc::Receiver<Asked>,
+    connection_refused: Arc<AtomicBool>,
+    /// The last connection error that was logged as a warning.
+    last_warning: Option<String>,
+    inbox: mpsc::Receiver<QueuedRequest>,
 }
 
-/// A request that is on its way.
-struct Sent {
+/// A request that is waiting for its response.
+struct InFlightRequest {
     correlation_id: i32,
-    at: Instant,
+    sent_at: Instant,
     reply: oneshot::Sender<Result<Bytes, SubmitError>>,
 }
 
-impl Task {
-    /// Ends when nobody has the link any more.
+impl LinkTask {
+    /// Connects and sends queued requests until the `Link` is dropped.
     async fn run(mut self) {
         let mut not_before = Instant::now();
         while let Some(first) = self.inbox.recv().await {
             if Instant::now() < not_before {
-                first.lose(SubmitError::NotController);
+                first.fail(SubmitError::NotController);
                 continue;
             }
             let stream = self.dialer.connect(&self.address).await;
             let is_refused = stream.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-            self.refuses.store(is_refused, Ordering::Relaxed);
+            self.connection_refused.store(is_refused, Ordering::Relaxed);
             match stream {
                 Ok(stream) => {
-                    // What is told to be lost must not take effect later.
-                    if let Err(error) = stream.forget_unsent_at_end() {
-                        debug!(node = %self.address, "what is lost may arrive late: {error}");
+                    // Unsent data is discarded on close, because a request that was reported as lost must not take
+                    // effect later.
+                    if let Err(error) = stream.discard_unsent_on_close() {
+                        debug!(node = %self.address, "cannot configure the socket to discard unsent data on close; requests reported as lost \
+                             may still be delivered: {error}");
                     }
                     self.connections += 1;
-                    let ended = self.converse(stream, first).await;
-                    debug!(node = %self.address, "the connection to another node ended: {ended}");
+                    let close_reason = self.run_connection(stream, first).await;
+                    debug!(node = %self.address, "inter-node connection closed: {close_reason}");
                 }
                 Err(error) => {
-                    self.tell(error);
-                    first.lose(SubmitError::NotController);
-                    not_before = Instant::now() + PAUSE;
+                    self.log_connect_error(error);
+                    first.fail(SubmitError::NotController);
+                    not_before = Instant::now() + RECONNECT_BACKOFF;
                 }
             }
-            // What was sent after something that is lost is lost as well: it may rest on that.
-            while let Ok(asked) = self.inbox.try_recv() {
-                asked.lose(SubmitError::NotController);
+            // Queued requests fail too, because they may depend on an earlier request that was lost.
+            while let Ok(request) = self.inbox.try_recv() {
+                request.fail(SubmitError::NotController);
             }
         }
     }
 
-    /// What settings are wrong for does not mend itself, and is said once.
-    fn tell(&mut self, error: io::Error) {
+    /// Logs a connection error. A TLS or authentication error indicates a misconfiguration and is logged as a warning
+    /// unless it repeats the previous warning. Other errors are logged at debug level.
+    fn log_connect_error(&mut self, error: io::Error) {
         let (node, reason) = (&self.address, error.to_string());
-        let is_lasting = matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData);
-        if is_lasting && self.told.as_ref() != Some(&reason) {
-            warn!(%node, "another node cannot be spoken to: {reason}");
-            self.told = Some(reason);
+        let is_persistent = matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData);
+        if is_persistent && self.last_warning.as_ref() != Some(&reason) {
+            warn!(%node, "cannot establish an inter-node connection; check the TLS and SASL settings of both nodes: {reason}");
+            self.last_warning = Some(reason);
         } else {
-            debug!(%node, "another node cannot be reached: {reason}");
+            debug!(%node, "cannot connect to node: {reason}");
         }
     }
 
-    /// Sends and receives until the connection is lost; says why it is.
-    async fn converse(&mut self, stream: Box<dyn Stream>, first: Asked) -> io::Error {
+    /// Sends requests and receives responses until the connection is lost, and returns the cause.
+    async fn run_connection(&mut self, stream: Box<dyn Stream>, first: QueuedRequest) -> io::Error {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let (mut output, mut input) = (BytesMut::new(), BytesMut::new());
-        let (mut sent, mut last_id) = (VecDeque::new(), 0);
+        let (mut in_flight, mut last_id) = (VecDeque::new(), 0);
         let (link, connection) = (self.id, self.connections);
-        let mut push = |asked: Asked, output: &mut BytesMut, sent: &mut VecDeque<Sent>| {
-            let Asked { cluster_id, ask, body, reply } = asked;
+        let mut push = |request: QueuedRequest, output: &mut BytesMut, in_flight: &mut VecDeque<InFlightRequest>| {
+            let QueuedRequest { cluster_id, kind, body, reply } = request;
             last_id += 1;
             output.extend_from_slice(
-                &PeerRequest { correlation_id: last_id, cluster_id, ask, link, connection, body }.encode(),
+                &PeerRequest { correlation_id: last_id, cluster_id, request_type: kind, link, connection, body }
+                    .encode(),
             );
-            sent.push_back(Sent { correlation_id: last_id, at: Instant::now(), reply });
+            in_flight.push_back(InFlightRequest { correlation_id: last_id, sent_at: Instant::now(), reply });
         };
-        push(first, &mut output, &mut sent);
-        let (mut lost, mut is_unsent) = (self.lost.subscribe(), false);
-        let ended = loop {
-            let overdue = sent.front().map(|sent| sent.at + self.patience);
+        push(first, &mut output, &mut in_flight);
+        let (mut lost, mut needs_flush) = (self.lost.subscribe(), false);
+        let close_reason = loop {
+            let deadline = in_flight.front().map(|oldest| oldest.sent_at + self.request_timeout);
             tokio::select! {
                 biased;
                 read = reader.read_buf(&mut input) => match read {
                     Ok(0) => break io::ErrorKind::UnexpectedEof.into(),
-                    Ok(_) => if let Err(error) = answer(&mut input, &mut sent) { break error },
+                    Ok(_) => if let Err(error) = dispatch_responses(&mut input, &mut in_flight) { break error },
                     Err(error) => break error,
                 },
-                written = write(&mut writer, &mut output, &mut is_unsent), if output.has_remaining() || is_unsent => {
+                written = write(&mut writer, &mut output, &mut needs_flush), if output.has_remaining() || needs_flush => {
                     if let Err(error) = written { break error }
                 }
-                asked = self.inbox.recv(), if output.len() < MAX_BUFFERED => match asked {
-                    Some(asked) => push(asked, &mut output, &mut sent),
+                request = self.inbox.recv(), if output.len() < MAX_BUFFERED => match request {
+                    Some(request) => push(request, &mut output, &mut in_flight),
                     None => break io::ErrorKind::ConnectionAborted.into(),
                 },
                 _ = lost.changed() => break io::ErrorKind::ConnectionAborted.into(),
-                () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
                     self.lost.send_replace(());
                     break io::ErrorKind::TimedOut.into();
                 }
             }
         };
-        for Sent { reply, .. } in sent {
+        for InFlightRequest { reply, .. } in in_flight {
             let _ = reply.send(Err(SubmitError::OutcomeUnknown));
         }
-        ended
+        close_reason
     }
 }
 
-/// Writes some, or sees to it that what was written is sent: a stream that speaks TLS keeps the rest of it until then. Nothing is lost where
-/// this is given up.
-async fn write(writer: &mut WriteHalf<Box<dyn Stream>>, output: &mut BytesMut, is_unsent: &mut bool) -> io::Result<()> {
+/// Writes part of `output` or, if `output` is empty, flushes the stream, because a TLS stream buffers data until it is
+/// flushed. This function is cancellation safe.
+async fn write(
+    writer: &mut WriteHalf<Box<dyn Stream>>,
+    output: &mut BytesMut,
+    needs_flush: &mut bool,
+) -> io::Result<()> {
     if output.has_remaining() {
         writer.write_buf(output).await?;
-        *is_unsent = true;
+        *needs_flush = true;
     } else {
         writer.flush().await?;
-        *is_unsent = false;
+        *needs_flush = false;
     }
     Ok(())
 }
 
-/// Hands out the answers that are whole. They come in the order of their requests.
-fn answer(input: &mut BytesMut, sent: &mut VecDeque<Sent>) -> io::Result<()> {
+/// Completes an in-flight request for each full response in `input`. Responses arrive in request order.
+fn dispatch_responses(input: &mut BytesMut, in_flight: &mut VecDeque<InFlightRequest>) -> io::Result<()> {
     while let Some((correlation_id, body)) = peer::take_response(input).map_err(io::Error::other)? {
-        match sent.pop_front() {
+        match in_flight.pop_front() {
             Some(request) if request.correlation_id == correlation_id => drop(request.reply.send(Ok(body))),
-            _ => return Err(io::Error::other(format!("answer {correlation_id} is to no request"))),
+            _ => {
+                return Err(io::Error::other(format!(
+                    "received a response with unexpected correlation ID {correlation_id}"
+                )));
+            }
         }
     }
     Ok(())

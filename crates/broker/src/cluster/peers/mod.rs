@@ -1,8 +1,10 @@
-//! What the nodes of a cluster say to each other beside what clients ask: who they are, messages about the metadata log, and what the
-//! controller is to decide. It goes through the listeners of clients, as frames of its own (`chronik_protocol::peer`).
+//! Chronik's inter-node protocol: discovery, Raft messages for the metadata log, and requests forwarded to the active
+//! controller.
+//!
+//! These messages use the Kafka listeners, with their own frame format (`chronik_protocol::peer`).
 
+mod chunks;
 mod link;
-mod pieces;
 
 use std::collections::HashMap;
 use std::io;
@@ -17,42 +19,43 @@ use chronik_env::net::BoxFuture;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
-use chronik_protocol::peer::{Ask, PeerRequest, Piece};
+use chronik_protocol::peer::{Chunk, PeerRequest, PeerRequestType};
 use chronik_protocol::types::BrokerId;
-use chronik_quorum::formation::{Greeting, Quorum};
-use chronik_quorum::raft::{self, Outgoing};
+use chronik_quorum::formation::{DiscoveryInfo, QuorumView};
+use chronik_quorum::raft::{self, OutgoingMessage};
 use chronik_quorum::{ControllerHandle, Forward, Lane, LocalLog, MetadataLog, SubmitError};
 use chronik_security::Principal;
 use chronik_tls::TlsError;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use link::{Asked, Link};
-use pieces::Incoming;
+use chunks::Reassembler;
+use link::{Link, QueuedRequest};
 
 use super::connection::Connection;
 use super::dialer::Dialer;
 use crate::error::StartError;
 
-/// What has a connection of its own, so that it does not wait for others.
+/// A class of inter-node traffic. Each class has its own connection to a node, which avoids head-of-line blocking
+/// between classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Line {
-    Greetings,
-    Log,
+enum TrafficClass {
+    Discovery,
+    Raft,
     Snapshots,
-    Decisions,
+    ControllerRequests,
     Heartbeats,
 }
 
-impl Line {
-    /// How long the oldest request may be unanswered.
-    fn patience(self) -> Duration {
+impl TrafficClass {
+    /// Returns how long the oldest in-flight request may wait for a response before the connection is considered lost.
+    fn request_timeout(self) -> Duration {
         match self {
-            Line::Greetings | Line::Heartbeats => Duration::from_secs(2),
-            // Taken at once, whatever becomes of it.
-            Line::Log => Duration::from_millis(1500),
-            // It has to arrive, and to be committed.
-            Line::Snapshots | Line::Decisions => Duration::from_secs(30),
+            TrafficClass::Discovery | TrafficClass::Heartbeats => Duration::from_secs(2),
+            // The receiver responds to a Raft message as soon as it arrives, without waiting for it to be processed.
+            TrafficClass::Raft => Duration::from_millis(1500),
+            // A snapshot chunk takes time to transfer, and a controller request has to be committed.
+            TrafficClass::Snapshots | TrafficClass::ControllerRequests => Duration::from_secs(30),
         }
     }
 }
@@ -60,39 +63,48 @@ impl Line {
 /// The connections to one node.
 #[derive(Default)]
 struct Links {
-    by_line: HashMap<Line, Link>,
+    by_class: HashMap<TrafficClass, Link>,
     lost: watch::Sender<()>,
-    /// Whether the last attempt to connect met a closed port.
-    refuses: Arc<AtomicBool>,
+    /// Whether the last connection attempt was refused because the port was closed.
+    connection_refused: Arc<AtomicBool>,
 }
 
+/// Client and server of the inter-node protocol. Owns the connections to all other nodes.
 pub(crate) struct Peers {
     env: Env,
-    /// The way to other nodes for what they say to each other.
-    controllers: Arc<Dialer>,
-    /// The way to replicas, and the name of the listener that it ends at where that is another one.
-    brokers: (Arc<Dialer>, Option<String>),
-    own: Weak<Peers>,
-    /// What this node says of itself, once it knows.
-    greeting: watch::Sender<Option<Greeting>>,
+    /// Dialer for discovery, Raft and controller traffic.
+    controller_dialer: Arc<Dialer>,
+    /// Dialer for replication traffic, and the name of the inter-broker listener if it differs from the controller
+    /// listener.
+    broker_dialer: (Arc<Dialer>, Option<String>),
+    weak_self: Weak<Peers>,
+    /// The information that this node returns to discovery requests. `None` until startup has determined it.
+    discovery_info: watch::Sender<Option<DiscoveryInfo>>,
     log: OnceLock<Arc<LocalLog>>,
     controller: OnceLock<ControllerHandle>,
-    incoming: Mutex<Incoming>,
+    incoming: Mutex<Reassembler>,
     links: Mutex<HashMap<HostPort, Links>>,
-    /// By link, the newest of its connections on which it asked for a decision. What comes on an earlier one is late: its sender was
-    /// told that it is lost, and may have asked for something else since.
-    newest: Mutex<HashMap<u64, u64>>,
-    /// Where nodes say that they are, by their directories, and where they were as the metadata had it then: it may tell of an earlier
-    /// address, and later of a newer one.
-    addresses: Mutex<HashMap<Uuid, (HostPort, Option<HostPort>)>>,
+    /// The highest connection number on which each remote link has sent a controller request, keyed by link ID. A
+    /// request on an older connection is stale: its sender has treated it as lost and may have sent other requests
+    /// since.
+    latest_connections: Mutex<HashMap<u64, u64>>,
+    /// The address that each node reported during discovery, keyed by directory ID, with the address that the metadata
+    /// had for the node when the report was first used. The reported address takes precedence until the address in the
+    /// metadata changes.
+    reported_addresses: Mutex<HashMap<Uuid, (HostPort, Option<HostPort>)>>,
 }
 
-/// Links that are remembered, and addresses: many times those that a cluster has.
+/// Maximum number of entries in each of `latest_connections` and `reported_addresses`. It is many times the number that
+/// a cluster needs.
 const MAX_LINKS: usize = 1_000;
 
 impl Peers {
+    /// Creates the dialers for the controller and inter-broker listeners. No connection is opened yet.
+    ///
     /// # Errors
-    /// A keystore or truststore cannot be used, or the other nodes would have this one for a client.
+    ///
+    /// Fails if a keystore or truststore cannot be loaded, or if other nodes would authorize this node only as an
+    /// ordinary client.
     pub(crate) fn new(env: &Env, config: &BrokerConfig) -> Result<Arc<Self>, StartError> {
         let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
         let to_controllers = Dialer::new(env, config, controllers)?;
@@ -101,33 +113,34 @@ impl Peers {
             false => (Dialer::new(env, config, brokers)?, Some(config.listeners[brokers.index].name.clone())),
         };
         let (log, controller) = (OnceLock::new(), OnceLock::new());
-        Ok(Arc::new_cyclic(|own| Peers {
+        Ok(Arc::new_cyclic(|weak_self| Peers {
             env: env.clone(),
-            controllers: to_controllers,
-            brokers: to_brokers,
-            own: own.clone(),
-            greeting: watch::Sender::new(None),
+            controller_dialer: to_controllers,
+            broker_dialer: to_brokers,
+            weak_self: weak_self.clone(),
+            discovery_info: watch::Sender::new(None),
             log,
             controller,
             incoming: Mutex::default(),
             links: Mutex::default(),
-            newest: Mutex::default(),
-            addresses: Mutex::default(),
+            latest_connections: Mutex::default(),
+            reported_addresses: Mutex::default(),
         }))
     }
 
-    /// Shows the certificates that `config` has now on connections to come.
+    /// Reloads the certificates from `config` for use on new connections.
     ///
     /// # Errors
-    /// They cannot be used; those before stay in use.
+    ///
+    /// Fails if a keystore or truststore cannot be loaded. The previous certificate stays in use.
     pub(crate) fn renew_certificates(&self, config: &BrokerConfig) -> Result<(), TlsError> {
-        self.controllers.renew(config)?;
-        self.brokers.0.renew(config)
+        self.controller_dialer.reload_tls(config)?;
+        self.broker_dialer.0.reload_tls(config)
     }
 
-    /// Connects to a broker, to fetch from it as a client does.
+    /// Opens a Kafka protocol connection to a broker's inter-broker listener.
     pub(super) async fn connect(&self, broker: BrokerId) -> io::Result<Connection> {
-        let (dialer, listener) = &self.brokers;
+        let (dialer, listener) = &self.broker_dialer;
         let address = match listener {
             Some(listener) => self.log.get().and_then(|log| endpoint(&log.image(), broker, listener)),
             None => self.address_of(broker),
@@ -136,54 +149,69 @@ impl Peers {
         dialer.connect(&address).await.map(Connection::new)
     }
 
-    /// Whom other nodes take this one for on a listener, if they meet there.
+    /// Returns the principal that this node authenticates as on the listener with the given index, or `None` if it is
+    /// not an inter-node listener.
     pub(crate) fn principal_on(&self, config: &BrokerConfig, listener: usize) -> Option<Principal> {
         let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
-        let dialers = [(controllers, &self.controllers), (brokers, &self.brokers.0)];
-        let (_, dialer) = dialers.into_iter().find(|(by, _)| by.index == listener)?;
+        let dialers = [(controllers, &self.controller_dialer), (brokers, &self.broker_dialer.0)];
+        let (_, dialer) = dialers.into_iter().find(|(node_listener, _)| node_listener.index == listener)?;
         dialer.principal(&config.listeners[listener]).ok()
     }
 
-    /// The metadata as far as they are known, also while the broker starts.
+    /// Returns the latest local metadata image. During startup, the image is empty until the metadata log is running.
     pub(crate) fn image(&self) -> Arc<Image> {
         self.log.get().map_or_else(Arc::default, |log| log.image())
     }
 
-    /// What this node says of itself from now on. Others have to wait for it: it may have metadata, or not.
-    pub(crate) fn greet_as(&self, greeting: Greeting) {
-        self.greeting.send_replace(Some(greeting));
+    /// Sets the information that this node returns to discovery requests. Requests block until the first call, because
+    /// until then it is unknown whether this node has metadata.
+    pub(crate) fn set_discovery_info(&self, info: DiscoveryInfo) {
+        self.discovery_info.send_replace(Some(info));
     }
 
-    /// What other members say of the log goes there from now on, and what they ask to be decided to its controller.
+    /// Starts routing incoming Raft messages to `log` and forwarded requests to `controller`.
     pub(crate) fn set_log(&self, log: Arc<LocalLog>, controller: ControllerHandle) {
-        // There is one for the life of a broker.
+        // A broker has only one log and one controller handle, so these cells are never set twice.
         let _ = (self.log.set(log), self.controller.set(controller));
     }
 
-    /// Answers another node. The error is why the connection has to end.
+    /// Handles a request from another node. An error is the reason why the connection must be closed.
     pub(crate) fn serve(self: &Arc<Self>, request: PeerRequest) -> BoxFuture<'static, Result<Bytes, String>> {
-        if request.ask == Ask::Greeting {
-            // Who introduces itself is no copy of another one: it has greeted before.
-            Greeting::decode(&request.body).iter().for_each(|greeting| self.note_address(greeting));
+        if request.request_type == PeerRequestType::Discovery {
+            // A discovery request has a body only after its sender has verified that it is not a copy of another node,
+            // so the address can be trusted.
+            DiscoveryInfo::decode(&request.body).iter().for_each(|info| self.record_address(info));
             let peers = self.clone();
-            return Box::pin(async move { peers.greeting().await.ok_or_else(|| "the node stops".to_owned()) });
+            return Box::pin(async move {
+                peers.discovery_response().await.ok_or_else(|| "this node is shutting down".to_owned())
+            });
         }
-        let own = self.cluster_id();
-        let answer = match request.ask {
-            // Its predecessor of the same address was a member. It is one itself once it is admitted.
-            Ask::Log | Ask::Piece if own.is_empty() => Ok(Bytes::new()),
-            _ if request.cluster_id != own => Err(format!(
-                "a node of cluster {} takes this one, of cluster {own}, for one of its own",
+        let own_cluster_id = self.cluster_id();
+        let response = match request.request_type {
+            // This node has not joined a cluster yet, so the Raft message is meant for a former member with the same
+            // address. The message is dropped.
+            PeerRequestType::Raft | PeerRequestType::Chunk if own_cluster_id.is_empty() => Ok(Bytes::new()),
+            _ if request.cluster_id != own_cluster_id => Err(format!(
+                "cluster ID mismatch: received an inter-node request for cluster {}, but this node belongs to \
+                 cluster {own_cluster_id}",
                 request.cluster_id
             )),
-            Ask::Decision if self.is_late(&request) => Err("what another node asks comes too late".to_owned()),
-            Ask::Decision => match self.controller.get().and_then(|controller| controller.serve(&request.body)) {
-                Some(answer) => return Box::pin(async move { Ok(answer.await) }),
-                None => Err("another node asks for a decision that is not known here, or too early".to_owned()),
-            },
-            Ask::Piece => match Piece::decode(request.body).map_err(|error| error.to_string()) {
-                Ok(piece) => {
-                    let added = self.incoming.lock().add(&piece);
+            PeerRequestType::Controller if self.is_stale(&request) => {
+                Err("rejected a stale forwarded request: the sender has since opened a newer connection".to_owned())
+            }
+            PeerRequestType::Controller => {
+                match self.controller.get().and_then(|controller| controller.serve(&request.body)) {
+                    Some(response) => return Box::pin(async move { Ok(response.await) }),
+                    None => Err(
+                        "cannot handle a forwarded controller request: the request type is unknown, or this node is \
+                     still starting"
+                            .to_owned(),
+                    ),
+                }
+            }
+            PeerRequestType::Chunk => match Chunk::decode(request.body).map_err(|error| error.to_string()) {
+                Ok(chunk) => {
+                    let added = self.incoming.lock().add(&chunk);
                     added.map(|message| {
                         message.into_iter().for_each(|message| self.receive(message));
                         Bytes::new()
@@ -196,175 +224,202 @@ impl Peers {
                 Ok(Bytes::new())
             }
         };
-        Box::pin(async move { answer })
+        Box::pin(async move { response })
     }
 
-    /// A message about the metadata log. One that comes before there is a log is lost, and sent again.
+    /// Passes a Raft message to the metadata log. If the log is not running yet, the message is dropped and Raft
+    /// resends it.
     fn receive(&self, message: Bytes) {
         if let Some(log) = self.log.get() {
             log.receive(message);
         }
     }
 
-    fn is_late(&self, request: &PeerRequest) -> bool {
-        let mut newest = self.newest.lock();
-        if newest.len() >= MAX_LINKS && !newest.contains_key(&request.link) {
-            newest.clear();
+    fn is_stale(&self, request: &PeerRequest) -> bool {
+        let mut latest_connections = self.latest_connections.lock();
+        if latest_connections.len() >= MAX_LINKS && !latest_connections.contains_key(&request.link) {
+            latest_connections.clear();
         }
-        let known = newest.entry(request.link).or_default();
-        *known = request.connection.max(*known);
-        request.connection < *known
+        let latest = latest_connections.entry(request.link).or_default();
+        *latest = request.connection.max(*latest);
+        request.connection < *latest
     }
 
-    fn note_address(&self, of: &Greeting) {
-        let (host, port) = of.address.clone();
-        let mut addresses = self.addresses.lock();
+    fn record_address(&self, info: &DiscoveryInfo) {
+        let (host, port) = info.address.clone();
+        let mut addresses = self.reported_addresses.lock();
         if addresses.len() < MAX_LINKS {
-            addresses.insert(of.directory_id, (HostPort { host, port }, None));
+            addresses.insert(info.directory_id, (HostPort { host, port }, None));
         }
     }
 
-    /// Where a member is: as it says itself, else as the metadata has it.
+    /// Returns a member's address: the one that it reported during discovery, unless there is none or the address in
+    /// the metadata has changed since.
     fn address(&self, member: &QuorumMember) -> HostPort {
-        let known = HostPort { host: member.host.clone(), port: u16::try_from(member.port).unwrap_or(0) };
-        let mut addresses = self.addresses.lock();
-        let Some((said, known_then)) = addresses.get_mut(&member.directory_id.uuid()) else { return known };
-        let is_newer = *known_then.get_or_insert_with(|| known.clone()) == known;
-        if is_newer { said.clone() } else { known }
+        let recorded = HostPort { host: member.host.clone(), port: u16::try_from(member.port).unwrap_or(0) };
+        let mut addresses = self.reported_addresses.lock();
+        let Some((reported, recorded_at_report)) = addresses.get_mut(&member.directory_id.uuid()) else {
+            return recorded;
+        };
+        let is_newer = *recorded_at_report.get_or_insert_with(|| recorded.clone()) == recorded;
+        if is_newer { reported.clone() } else { recorded }
     }
 
-    /// Where a member of the quorum is.
+    /// Returns the address of the quorum member with the given node ID, or `None` if there is no such member.
     pub(crate) fn address_of(&self, node_id: BrokerId) -> Option<HostPort> {
         let image = self.log.get()?.image();
         image.quorum().find(|member| member.node_id == node_id).map(|member| self.address(member))
     }
 
-    async fn greeting(&self) -> Option<Bytes> {
-        let mut greeting = self.greeting.subscribe();
-        let greeting = greeting.wait_for(Option::is_some).await.ok()?.clone()?;
+    async fn discovery_response(&self) -> Option<Bytes> {
+        let mut info = self.discovery_info.subscribe();
+        let info = info.wait_for(Option::is_some).await.ok()?.clone()?;
         let controller = self.log.get().and_then(|log| log.leader().controller);
         let controller = match controller {
-            Some(id) if id == greeting.node_id => Some(greeting.address.clone()),
+            Some(id) if id == info.node_id => Some(info.address.clone()),
             id => id.and_then(|id| self.address_of(id)).map(|address| (address.host, address.port)),
         };
-        let quorum = self.log.get().and_then(|log| Quorum::of(&log.image()));
-        Some(Greeting { controller, quorum, ..greeting }.encode())
+        let quorum = self.log.get().and_then(|log| QuorumView::from_image(&log.image()));
+        Some(DiscoveryInfo { controller, quorum, ..info }.encode())
     }
 
-    /// Empty while this node belongs to none.
+    /// Returns this node's cluster ID, or an empty string if the node does not belong to a cluster yet.
     fn cluster_id(&self) -> String {
-        self.greeting.borrow().as_ref().and_then(|own| own.cluster_id.clone()).unwrap_or_default()
+        self.discovery_info.borrow().as_ref().and_then(|info| info.cluster_id.clone()).unwrap_or_default()
     }
 
-    /// Asks another node, after all that was asked on the same line before.
-    fn ask(
+    /// Queues a request to another node. Requests of the same traffic class to the same address are sent in order.
+    fn send_request(
         &self,
         address: HostPort,
-        line: Line,
-        ask: Ask,
+        class: TrafficClass,
+        kind: PeerRequestType,
         body: Bytes,
     ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
-        self.ask_as(self.cluster_id(), address, line, ask, body)
+        self.send_request_as(self.cluster_id(), address, class, kind, body)
     }
 
-    fn ask_as(
+    fn send_request_as(
         &self,
         cluster_id: String,
         address: HostPort,
-        line: Line,
-        ask: Ask,
+        class: TrafficClass,
+        kind: PeerRequestType,
         body: Bytes,
     ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let mut links = self.links.lock();
-        let Links { by_line, lost, refuses } = links.entry(address.clone()).or_default();
-        let link = by_line.entry(line).or_insert_with(|| {
-            Link::new(&self.env, self.controllers.clone(), address, line.patience(), lost.clone(), refuses.clone())
+        let Links { by_class, lost, connection_refused } = links.entry(address.clone()).or_default();
+        let link = by_class.entry(class).or_insert_with(|| {
+            Link::new(
+                &self.env,
+                self.controller_dialer.clone(),
+                address,
+                class.request_timeout(),
+                lost.clone(),
+                connection_refused.clone(),
+            )
         });
-        link.send(Asked { cluster_id, ask, body, reply });
-        answer
+        link.send(QueuedRequest { cluster_id, kind, body, reply });
+        response
     }
 
-    /// Asks who is there, all at once; each answer with its address, `None` where nobody answers.
-    pub(crate) async fn greet(&self, addresses: &[HostPort]) -> Vec<(String, Option<Greeting>)> {
-        self.greet_with(addresses, Bytes::new()).await
+    /// Sends discovery requests to all addresses concurrently. Returns each address with its response, or with `None`
+    /// if no valid response arrived.
+    pub(crate) async fn discover(&self, addresses: &[HostPort]) -> Vec<(String, Option<DiscoveryInfo>)> {
+        self.discover_with(addresses, Bytes::new()).await
     }
 
-    /// The same, and tells them where this node is now. Only for one that has made sure that it is who it takes itself for.
-    pub(crate) async fn introduce(&self, addresses: &[HostPort]) {
-        let own = self.greeting.borrow().as_ref().map(Greeting::encode).unwrap_or_default();
-        self.greet_with(addresses, own).await;
+    /// Announces this node's current address in discovery requests to all addresses. Call this only after verifying
+    /// that this node is not a copy of another node.
+    pub(crate) async fn announce(&self, addresses: &[HostPort]) {
+        let body = self.discovery_info.borrow().as_ref().map(DiscoveryInfo::encode).unwrap_or_default();
+        self.discover_with(addresses, body).await;
     }
 
-    async fn greet_with(&self, addresses: &[HostPort], own: Bytes) -> Vec<(String, Option<Greeting>)> {
-        let greet = |address: &HostPort| {
-            (address.to_string(), self.ask(address.clone(), Line::Greetings, Ask::Greeting, own.clone()))
+    async fn discover_with(&self, addresses: &[HostPort], body: Bytes) -> Vec<(String, Option<DiscoveryInfo>)> {
+        let send_to = |address: &HostPort| {
+            (
+                address.to_string(),
+                self.send_request(address.clone(), TrafficClass::Discovery, PeerRequestType::Discovery, body.clone()),
+            )
         };
-        let asked: Vec<_> = addresses.iter().map(greet).collect();
-        let mut answers = Vec::new();
-        for (address, answer) in asked {
-            let greeting = answer.await.ok().and_then(Result::ok).and_then(|answer| Greeting::decode(&answer));
-            greeting.iter().for_each(|greeting| self.note_address(greeting));
-            answers.push((address, greeting));
+        let pending: Vec<_> = addresses.iter().map(send_to).collect();
+        let mut responses = Vec::new();
+        for (address, response) in pending {
+            let info = response.await.ok().and_then(Result::ok).and_then(|response| DiscoveryInfo::decode(&response));
+            info.iter().for_each(|info| self.record_address(info));
+            responses.push((address, info));
         }
-        answers
+        responses
     }
 
-    /// Asks the controller of a cluster that this node does not belong to yet.
-    pub(crate) async fn ask_controller(
+    /// Sends a request to the controller of a cluster that this node has not joined yet.
+    pub(crate) async fn send_to_controller(
         &self,
         cluster_id: String,
         address: HostPort,
         request: Bytes,
     ) -> Result<Bytes, SubmitError> {
-        let answer = self.ask_as(cluster_id, address, Line::Decisions, Ask::Decision, request).await;
-        answer.unwrap_or(Err(SubmitError::OutcomeUnknown))
+        let response = self
+            .send_request_as(
+                cluster_id,
+                address,
+                TrafficClass::ControllerRequests,
+                PeerRequestType::Controller,
+                request,
+            )
+            .await;
+        response.unwrap_or(Err(SubmitError::OutcomeUnknown))
     }
 }
 
-/// Where a broker has a listener.
+/// Returns the address that a broker has registered for the named listener.
 fn endpoint(image: &Image, broker: BrokerId, listener: &str) -> Option<HostPort> {
     let endpoint = image.broker(broker)?.endpoints.iter().find(|endpoint| endpoint.listener == listener)?;
     Some(HostPort { host: endpoint.host.clone(), port: u16::try_from(endpoint.port).ok()? })
 }
 
 impl raft::Peers for Peers {
-    fn send(&self, to: &QuorumMember, message: Outgoing) {
+    fn send(&self, to: &QuorumMember, message: OutgoingMessage) {
         let address = self.address(to);
         if !message.is_snapshot {
-            // Nobody waits for the answer.
-            return drop(self.ask(address, Line::Log, Ask::Log, message.bytes));
+            // Raft messages are one-way, so the response is discarded.
+            return drop(self.send_request(address, TrafficClass::Raft, PeerRequestType::Raft, message.bytes));
         }
-        let Some((peers, log)) = self.own.upgrade().zip(self.log.get().cloned()) else { return };
+        let Some((peers, log)) = self.weak_self.upgrade().zip(self.log.get().cloned()) else { return };
         self.env.tasks.spawn_control(Box::pin(async move {
             let mut is_sent = true;
-            for piece in pieces::cut(peers.env.random.next_u64(), &message.bytes) {
-                let answer = peers.ask(address.clone(), Line::Snapshots, Ask::Piece, piece.encode()).await;
-                is_sent = matches!(answer, Ok(Ok(_)));
+            for chunk in chunks::split(peers.env.random.next_u64(), &message.bytes) {
+                let response = peers
+                    .send_request(address.clone(), TrafficClass::Snapshots, PeerRequestType::Chunk, chunk.encode())
+                    .await;
+                is_sent = matches!(response, Ok(Ok(_)));
                 if !is_sent {
                     break;
                 }
             }
-            log.sent_snapshot(message.to, is_sent);
+            log.on_snapshot_sent(message.to, is_sent);
         }));
     }
 
-    fn refuses(&self, member: &QuorumMember) -> bool {
+    fn is_connection_refused(&self, member: &QuorumMember) -> bool {
         let links = self.links.lock();
-        links.get(&self.address(member)).is_some_and(|links| links.refuses.load(Ordering::Relaxed))
+        links.get(&self.address(member)).is_some_and(|links| links.connection_refused.load(Ordering::Relaxed))
     }
 }
 
 impl Forward for Peers {
     fn forward(&self, to: BrokerId, lane: Lane, request: Bytes) -> BoxFuture<'static, Result<Bytes, SubmitError>> {
-        let line = match lane {
-            Lane::Decisions => Line::Decisions,
-            Lane::Heartbeats => Line::Heartbeats,
+        let class = match lane {
+            Lane::Writes => TrafficClass::ControllerRequests,
+            Lane::Heartbeats => TrafficClass::Heartbeats,
         };
-        let answer = self.address_of(to).map(|address| self.ask(address, line, Ask::Decision, request));
+        let response =
+            self.address_of(to).map(|address| self.send_request(address, class, PeerRequestType::Controller, request));
         Box::pin(async move {
-            match answer {
-                Some(answer) => answer.await.unwrap_or(Err(SubmitError::OutcomeUnknown)),
+            match response {
+                Some(response) => response.await.unwrap_or(Err(SubmitError::OutcomeUnknown)),
                 None => Err(SubmitError::NotController),
             }
         })

@@ -1,10 +1,10 @@
-//! Changes of the metadata that no client can ask for yet, on a whole broker.
+//! Tests on a running broker for metadata changes that clients cannot request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_coordinator::{Join, Protocol};
+use chronik_coordinator::{JoinRequest, Protocol};
 use chronik_metadata::Image;
 use chronik_metadata::request::{
     BrokerHeartbeat, CommitOffsets, CreateTopics, NewTopic, RaiseLeaderEpochs, RegisterBroker, TopicDefaults,
@@ -22,11 +22,11 @@ use chronik_protocol::{StrBytes, Uuid};
 use crate::groups::Committer;
 use crate::testing::TestBroker;
 
-const OWN: i32 = 1;
-const OTHER: i32 = 2;
+const LOCAL_BROKER: i32 = 1;
+const REMOTE_BROKER: i32 = 2;
 
 #[test]
-fn a_raised_leader_epoch_takes_effect_while_the_log_is_open() {
+fn leader_epoch_bump_applies_to_open_log() {
     let running = TestBroker::start();
     let address = running.broker.addresses()[0];
     let api = running.broker.api.clone();
@@ -34,57 +34,65 @@ fn a_raised_leader_epoch_takes_effect_while_the_log_is_open() {
         let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
         let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
         let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
-        api.controller.create_topics(request).await.expect("submitted");
+        api.controller.create_topics(request).await.expect("the controller handles the request");
         let leader = || {
             let image = api.controller.image();
-            api.data.partitions.leader(image.topic("t").expect("it was made"), 0).expect("it is led here")
+            api.data
+                .partitions
+                .get_leader(image.topic("t").expect("the topic exists"), 0)
+                .expect("this broker leads the partition")
         };
         let partition = leader();
-        let asked = FetchPartition::default().with_current_leader_epoch(0).with_partition_max_bytes(1_000);
+        let fetch_partition = FetchPartition::default().with_current_leader_epoch(0).with_partition_max_bytes(1_000);
         let topic = FetchTopic::default().with_topic(WireTopicName(StrBytes::from_static_str("t")));
         let fetch = FetchRequest::default().with_max_wait_ms(i32::MAX).with_min_bytes(1).with_max_bytes(1_000);
-        let fetch = fetch.with_topics(vec![topic.with_partitions(vec![asked])]);
-        let waits = TestBroker::ask(address, fetch, 12);
-        tokio::pin!(waits);
-        // Until the fetch waits for the partition.
+        let fetch = fetch.with_topics(vec![topic.with_partitions(vec![fetch_partition])]);
+        let pending_fetch = TestBroker::send_request(address, fetch, 12);
+        tokio::pin!(pending_fetch);
+        // The loop polls the fetch until it is waiting on the partition.
         while !partition.has_waiters() {
             assert!(
-                tokio::time::timeout(Duration::from_millis(1), &mut waits).await.is_err(),
-                "there is nothing to read"
+                tokio::time::timeout(Duration::from_millis(1), &mut pending_fetch).await.is_err(),
+                "the fetch must wait because the partition is empty"
             );
         }
         let partitions = vec![(partition.key.topic_id, 0)];
         let request = RaiseLeaderEpochs {
-            broker_id: OWN,
+            broker_id: LOCAL_BROKER,
             broker_epoch: None,
             partitions,
-            above: 6,
+            above_epoch: 6,
             has_crashed: false,
-            was_synced: false,
+            was_flushed: false,
         };
-        api.controller.raise_leader_epochs(request).await.expect("submitted").expect("raised");
-        api.data.reconciler.caught_up().await;
+        api.controller
+            .raise_leader_epochs(request)
+            .await
+            .expect("the controller handles the request")
+            .expect("the leader epoch is bumped");
+        api.data.reconciler.wait_until_caught_up().await;
         assert_eq!(partition.offsets().leader_epoch, 7);
-        assert!(Arc::ptr_eq(&partition, &leader()), "it was not opened again");
-        let told = tokio::time::timeout(Duration::from_secs(60), waits).await.expect("whoever waits is told");
-        assert_eq!(told.responses[0].partitions[0].error_code, ErrorCode::FencedLeaderEpoch.code());
+        assert!(Arc::ptr_eq(&partition, &leader()), "the log must not be reopened");
+        let response =
+            tokio::time::timeout(Duration::from_secs(60), pending_fetch).await.expect("the waiting fetch completes");
+        assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::FencedLeaderEpoch.code());
     });
     running.stop();
 }
 
 #[test]
-fn groups_are_given_up_and_taken_up_as_brokers_come_and_go() {
+fn groups_move_as_brokers_register_and_unregister() {
     let running = TestBroker::start();
     let address = running.broker.addresses()[0];
     let api = running.broker.api.clone();
     running.run(async move {
         let (controller, groups) = (&api.controller, &api.group.groups);
         let commit = async |group_id: &str| {
-            let by = Committer { member_id: "", instance_id: None, generation: -1, knows_epochs: false };
+            let committer = Committer { member_id: "", instance_id: None, generation: -1, supports_epochs: false };
             let commit = CommitOffsets { group_id: group_id.to_owned(), topics: Vec::new(), retention_ms: None };
-            groups.commit(by, commit).await.map(drop)
+            groups.commit(committer, commit).await.map(drop)
         };
-        let beat = async |broker_id, broker_epoch, want_fence| {
+        let send_heartbeat = async |broker_id, broker_epoch, want_fence| {
             let metadata_offset = controller.image().offset();
             let heartbeat = BrokerHeartbeat {
                 broker_id,
@@ -95,10 +103,14 @@ fn groups_are_given_up_and_taken_up_as_brokers_come_and_go() {
                 fingerprint: None,
                 disk: Default::default(),
             };
-            controller.heartbeat(heartbeat).await.expect("submitted").expect("it is registered");
-            let is_told =
+            controller
+                .heartbeat(heartbeat)
+                .await
+                .expect("the controller handles the request")
+                .expect("the broker is registered");
+            let is_applied =
                 |image: &Arc<Image>| image.broker(broker_id).is_some_and(|broker| broker.fenced == want_fence);
-            controller.subscribe().wait_for(is_told).await.expect("the controller lives");
+            controller.subscribe().wait_for(is_applied).await.expect("the controller is running");
         };
         let register = async |broker_id| {
             let incarnation_id = Uuid::from_u128(broker_id as u128);
@@ -108,37 +120,50 @@ fn groups_are_given_up_and_taken_up_as_brokers_come_and_go() {
                 directory_id: Uuid::nil(),
                 endpoints: Vec::new(),
                 rack: None,
-                replaces: None,
+                previous_epoch: None,
             };
-            let registered = controller.register_broker(request).await.expect("submitted").expect("registered");
-            beat(broker_id, registered.broker_epoch, false).await;
+            let registered = controller
+                .register_broker(request)
+                .await
+                .expect("the controller handles the request")
+                .expect("the broker registers");
+            send_heartbeat(broker_id, registered.broker_epoch, false).await;
             registered.broker_epoch
         };
-        let epoch = register(OTHER).await;
+        let epoch = register(REMOTE_BROKER).await;
         let coordinator_of = |group_id: &str| controller.image().coordinator_of(group_id);
-        let of = |broker| (0..).map(|n| format!("g{n}")).find(|id| coordinator_of(id) == Some(broker)).expect("some");
-        let (own, others) = (of(OWN), of(OTHER));
-        assert_eq!(commit(&own).await, Ok(()));
-        assert_eq!(commit(&others).await, Err(ErrorCode::NotCoordinator));
-        assert_eq!(refusals(address, &others).await, vec![ErrorCode::NotCoordinator.code(); 9]);
+        let group_on = |broker| {
+            (0..)
+                .map(|n| format!("g{n}"))
+                .find(|id| coordinator_of(id) == Some(broker))
+                .expect("the broker coordinates at least one group")
+        };
+        let (local_group, remote_group) = (group_on(LOCAL_BROKER), group_on(REMOTE_BROKER));
+        assert_eq!(commit(&local_group).await, Ok(()));
+        assert_eq!(commit(&remote_group).await, Err(ErrorCode::NotCoordinator));
+        assert_eq!(group_error_codes(address, &remote_group).await, vec![ErrorCode::NotCoordinator.code(); 9]);
 
-        beat(OTHER, epoch, true).await;
-        controller.unregister_broker(UnregisterBroker { broker_id: OTHER }).await.expect("submitted").expect("gone");
-        assert_eq!(commit(&others).await, Ok(()));
-        assert_eq!(groups.join(&others, join()).await.error, ErrorCode::None);
-        // It waits for the first member to join again.
-        let joins = groups.join(&others, join());
-        tokio::pin!(joins);
-        assert!(tokio::time::timeout(Duration::ZERO, &mut joins).await.is_err());
-        register(OTHER).await;
-        assert_eq!(joins.await.error, ErrorCode::NotCoordinator);
-        assert_eq!(commit(&own).await, Ok(()));
+        send_heartbeat(REMOTE_BROKER, epoch, true).await;
+        controller
+            .unregister_broker(UnregisterBroker { broker_id: REMOTE_BROKER })
+            .await
+            .expect("the controller handles the request")
+            .expect("the broker is unregistered");
+        assert_eq!(commit(&remote_group).await, Ok(()));
+        assert_eq!(groups.join(&remote_group, join()).await.error, ErrorCode::None);
+        // The second JoinGroup request blocks until the first member rejoins.
+        let pending_join = groups.join(&remote_group, join());
+        tokio::pin!(pending_join);
+        assert!(tokio::time::timeout(Duration::ZERO, &mut pending_join).await.is_err());
+        register(REMOTE_BROKER).await;
+        assert_eq!(pending_join.await.error, ErrorCode::NotCoordinator);
+        assert_eq!(commit(&local_group).await, Ok(()));
     });
     running.stop();
 }
 
-/// What each request about a group is answered, wherever its error is.
-async fn refusals(address: SocketAddr, group_id: &str) -> Vec<i16> {
+/// Sends requests of several group APIs for the group and returns the error code from each response.
+async fn group_error_codes(address: SocketAddr, group_id: &str) -> Vec<i16> {
     let id = || GroupId(StrBytes::from(group_id.to_owned()));
     let name = || WireTopicName(StrBytes::from_static_str("t"));
     let heartbeat = HeartbeatRequest::default().with_group_id(id());
@@ -157,20 +182,20 @@ async fn refusals(address: SocketAddr, group_id: &str) -> Vec<i16> {
     let group = OffsetFetchRequestGroup::default().with_group_id(id()).with_topics(None);
     let fetch_many = OffsetFetchRequest::default().with_groups(vec![group]);
     vec![
-        TestBroker::ask(address, heartbeat, 4).await.error_code,
-        TestBroker::ask(address, describe, 5).await.groups[0].error_code,
-        TestBroker::ask(address, describe_consumer, 0).await.groups[0].error_code,
-        TestBroker::ask(address, join_consumer, 1).await.error_code,
-        TestBroker::ask(address, delete, 2).await.results[0].error_code,
-        TestBroker::ask(address, delete_offsets, 0).await.error_code,
-        TestBroker::ask(address, fetch.clone(), 1).await.topics[0].partitions[0].error_code,
-        TestBroker::ask(address, fetch, 7).await.error_code,
-        TestBroker::ask(address, fetch_many, 8).await.groups[0].error_code,
+        TestBroker::send_request(address, heartbeat, 4).await.error_code,
+        TestBroker::send_request(address, describe, 5).await.groups[0].error_code,
+        TestBroker::send_request(address, describe_consumer, 0).await.groups[0].error_code,
+        TestBroker::send_request(address, join_consumer, 1).await.error_code,
+        TestBroker::send_request(address, delete, 2).await.results[0].error_code,
+        TestBroker::send_request(address, delete_offsets, 0).await.error_code,
+        TestBroker::send_request(address, fetch.clone(), 1).await.topics[0].partitions[0].error_code,
+        TestBroker::send_request(address, fetch, 7).await.error_code,
+        TestBroker::send_request(address, fetch_many, 8).await.groups[0].error_code,
     ]
 }
 
-fn join() -> Join {
-    Join {
+fn join() -> JoinRequest {
+    JoinRequest {
         member_id: String::new(),
         instance_id: None,
         client_id: "c".to_owned(),

@@ -1,5 +1,7 @@
-//! Replica fetchers: one for each broker that leads partitions of which this one has replicas. Whatever their number, there is one
-//! connection, and one fetch at a time on it, which names only what changed (KIP-227).
+//! Replica fetchers, which copy records from partition leaders to this broker's follower replicas.
+//!
+//! There is one fetcher per leader broker. Each uses one connection and one in-flight Fetch request for all of its
+//! partitions, in an incremental fetch session (KIP-227).
 
 mod session;
 
@@ -21,38 +23,40 @@ use tracing::{info, warn};
 
 use super::connection::{Connection, FETCH_VERSION};
 use super::peers::Peers;
-use crate::partitions::{Partitions, Side, Throttle};
+use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide};
 use crate::settings::LiveSettings;
-use session::{REST, Session};
+use session::{PARTITION_BACKOFF, ReplicaFetchSession};
 
-/// Between two tries to reach a leader.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long a leader may be silent beyond the time for which it may hold a fetch. After a fault of the network nothing else tells that its
-/// answer is lost. One that is only slow is given more each time.
-const PATIENCE: Duration = Duration::from_secs(2);
-const MOST_PATIENCE: Duration = Duration::from_secs(16);
+/// Backoff after a failed fetch.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Initial fetch timeout, in addition to the request's maximum wait time. After a network fault, the timeout is the
+/// only way to detect a lost response. It doubles after each timeout, up to `MAX_FETCH_TIMEOUT`, so that a slow leader
+/// can still respond.
+const INITIAL_FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_FETCH_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// What the metadata says of a partition that is followed.
+/// The state of one of this broker's follower replicas, according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FollowerAssignment {
     epoch: LeaderEpoch,
-    /// Whether this broker is in its ISR.
+    /// Whether this broker is in the partition's ISR.
     in_sync: bool,
-    /// Whether it is in sync or eligible: then it may lead with what it has.
+    /// Whether this broker is in the ISR or the ELR, and so can be elected leader with its current log.
     is_complete: bool,
 }
 
-/// What is to be fetched from one broker.
-type Followed = Arc<BTreeMap<PartitionKey, Place>>;
+/// The partitions to fetch from one leader.
+type FollowedPartitions = Arc<BTreeMap<PartitionKey, FollowerAssignment>>;
 
+/// Manager of the replica fetchers, one per leader broker.
 pub(crate) struct ReplicaFetchers {
     env: Env,
     settings: Arc<LiveSettings>,
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
     peers: Arc<Peers>,
-    throttle: Arc<Throttle>,
-    by_leader: Mutex<BTreeMap<BrokerId, watch::Sender<Followed>>>,
+    throttle: Arc<ReplicationThrottle>,
+    by_leader: Mutex<BTreeMap<BrokerId, watch::Sender<FollowedPartitions>>>,
 }
 
 impl ReplicaFetchers {
@@ -63,41 +67,44 @@ impl ReplicaFetchers {
         partitions: Arc<Partitions>,
         peers: Arc<Peers>,
     ) -> Self {
-        let throttle = Arc::new(Throttle::new(Side::Follower, settings.clone()));
+        let throttle = Arc::new(ReplicationThrottle::new(ThrottleSide::Follower, settings.clone()));
         ReplicaFetchers { env, settings, controller, partitions, peers, throttle, by_leader: Mutex::default() }
     }
 
-    /// Follows whom this image has lead the partitions of which this broker has replicas.
-    pub(crate) fn follow(&self, image: &Image) {
-        let own = self.settings.node_id();
-        let mut wanted = BTreeMap::<BrokerId, BTreeMap<PartitionKey, Place>>::new();
+    /// Starts, updates and stops fetchers so that each of this broker's follower replicas fetches from its leader in
+    /// `image`.
+    pub(crate) fn apply_image(&self, image: &Image) {
+        let node_id = self.settings.node_id();
+        let mut assignments = BTreeMap::<BrokerId, BTreeMap<PartitionKey, FollowerAssignment>>::new();
         for topic in image.topics() {
-            for (index, known) in (0..).zip(topic.partitions()) {
-                if known.leader >= 0 && known.leader != own && known.is_held_by(own) {
+            for (index, metadata) in (0..).zip(topic.partitions()) {
+                if metadata.leader >= 0 && metadata.leader != node_id && metadata.has_replica_on(node_id) {
                     let key = PartitionKey { topic_id: topic.id, index };
-                    let (in_sync, is_complete) = (known.isr().contains(&own), known.is_complete_on(own));
-                    let place = Place { epoch: known.leader_epoch, in_sync, is_complete };
-                    wanted.entry(known.leader).or_default().insert(key, place);
+                    let (in_sync, is_complete) =
+                        (metadata.isr().contains(&node_id), metadata.is_in_isr_or_elr(node_id));
+                    let assignment = FollowerAssignment { epoch: metadata.leader_epoch, in_sync, is_complete };
+                    assignments.entry(metadata.leader).or_default().insert(key, assignment);
                 }
             }
         }
         let mut by_leader = self.by_leader.lock();
         by_leader.retain(|leader, followed| {
-            // Without a sender a fetcher ends.
-            let goes_on = wanted.contains_key(leader);
-            let now = wanted.remove(leader).unwrap_or_default();
-            followed.send_if_modified(|before| {
-                // Who is in sync is known at the next fetch.
-                let epochs = |all: &BTreeMap<PartitionKey, Place>| {
-                    all.iter().map(|(key, at)| (*key, at.epoch)).collect::<Vec<_>>()
+            // Removing the entry drops the sender, which stops the fetcher.
+            let is_needed = assignments.contains_key(leader);
+            let updated = assignments.remove(leader).unwrap_or_default();
+            followed.send_if_modified(|current| {
+                // Only a changed partition set or leader epoch interrupts the fetcher. It picks up ISR changes at its
+                // next fetch.
+                let epochs = |all: &BTreeMap<PartitionKey, FollowerAssignment>| {
+                    all.iter().map(|(key, state)| (*key, state.epoch)).collect::<Vec<_>>()
                 };
-                let is_new = epochs(before) != epochs(&now);
-                *before = Arc::new(now);
-                is_new
+                let has_changed = epochs(current) != epochs(&updated);
+                *current = Arc::new(updated);
+                has_changed
             });
-            goes_on
+            is_needed
         });
-        for (leader, followed) in wanted {
+        for (leader, followed) in assignments {
             let (sender, followed) = watch::channel(Arc::new(followed));
             by_leader.insert(leader, sender);
             let fetcher = Fetcher {
@@ -114,7 +121,7 @@ impl ReplicaFetchers {
         }
     }
 
-    /// Follows nobody any more.
+    /// Stops all fetchers.
     pub(crate) fn stop(&self) {
         self.by_leader.lock().clear();
     }
@@ -126,59 +133,60 @@ struct Fetcher {
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
     peers: Arc<Peers>,
-    throttle: Arc<Throttle>,
+    throttle: Arc<ReplicationThrottle>,
     leader: BrokerId,
-    followed: watch::Receiver<Followed>,
+    followed: watch::Receiver<FollowedPartitions>,
 }
 
 impl Fetcher {
     async fn run(mut self) {
-        let (mut session, mut connection) = (Session::default(), None);
-        let (mut is_known_lost, mut patience) = (false, PATIENCE);
+        let (mut session, mut connection) = (ReplicaFetchSession::default(), None);
+        let (mut is_disconnected, mut fetch_timeout) = (false, INITIAL_FETCH_TIMEOUT);
         while self.followed.has_changed().is_ok() {
             let followed = self.followed.borrow_and_update().clone();
-            session.go_by(&followed);
-            session = self.open(session).await;
+            session.set_assignment(&followed);
+            session = self.open_logs(session).await;
             let mut changes = self.followed.clone();
             let fetched = tokio::select! {
                 biased;
-                // A leader may hold a fetch for long. What is new is asked for at once, in a session of its own.
+                // The leader may delay the in-flight fetch for a long time, so the fetcher abandons it and requests the
+                // new assignment immediately in a new session.
                 changed = changes.changed() => {
                     connection = None;
-                    session.begin_anew();
+                    session.reset();
                     if changed.is_err() { return } else { continue }
                 }
-                fetched = self.fetch(&mut connection, &mut session, patience) => fetched,
+                fetched = self.fetch(&mut connection, &mut session, fetch_timeout) => fetched,
             };
             match fetched {
                 Ok(response) => {
-                    patience = PATIENCE;
-                    if std::mem::take(&mut is_known_lost) {
-                        info!(leader = self.leader, "following the leader again");
+                    fetch_timeout = INITIAL_FETCH_TIMEOUT;
+                    if std::mem::take(&mut is_disconnected) {
+                        info!(leader = self.leader, "resumed fetching from the leader");
                     }
-                    session = self.apply(session, response).await;
+                    session = self.process_response(session, response).await;
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut is_known_lost, true) {
-                        warn!(leader = self.leader, %error, "cannot fetch from the leader");
+                    if !std::mem::replace(&mut is_disconnected, true) {
+                        warn!(leader = self.leader, %error, "cannot fetch from the leader; retrying");
                     }
                     if error.kind() == io::ErrorKind::TimedOut {
-                        patience = MOST_PATIENCE.min(2 * patience);
+                        fetch_timeout = MAX_FETCH_TIMEOUT.min(2 * fetch_timeout);
                     }
                     connection = None;
-                    session.begin_anew();
-                    sleep(PAUSE).await;
+                    session.reset();
+                    sleep(RETRY_BACKOFF).await;
                 }
             }
         }
     }
 
-    /// Opens the logs that are to be asked for and are not open yet.
-    async fn open(&self, mut session: Session) -> Session {
-        if session.has_closed() {
+    /// Opens the logs of the partitions that are due to be fetched and are not open yet.
+    async fn open_logs(&self, mut session: ReplicaFetchSession) -> ReplicaFetchSession {
+        if session.has_unopened_logs() {
             let partitions = self.partitions.clone();
             let open = move || {
-                session.open(|key| partitions.followed(key));
+                session.open_logs(|key| partitions.get_follower(key));
                 session
             };
             return blocking(&*self.env.tasks, open).await.unwrap_or_default();
@@ -189,30 +197,31 @@ impl Fetcher {
     async fn fetch(
         &self,
         connection: &mut Option<Connection>,
-        session: &mut Session,
-        patience: Duration,
+        session: &mut ReplicaFetchSession,
+        fetch_timeout: Duration,
     ) -> io::Result<FetchResponse> {
         let config = self.settings.config();
-        let own = self.settings.node_id();
-        let broker_epoch = self.controller.image().broker(own).map_or(-1, |broker| broker.epoch);
-        let request = session.request((own, broker_epoch), &config, &self.throttle);
-        if session.asks_for_nothing() {
-            sleep(REST).await;
+        let node_id = self.settings.node_id();
+        let broker_epoch = self.controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
+        let request = session.build_request((node_id, broker_epoch), &config, &self.throttle);
+        if session.is_empty() {
+            sleep(PARTITION_BACKOFF).await;
         }
-        let patience = patience + Duration::from_millis(request.max_wait_ms.max(0) as u64);
+        let fetch_timeout = fetch_timeout + Duration::from_millis(request.max_wait_ms.max(0) as u64);
         if connection.is_none() {
             *connection = Some(self.peers.connect(self.leader).await?);
         }
         let Some(connection) = connection else { return Err(io::ErrorKind::NotConnected.into()) };
-        connection.ask(&request, FETCH_VERSION, patience).await
+        connection.send_request(&request, FETCH_VERSION, fetch_timeout).await
     }
 
-    /// Appends what came, and waits until it is held: the next fetch tells the leader that it is.
-    async fn apply(&self, mut session: Session, response: FetchResponse) -> Session {
-        let (clock, sizes) = (self.env.clock.clone(), response.responses.len());
+    /// Appends the fetched records and waits until they are flushed as `flush.mode` requires, because the next fetch
+    /// offset acknowledges them to the leader.
+    async fn process_response(&self, mut session: ReplicaFetchSession, response: FetchResponse) -> ReplicaFetchSession {
+        let (clock, topic_count) = (self.env.clock.clone(), response.responses.len());
         let throttle = self.throttle.clone();
         let apply = move || {
-            session.take(response, clock.wall_ms(), &throttle);
+            session.handle_response(response, clock.wall_ms(), &throttle);
             session
         };
         match blocking(&*self.env.tasks, apply).await {
@@ -220,10 +229,10 @@ impl Fetcher {
             None => {
                 warn!(
                     leader = self.leader,
-                    topics = sizes,
-                    "what the leader sent was not appended: the threads are gone"
+                    topics = topic_count,
+                    "the task that appends fetched records was aborted; resetting the fetch session"
                 );
-                Session::default()
+                ReplicaFetchSession::default()
             }
         }
     }

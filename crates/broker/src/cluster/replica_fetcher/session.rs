@@ -1,4 +1,5 @@
-//! What a leader was asked for, and what to ask it next: only partitions whose position changed are named again.
+//! The follower's side of an incremental fetch session (KIP-227). Each request lists only the partitions whose fetch
+//! position has changed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,146 +12,164 @@ use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Forg
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{BrokerId as WireBrokerId, FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, Offset, PartitionKey, TopicId};
-use chronik_replication::{Answer, EpochEnd, FetchPosition, LeaderOffsets};
+use chronik_replication::{EpochEnd, FetchPosition, FetchReply, LeaderOffsets};
 use tokio::time::Instant;
 
-use super::Place;
-use crate::partitions::{Followed, FromLeader, Partition, Throttle, headers};
+use super::FollowerAssignment;
+use crate::partitions::{LeaderResponse, NextFetch, Partition, ReplicationThrottle, batch_headers};
 
-/// How long a partition rests of which the leader gave nothing, as where it does not know yet that it leads.
-pub(super) const REST: Duration = Duration::from_millis(50);
+/// Backoff for a partition that cannot be fetched right now, for example because the leader has not yet learned that it
+/// is the leader.
+pub(super) const PARTITION_BACKOFF: Duration = Duration::from_millis(50);
 
-struct Known {
-    place: Place,
-    /// `None` while its log is not open here.
+struct SessionPartition {
+    assignment: FollowerAssignment,
+    /// The local replica, or `None` if its log is not open.
     log: Option<Arc<Partition>>,
-    /// The position that the leader has in this session.
-    asked: Option<FetchPosition>,
-    rests_until: Option<Instant>,
-    /// What the leader said last is committed.
+    /// The fetch position that the leader has cached for this session, or `None` if the partition must be sent again.
+    sent_position: Option<FetchPosition>,
+    backoff_until: Option<Instant>,
+    /// The high watermark in the leader's last response, or `Offset::MAX` before the first response.
     high_watermark: Offset,
 }
 
-impl Known {
-    fn rests(&self, now: Instant) -> bool {
-        self.rests_until.is_some_and(|until| until > now)
+impl SessionPartition {
+    fn is_backing_off(&self, now: Instant) -> bool {
+        self.backoff_until.is_some_and(|until| until > now)
     }
 }
 
 #[derive(Default)]
-pub(super) struct Session {
+pub(super) struct ReplicaFetchSession {
     id: i32,
     epoch: i32,
-    partitions: BTreeMap<PartitionKey, Known>,
-    /// Whose position may have changed since the leader was asked.
+    partitions: BTreeMap<PartitionKey, SessionPartition>,
+    /// Partitions whose fetch position may have changed since the last request.
     due: BTreeSet<PartitionKey>,
-    /// Those that the leader is to forget.
+    /// Partitions to remove from the leader's session with the next request.
     forgotten: BTreeSet<PartitionKey>,
 }
 
-impl Session {
-    /// Follows these from now on.
-    pub(super) fn go_by(&mut self, followed: &BTreeMap<PartitionKey, Place>) {
-        let gone: Vec<_> = self.partitions.keys().filter(|key| !followed.contains_key(key)).copied().collect();
-        for key in gone {
+impl ReplicaFetchSession {
+    /// Replaces the set of partitions in the session.
+    pub(super) fn set_assignment(&mut self, followed: &BTreeMap<PartitionKey, FollowerAssignment>) {
+        let removed: Vec<_> = self.partitions.keys().filter(|key| !followed.contains_key(key)).copied().collect();
+        for key in removed {
             self.partitions.remove(&key);
             self.due.remove(&key);
             self.forgotten.insert(key);
         }
-        for (key, place) in followed {
-            let new =
-                || Known { place: *place, log: None, asked: None, rests_until: None, high_watermark: Offset::MAX };
-            let known = match self.partitions.entry(*key) {
+        for (key, assignment) in followed {
+            let new = || SessionPartition {
+                assignment: *assignment,
+                log: None,
+                sent_position: None,
+                backoff_until: None,
+                high_watermark: Offset::MAX,
+            };
+            let state = match self.partitions.entry(*key) {
                 Entry::Vacant(entry) => {
                     self.due.insert(*key);
                     entry.insert(new())
                 }
                 Entry::Occupied(entry) => entry.into_mut(),
             };
-            if known.place.epoch != place.epoch {
-                // It may have been taken away meanwhile, and given anew: then its log is another one.
-                (known.log, known.rests_until) = (None, None);
+            if state.assignment.epoch != assignment.epoch {
+                // The replica may have been removed from this broker and assigned again, which replaces its log, so the
+                // log is looked up again.
+                (state.log, state.backoff_until) = (None, None);
                 self.due.insert(*key);
             }
-            if !place.in_sync {
-                // It joins the ISR by what it says that it holds, also where there is nothing new.
-                known.asked = None;
+            if !assignment.in_sync {
+                // A follower joins the ISR only by sending its fetch position, so the position is resent even if it has
+                // not changed.
+                state.sent_position = None;
                 self.due.insert(*key);
             }
-            known.place = *place;
+            state.assignment = *assignment;
         }
     }
 
-    /// The leader knows nothing of what it was asked for.
-    pub(super) fn begin_anew(&mut self) {
-        // With its id the leader ends the last one.
+    /// Resets the session, so that the next request is a full fetch.
+    pub(super) fn reset(&mut self) {
+        // The session ID is kept because a request with that ID and epoch 0 makes the leader close the old session.
         self.epoch = 0;
         self.forgotten.clear();
-        self.partitions.values_mut().for_each(|known| known.asked = None);
+        self.partitions.values_mut().for_each(|state| state.sent_position = None);
         self.due = self.partitions.keys().copied().collect();
     }
 
-    pub(super) fn has_closed(&self) -> bool {
+    pub(super) fn has_unopened_logs(&self) -> bool {
         self.due.iter().any(|key| self.partitions[key].log.is_none())
     }
 
-    /// Opens the logs that are to be asked for. One that cannot be opened rests.
-    pub(super) fn open(&mut self, open: impl Fn(PartitionKey) -> Option<Arc<Partition>>) {
+    /// Opens the logs of the partitions that are due to be fetched. A partition whose log cannot be opened backs off.
+    pub(super) fn open_logs(&mut self, open: impl Fn(PartitionKey) -> Option<Arc<Partition>>) {
         let now = Instant::now();
         for key in &self.due {
-            let is_due = |known: &&mut Known| known.log.is_none() && !known.rests(now);
-            if let Some(known) = self.partitions.get_mut(key).filter(is_due) {
-                known.log = open(*key);
-                known.rests_until = known.log.is_none().then(|| Instant::now() + REST);
+            let is_due = |state: &&mut SessionPartition| state.log.is_none() && !state.is_backing_off(now);
+            if let Some(state) = self.partitions.get_mut(key).filter(is_due) {
+                state.log = open(*key);
+                state.backoff_until = state.log.is_none().then(|| Instant::now() + PARTITION_BACKOFF);
             }
         }
     }
 
-    /// The next fetch, by this broker under this epoch.
-    pub(super) fn request(&mut self, own: (BrokerId, i64), config: &BrokerConfig, throttle: &Throttle) -> FetchRequest {
+    /// Builds the next Fetch request. `broker` is this broker's ID and broker epoch.
+    pub(super) fn build_request(
+        &mut self,
+        broker: (BrokerId, i64),
+        config: &BrokerConfig,
+        throttle: &ReplicationThrottle,
+    ) -> FetchRequest {
         let now = Instant::now();
         let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
-        let mut resting = BTreeSet::new();
+        let mut backing_off = BTreeSet::new();
         for key in std::mem::take(&mut self.due) {
-            let Some(known) = self.partitions.get_mut(&key) else { continue };
-            if known.rests(now) {
-                resting.insert(key);
+            let Some(state) = self.partitions.get_mut(&key) else { continue };
+            if state.is_backing_off(now) {
+                backing_off.insert(key);
                 continue;
             }
-            let next = known.log.as_ref().and_then(|log| Some((log, log.next_fetch()?)));
+            let next = state.log.as_ref().and_then(|log| Some((log, log.next_fetch()?)));
             let may_fetch = |(log, position): &(&Arc<Partition>, FetchPosition)| {
-                // The leader waits for who has all that is committed: it is about to join.
-                let joins = position.offset >= known.high_watermark;
-                // Copies must not take the room that records need which are acknowledged. The first answer tells what is committed.
-                let has_room = known.high_watermark == Offset::MAX || !log.is_low_on_space();
-                known.place.in_sync || joins || has_room && throttle.holds_up(log, now).is_none()
+                // A follower that has reached the high watermark is about to join the ISR and the leader waits for it,
+                // so it is never throttled.
+                let is_joining_isr = position.offset >= state.high_watermark;
+                // An out-of-sync replica pauses when disk space is low, to leave the space for acknowledged writes. The
+                // first fetch is exempt because it learns the high watermark.
+                let has_disk_space = state.high_watermark == Offset::MAX || !log.is_low_on_space();
+                state.assignment.in_sync
+                    || is_joining_isr
+                    || has_disk_space && throttle.throttled_until(log, now).is_none()
             };
             let Some((_, position)) = next.filter(may_fetch) else {
-                // As while it is not on the disk yet, or too much has come, and nobody says when that is over.
-                known.rests_until = Some(now + REST);
-                resting.insert(key);
-                if known.asked.take().is_some() {
+                // The partition cannot be fetched now, for example because it is unflushed or throttled. No event
+                // signals when that ends, so it is retried after a backoff.
+                state.backoff_until = Some(now + PARTITION_BACKOFF);
+                backing_off.insert(key);
+                if state.sent_position.take().is_some() {
                     self.forgotten.insert(key);
                 }
                 continue;
             };
-            if known.asked.replace(position) != Some(position) {
-                let asked = FetchPartition::default()
+            if state.sent_position.replace(position) != Some(position) {
+                let fetch_partition = FetchPartition::default()
                     .with_partition(key.index)
                     .with_current_leader_epoch(position.leader_epoch)
                     .with_fetch_offset(position.offset)
                     .with_last_fetched_epoch(position.last_fetched_epoch)
                     .with_log_start_offset(position.log_start)
                     .with_partition_max_bytes(config.replica_fetch_max_bytes);
-                topics.entry(key.topic_id).or_default().push(asked);
+                topics.entry(key.topic_id).or_default().push(fetch_partition);
                 self.forgotten.remove(&key);
             }
         }
-        let max_wait_ms = match resting.is_empty() {
+        let max_wait_ms = match backing_off.is_empty() {
             true => config.replica_fetch_wait_max_ms,
-            false => config.replica_fetch_wait_max_ms.min(REST.as_millis() as i32),
+            false => config.replica_fetch_wait_max_ms.min(PARTITION_BACKOFF.as_millis() as i32),
         };
-        self.due = resting;
+        self.due = backing_off;
         let mut forgotten = BTreeMap::<TopicId, Vec<i32>>::new();
         for key in std::mem::take(&mut self.forgotten) {
             forgotten.entry(key.topic_id).or_default().push(key.index);
@@ -161,7 +180,7 @@ impl Session {
         let forgotten = forgotten
             .into_iter()
             .map(|(id, partitions)| ForgottenTopic::default().with_topic_id(id).with_partitions(partitions));
-        let replica = ReplicaState::default().with_replica_id(WireBrokerId(own.0)).with_replica_epoch(own.1);
+        let replica = ReplicaState::default().with_replica_id(WireBrokerId(broker.0)).with_replica_epoch(broker.1);
         FetchRequest::default()
             .with_replica_state(replica)
             .with_max_wait_ms(max_wait_ms)
@@ -173,69 +192,77 @@ impl Session {
             .with_forgotten_topics_data(if self.epoch == 0 { Vec::new() } else { forgotten.collect() })
     }
 
-    /// Whether the leader has nothing to wait for, and so answers at once.
-    pub(super) fn asks_for_nothing(&self) -> bool {
-        self.partitions.values().all(|known| known.asked.is_none())
+    /// Returns whether the session contains no partitions, in which case the leader responds immediately.
+    pub(super) fn is_empty(&self) -> bool {
+        self.partitions.values().all(|state| state.sent_position.is_none())
     }
 
-    /// Carries out what a leader answered. All that came is held when this returns. Blocks.
-    pub(super) fn take(&mut self, response: FetchResponse, now_ms: i64, throttle: &Throttle) {
+    /// Applies a Fetch response to the local replicas. Blocks until the appended records are flushed as `flush.mode`
+    /// requires.
+    pub(super) fn handle_response(&mut self, response: FetchResponse, now_ms: i64, throttle: &ReplicationThrottle) {
         if response.error_code != 0 {
-            return self.begin_anew();
+            return self.reset();
         }
         let is_new = self.epoch == 0;
         (self.id, self.epoch) = (response.session_id, if self.epoch == i32::MAX { 1 } else { self.epoch + 1 });
-        let (mut appended, mut is_outdated) = (Vec::new(), false);
+        let (mut appended, mut needs_reset) = (Vec::new(), false);
         for topic in response.responses {
             for data in topic.partitions {
                 let key = PartitionKey { topic_id: topic.topic_id, index: data.partition_index };
-                let Some(known) = self.partitions.get_mut(&key) else { continue };
-                let Some((log, asked)) = known.log.clone().zip(known.asked) else { continue };
+                let Some(state) = self.partitions.get_mut(&key) else { continue };
+                let Some((log, sent_position)) = state.log.clone().zip(state.sent_position) else { continue };
                 if data.error_code == 0 {
-                    known.high_watermark = data.high_watermark;
+                    state.high_watermark = data.high_watermark;
                 }
-                match log.follow_leader(&asked, &from_leader(&data, known.place.is_complete), now_ms) {
-                    Followed::GoesOn => {}
-                    Followed::BacksOff => {
-                        // It is asked for again as if it were new.
-                        (known.asked, known.rests_until) = (None, Some(Instant::now() + REST));
-                        // Until then the leader would send the same again.
+                match log.apply_leader_response(
+                    &sent_position,
+                    &to_leader_response(&data, state.assignment.is_complete),
+                    now_ms,
+                ) {
+                    NextFetch::Continue => {}
+                    NextFetch::BackOff => {
+                        // After the backoff, the partition is added to the session again.
+                        (state.sent_position, state.backoff_until) = (None, Some(Instant::now() + PARTITION_BACKOFF));
+                        // The partition leaves the session during the backoff, because the leader would otherwise
+                        // repeat the same response.
                         self.forgotten.insert(key);
                     }
-                    Followed::AsksAnew => is_outdated = true,
+                    NextFetch::ResetSession => needs_reset = true,
                 }
                 self.due.insert(key);
                 let bytes = data.records.as_ref().map_or(0, |records| records.len());
                 if bytes > 0 {
-                    if !known.place.in_sync {
-                        throttle.count(&log, bytes, Instant::now());
+                    if !state.assignment.in_sync {
+                        throttle.record_bytes(&log, bytes, Instant::now());
                     }
                     appended.push(log);
                 }
             }
         }
-        // All at once, on the threads kept for that.
-        appended.iter().for_each(Partition::begin_to_hold);
-        appended.iter().for_each(Partition::hold_all);
-        // Without an id the leader remembers no session.
-        if is_outdated || is_new && self.id == 0 {
-            self.begin_anew();
+        // All flushes are started before any is awaited, so that they run concurrently on the fsync threads.
+        appended.iter().for_each(Partition::start_flush);
+        appended.iter().for_each(Partition::wait_for_flush);
+        // Session ID 0 means that the leader did not create a session, so the next request must be a full fetch too.
+        if needs_reset || is_new && self.id == 0 {
+            self.reset();
         }
     }
 }
 
-fn from_leader(data: &PartitionData, is_complete: bool) -> FromLeader<'_> {
+fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse<'_> {
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
-    let answer = match ErrorCode::from_code(data.error_code) {
+    let response = match ErrorCode::from_code(data.error_code) {
         Some(ErrorCode::None) if diverging.end_offset >= 0 => {
-            Answer::Diverges(EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset })
+            FetchReply::Diverges(EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset })
         }
-        Some(ErrorCode::None) => Answer::Records { first: headers(records).next().map(|first| first.base_offset) },
-        error => Answer::Failed(error.unwrap_or(ErrorCode::UnknownServerError)),
+        Some(ErrorCode::None) => {
+            FetchReply::Records { first: batch_headers(records).next().map(|first| first.base_offset) }
+        }
+        error => FetchReply::Failed(error.unwrap_or(ErrorCode::UnknownServerError)),
     };
-    FromLeader {
-        answer,
+    LeaderResponse {
+        result: response,
         records,
         is_complete,
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },
@@ -250,26 +277,32 @@ mod tests {
     use super::*;
     use crate::testing::TestBroker;
 
-    /// A fetcher may hear of both at once. Its log is gone then, and it asked for nothing ever after.
+    /// A fetcher can see the removal and the new assignment of a replica in a single update. It must drop the deleted
+    /// log, or it would never fetch the partition again.
     #[test]
-    fn a_replica_that_was_taken_away_and_given_back_is_followed_again() {
+    fn replica_removed_and_reassigned_is_fetched_again() {
         let running = TestBroker::start();
         let api = running.broker.api.clone();
         running.run(async move {
             let topic = NewTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
             let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
             let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
-            api.controller.create_topics(request).await.expect("submitted");
+            api.controller.create_topics(request).await.expect("the controller handles the request");
             let image = api.controller.image();
-            let log = api.data.partitions.leader(image.topic("t").expect("it was made"), 0).expect("it is led here");
-            let place = |epoch| BTreeMap::from([(log.key, Place { epoch, in_sync: true, is_complete: true })]);
-            let mut session = Session::default();
-            session.go_by(&place(0));
-            session.open(|_| Some(log.clone()));
-            assert!(!session.has_closed());
+            let log = api
+                .data
+                .partitions
+                .get_leader(image.topic("t").expect("the topic exists"), 0)
+                .expect("this broker leads the partition");
+            let assignment =
+                |epoch| BTreeMap::from([(log.key, FollowerAssignment { epoch, in_sync: true, is_complete: true })]);
+            let mut session = ReplicaFetchSession::default();
+            session.set_assignment(&assignment(0));
+            session.open_logs(|_| Some(log.clone()));
+            assert!(!session.has_unopened_logs());
             log.delete();
-            session.go_by(&place(2));
-            assert!(session.has_closed(), "its log is another one");
+            session.set_assignment(&assignment(2));
+            assert!(session.has_unopened_logs(), "the deleted log must be dropped and reopened");
         });
         running.stop();
     }

@@ -1,4 +1,4 @@
-//! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31), KIP-140 and KIP-290.
+//! Handlers for DescribeAcls (29), CreateAcls (30) and DeleteAcls (31). See KIP-140 and KIP-290.
 
 use chronik_metadata::error::AclError;
 use chronik_metadata::record::AclRecord;
@@ -19,14 +19,15 @@ use chronik_security::acl::{AclBinding, AclBindingFilter};
 use super::Context;
 use crate::handlers::text;
 
-pub(crate) type Refusal = (ErrorCode, String);
+/// An error code and message for one ACL or filter.
+pub(crate) type AclApiError = (ErrorCode, String);
 
-fn has_authorizer(cx: &Context<'_>) -> Result<(), Refusal> {
+fn require_authorizer(cx: &Context<'_>) -> Result<(), AclApiError> {
     cx.access.map(drop).ok_or_else(|| (ErrorCode::SecurityDisabled, "No Authorizer is configured.".into()))
 }
 
 pub(crate) fn describe(cx: &Context<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
-    if let Err((error, message)) = has_authorizer(cx) {
+    if let Err((error, message)) = require_authorizer(cx) {
         return DescribeAclsResponse::default().with_error_code(error.code()).with_error_message(Some(text(message)));
     }
     let filter = AclFilter {
@@ -38,16 +39,16 @@ pub(crate) fn describe(cx: &Context<'_>, request: DescribeAclsRequest) -> Descri
         operation: request.operation,
         permission: request.permission_type,
     };
-    // Of a kind that is not known here there are none.
-    let found: Vec<AclBinding> = match AclBindingFilter::try_from(&filter) {
+    // A filter with an unknown enum value matches no ACLs.
+    let bindings: Vec<AclBinding> = match AclBindingFilter::try_from(&filter) {
         Ok(filter) => cx.broker.controller.image().acls().matching(&filter).collect(),
         Err(_) => Vec::new(),
     };
-    let resources = found.chunk_by(|a, b| a.pattern == b.pattern).map(resource).collect();
+    let resources = bindings.chunk_by(|a, b| a.pattern == b.pattern).map(resource).collect();
     DescribeAclsResponse::default().with_resources(resources)
 }
 
-/// All that were found of one pattern.
+/// Builds the response entry for a non-empty list of ACLs that share one resource pattern.
 fn resource(acls: &[AclBinding]) -> DescribeAclsResource {
     let pattern = &acls[0].pattern;
     let described = acls.iter().map(|AclBinding { entry, .. }| {
@@ -66,18 +67,18 @@ fn resource(acls: &[AclBinding]) -> DescribeAclsResource {
 
 pub(crate) async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
     let count = request.creations.len();
-    let results = match has_authorizer(cx) {
+    let results = match require_authorizer(cx) {
         Ok(()) => {
             let acls = request.creations.into_iter().map(record).collect();
-            decided(count, cx.broker.controller.create_acls(CreateAcls { acls }).await)
+            per_item_results(count, cx.broker.controller.create_acls(CreateAcls { acls }).await)
         }
-        Err(refusal) => vec![Err(refusal); count],
+        Err(error) => vec![Err(error); count],
     };
-    created(results)
+    create_response(results)
 }
 
-pub(crate) fn created(results: Vec<Result<(), Refusal>>) -> CreateAclsResponse {
-    let result = |result: Result<(), Refusal>| match result {
+pub(crate) fn create_response(results: Vec<Result<(), AclApiError>>) -> CreateAclsResponse {
+    let result = |result: Result<(), AclApiError>| match result {
         Ok(()) => AclCreationResult::default(),
         Err((error, message)) => {
             AclCreationResult::default().with_error_code(error.code()).with_error_message(Some(text(message)))
@@ -100,18 +101,18 @@ fn record(acl: AclCreation) -> AclRecord {
 
 pub(crate) async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let count = request.filters.len();
-    let results = match has_authorizer(cx) {
+    let results = match require_authorizer(cx) {
         Ok(()) => {
             let filters = request.filters.into_iter().map(filter).collect();
-            decided(count, cx.broker.controller.delete_acls(DeleteAcls { filters }).await)
+            per_item_results(count, cx.broker.controller.delete_acls(DeleteAcls { filters }).await)
         }
-        Err(refusal) => vec![Err(refusal); count],
+        Err(error) => vec![Err(error); count],
     };
-    deleted(results)
+    delete_response(results)
 }
 
-pub(crate) fn deleted(results: Vec<Result<Vec<AclRecord>, Refusal>>) -> DeleteAclsResponse {
-    let result = |result: Result<Vec<AclRecord>, Refusal>| match result {
+pub(crate) fn delete_response(results: Vec<Result<Vec<AclRecord>, AclApiError>>) -> DeleteAclsResponse {
+    let result = |result: Result<Vec<AclRecord>, AclApiError>| match result {
         Ok(deleted) => DeleteAclsFilterResult::default()
             .with_error_message(None)
             .with_matching_acls(deleted.into_iter().map(matching).collect()),
@@ -135,7 +136,7 @@ fn filter(filter: DeleteAclsFilter) -> AclFilter {
 }
 
 fn matching(acl: AclRecord) -> DeleteAclsMatchingAcl {
-    // They come from a request with the same types.
+    // The stored values came from a request in which they were `i8`, so the conversion cannot fail.
     let number = |number: i32| i8::try_from(number).unwrap_or_default();
     DeleteAclsMatchingAcl::default()
         .with_error_message(None)
@@ -148,9 +149,12 @@ fn matching(acl: AclRecord) -> DeleteAclsMatchingAcl {
         .with_permission_type(number(acl.permission))
 }
 
-/// What the controller says of each item; the same of all where it says nothing.
-fn decided<T: Clone>(count: usize, answer: Result<Vec<Result<T, AclError>>, SubmitError>) -> Vec<Result<T, Refusal>> {
-    match answer {
+/// Returns the controller's result for each item. If the whole request failed, returns that error `count` times.
+fn per_item_results<T: Clone>(
+    count: usize,
+    response: Result<Vec<Result<T, AclError>>, SubmitError>,
+) -> Vec<Result<T, AclApiError>> {
+    match response {
         Ok(results) => results.into_iter().map(|result| result.map_err(|e| (e.code(), e.to_string()))).collect(),
         Err(e) => vec![Err((e.code(), e.to_string())); count],
     }

@@ -1,29 +1,30 @@
-//! AlterConfigs (33): all that is set on a resource, replaced.
+//! Handler for AlterConfigs (33), which replaces all dynamic configs of a resource.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use chronik_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::Context;
-use super::config_changes::{Asked, Operation, change, invalid_request};
+use super::config_changes::{Operation, ResourceAlteration, alter_resources, invalid_request};
 use crate::handlers::text;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: AlterConfigsRequest) -> AlterConfigsResponse {
-    let named: Vec<_> = request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone())).collect();
-    let asked = request.resources.into_iter().map(|one| {
-        let operations = one.configs.into_iter().map(|config| match config.value {
+    let resource_ids: Vec<_> =
+        request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.clone())).collect();
+    let alterations = request.resources.into_iter().map(|resource| {
+        let operations = resource.configs.into_iter().map(|config| match config.value {
             Some(value) => Ok((config.name.to_string(), Operation::Set(value.to_string()))),
             None => Err(invalid_request(format!("Null value not supported for : {}", config.name.as_str()))),
         });
-        Asked {
-            resource_type: one.resource_type,
-            resource_name: one.resource_name.to_string(),
+        ResourceAlteration {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.to_string(),
             operations: operations.collect(),
         }
     });
-    let outcomes = change(cx, asked.collect(), true, request.validate_only).await;
-    let responses = named.into_iter().zip(outcomes).map(|((resource_type, resource_name), outcome)| {
-        let (error, message) = outcome.map_or_else(|(e, why)| (e, Some(why)), |()| (ErrorCode::None, None));
+    let results = alter_resources(cx, alterations.collect(), true, request.validate_only).await;
+    let responses = resource_ids.into_iter().zip(results).map(|((resource_type, resource_name), result)| {
+        let (error, message) = result.map_or_else(|(e, reason)| (e, Some(reason)), |()| (ErrorCode::None, None));
         AlterConfigsResourceResponse::default()
             .with_resource_type(resource_type)
             .with_resource_name(resource_name)

@@ -1,4 +1,5 @@
-//! AlterReplicaLogDirs (34): moves logs between the data directories of a broker. There is one, so that they are where they may be.
+//! Handler for AlterReplicaLogDirs (34). Chronik has a single log directory, so the request is validated but no replica
+//! is ever moved.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +13,26 @@ use chronik_protocol::types::PartitionId;
 
 use super::Context;
 
-/// The longest that topic and partition may be, `-` between them: Kafka moves a log to a directory named so and `.<32 digits>-future`.
+/// Maximum length of `<topic>-<partition>`. Kafka moves a replica into a directory with that name plus `.<32 hex
+/// digits>-future`, which must fit in 255 characters.
 const MAX_NAME_LEN: usize = 255 - ".-future".len() - 32;
 
 pub(crate) fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
     let (image, dir) = (cx.broker.controller.image(), &cx.broker.dir);
-    let home = dir.path().display().to_string();
+    let log_dir = dir.path().display().to_string();
     let mut results = BTreeMap::<TopicName, BTreeMap<PartitionId, i16>>::new();
-    for wanted in request.dirs {
-        let is_there = match *wanted.path == *home {
+    for requested_dir in request.dirs {
+        let dir_status = match *requested_dir.path == *log_dir {
             false => Err(ErrorCode::LogDirNotFound),
             true if dir.has_failed() => Err(ErrorCode::KafkaStorageError),
             true => Ok(()),
         };
-        for topic in wanted.topics {
-            let (known, name_len) = (image.topic(&topic.name), topic.name.len());
-            let of_topic = results.entry(topic.name).or_default();
+        for topic in requested_dir.topics {
+            let (metadata, name_len) = (image.topic(&topic.name), topic.name.len());
+            let topic_results = results.entry(topic.name).or_default();
             for index in topic.partitions {
-                let moved = check(known, is_there, name_len, index);
-                of_topic.insert(index, moved.err().map_or(0, ErrorCode::code));
+                let moved = check(metadata, dir_status, name_len, index);
+                topic_results.insert(index, moved.err().map_or(0, ErrorCode::code));
             }
         }
     }
@@ -44,17 +46,18 @@ pub(crate) fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> A
     AlterReplicaLogDirsResponse::default().with_results(results.collect())
 }
 
-/// Whether a partition's log can be in a directory, which `is_there` or is not. Of several errors Kafka tells the first of these.
-/// A request may name a long topic with a million partitions: for each of them the name is only measured.
+/// Checks whether a replica can be placed in a directory whose own validation result is `dir_status`. The checks run in
+/// the same order as in Kafka. Only the length of the topic name is passed, to avoid copying a long name for each of up
+/// to a million partitions.
 fn check(
     topic: Option<&Topic>,
-    is_there: Result<(), ErrorCode>,
+    dir_status: Result<(), ErrorCode>,
     name_len: usize,
     index: PartitionId,
 ) -> Result<(), ErrorCode> {
     if name_len + "-".len() + index.to_string().len() > MAX_NAME_LEN {
         return Err(ErrorCode::InvalidTopicException);
     }
-    is_there?;
+    dir_status?;
     topic.and_then(|topic| topic.partition(index)).map(drop).ok_or(ErrorCode::UnknownTopicOrPartition)
 }

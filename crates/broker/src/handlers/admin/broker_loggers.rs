@@ -1,5 +1,5 @@
-//! The resource "broker logger" (KIP-412): levels of the log, changed at once and gone with the process. Checks and texts are
-//! those of Kafka's brokers.
+//! The `BROKER_LOGGER` config resource (KIP-412). Log level changes take effect immediately and are lost on restart.
+//! Validation and error messages match Apache Kafka's.
 
 use std::collections::BTreeMap;
 
@@ -10,82 +10,93 @@ use chronik_protocol::messages::describe_configs_response::DescribeConfigsResour
 use tracing::warn;
 
 use super::Context;
-use super::config_changes::{Operation, Refusal, invalid_config, invalid_request};
+use super::config_changes::{AlterConfigError, Operation, invalid_config, invalid_request};
 use crate::handlers::text;
 use crate::settings::{LogLevel, ROOT_LOGGER};
 
-/// A level of a logger's own, or `None` for the one it inherits.
-type Change = (String, Option<LogLevel>);
+/// A logger name and its new level, or `None` to inherit the level.
+type LevelChange = (String, Option<LogLevel>);
 
-/// Every logger of this broker with the level in force.
+/// Returns the effective level of each of this broker's loggers for which `is_requested` is true.
 pub(super) fn describe(
     cx: &Context<'_>,
     broker_id: &str,
-    wanted: impl Fn(&str) -> bool,
+    is_requested: impl Fn(&str) -> bool,
 ) -> Result<Vec<DescribeConfigsResourceResult>, String> {
-    let own = cx.broker.settings.node_id();
+    let node_id = cx.broker.settings.node_id();
     if broker_id.is_empty() {
         return Err("Broker id must not be empty".into());
     }
     match broker_id.parse::<i32>() {
         Err(_) => return Err(format!("Broker id must be an integer, but it is: {broker_id}")),
-        Ok(id) if id != own => return Err(format!("Unexpected broker id, expected {own} but received {broker_id}")),
+        Ok(id) if id != node_id => {
+            return Err(format!("Unexpected broker id, expected {node_id} but received {broker_id}"));
+        }
         Ok(_) => {}
     }
     let described = |(name, level): (String, LogLevel)| {
         DescribeConfigsResourceResult::default()
             .with_name(text(name))
             .with_value(Some(StrBytes::from_static_str(level.name())))
-            .with_config_source(ConfigSource::DynamicBrokerLogger.number())
+            .with_config_source(ConfigSource::DynamicBrokerLogger.id())
             .with_documentation(Some(StrBytes::default()))
     };
-    let levels = cx.broker.loggers.levels().into_iter().filter(|(name, _)| wanted(name));
+    let levels = cx.broker.loggers.levels().into_iter().filter(|(name, _)| is_requested(name));
     Ok(levels.map(described).collect())
 }
 
-/// Checks all that is asked of the loggers of this broker, and carries it out.
+/// Validates all log level changes and then applies them, unless `validate_only` is set. If any change is invalid, none
+/// is applied.
 pub(super) fn alter(
     cx: &Context<'_>,
     broker_id: &str,
     operations: &[(String, Operation)],
     validate_only: bool,
-) -> Result<(), Refusal> {
-    let own = cx.broker.settings.node_id();
+) -> Result<(), AlterConfigError> {
+    let node_id = cx.broker.settings.node_id();
     let loggers = &cx.broker.loggers;
-    let changes = checked(own, broker_id, operations, &loggers.levels())?;
+    let changes = validate(node_id, broker_id, operations, &loggers.levels())?;
     if validate_only {
         return Ok(());
     }
     loggers.set(&changes);
     for (name, level) in changes {
-        warn!(logger = name, level = level.map(LogLevel::name), "the level of a logger was changed by request");
+        warn!(
+            logger = name,
+            level = level.map(LogLevel::name),
+            "log level changed by an IncrementalAlterConfigs request"
+        );
     }
     Ok(())
 }
 
-fn checked(
-    own: i32,
+fn validate(
+    node_id: i32,
     broker_id: &str,
     operations: &[(String, Operation)],
     loggers: &BTreeMap<String, LogLevel>,
-) -> Result<Vec<Change>, Refusal> {
+) -> Result<Vec<LevelChange>, AlterConfigError> {
     match broker_id.parse::<i32>() {
         Err(_) => return Err(invalid_request(format!("Node id must be an integer, but it is: {broker_id}"))),
-        Ok(id) if id != own => {
-            return Err(invalid_request(format!("Unexpected node id. Expected {own}, but received {broker_id}")));
+        Ok(id) if id != node_id => {
+            return Err(invalid_request(format!("Unexpected node id. Expected {node_id}, but received {broker_id}")));
         }
         Ok(_) => {}
     }
     operations.iter().map(|(name, operation)| Ok((name.clone(), level(name, operation, loggers)?))).collect()
 }
 
-fn level(name: &str, operation: &Operation, loggers: &BTreeMap<String, LogLevel>) -> Result<Option<LogLevel>, Refusal> {
-    let not_for_lists = |operation: &str| {
+fn level(
+    name: &str,
+    operation: &Operation,
+    loggers: &BTreeMap<String, LogLevel>,
+) -> Result<Option<LogLevel>, AlterConfigError> {
+    let unsupported = |operation: &str| {
         Err(invalid_request(format!("{operation} operation is not allowed for the BROKER_LOGGER resource")))
     };
     match operation {
-        Operation::Append(_) => not_for_lists("APPEND"),
-        Operation::Subtract(_) => not_for_lists("SUBTRACT"),
+        Operation::Append(_) => unsupported("APPEND"),
+        Operation::Subtract(_) => unsupported("SUBTRACT"),
         _ if !loggers.contains_key(name) => Err(invalid_config(format!("Logger {name} does not exist!"))),
         Operation::Delete if name == ROOT_LOGGER => {
             Err(invalid_request(format!("Removing the log level of the {ROOT_LOGGER} logger is not allowed")))
@@ -100,8 +111,8 @@ fn level(name: &str, operation: &Operation, loggers: &BTreeMap<String, LogLevel>
     }
 }
 
-/// The refusal of a resource that a request names more than once.
-pub(super) fn named_twice() -> Refusal {
+/// Returns the error for a resource that appears more than once in a request.
+pub(super) fn duplicate_resource_error() -> AlterConfigError {
     (ErrorCode::InvalidRequest, "Each resource must appear at most once.".into())
 }
 
@@ -109,10 +120,11 @@ pub(super) fn named_twice() -> Refusal {
 mod tests {
     use super::*;
 
-    fn alter(broker_id: &str, operations: &[(&str, Operation)]) -> Result<Vec<Change>, Refusal> {
+    fn alter(broker_id: &str, operations: &[(&str, Operation)]) -> Result<Vec<LevelChange>, AlterConfigError> {
         let loggers = ["a", ROOT_LOGGER].map(|name| (name.to_owned(), LogLevel::Info)).into();
-        let operations: Vec<_> = operations.iter().map(|(name, one)| ((*name).to_owned(), one.clone())).collect();
-        checked(1, broker_id, &operations, &loggers)
+        let operations: Vec<_> =
+            operations.iter().map(|(name, operation)| ((*name).to_owned(), operation.clone())).collect();
+        validate(1, broker_id, &operations, &loggers)
     }
 
     fn set(level: &str) -> Operation {
@@ -120,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_set_and_taken_away() {
+    fn levels_can_be_set_and_deleted() {
         let change = |level| Ok(vec![("a".to_owned(), level)]);
         for (name, level) in [
             ("TRACE", LogLevel::Trace),
@@ -136,9 +148,9 @@ mod tests {
         assert_eq!(alter("1", &[]), Ok(Vec::new()));
     }
 
-    /// The words are those of Apache Kafka 4.3.1.
+    /// The expected messages are those of Apache Kafka 4.3.1.
     #[test]
-    fn what_kafka_refuses_is_refused() {
+    fn invalid_changes_get_kafka_error_messages() {
         let (request, config) = (ErrorCode::InvalidRequest, ErrorCode::InvalidConfig);
         for (broker_id, name, operation, error, message) in [
             ("9", "a", set("INFO"), request, "Unexpected node id. Expected 1, but received 9"),
@@ -172,6 +184,9 @@ mod tests {
         ] {
             assert_eq!(alter(broker_id, &[(name, operation)]), Err((error, message.to_owned())));
         }
-        assert!(alter("1", &[("a", set("INFO")), ("b", set("INFO"))]).is_err(), "all of it or nothing");
+        assert!(
+            alter("1", &[("a", set("INFO")), ("b", set("one invalid change should fail the whole request"))]).is_err(),
+            "all of it or nothing"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! DescribeClientQuotas (48) and AlterClientQuotas (49), KIP-546.
+//! Handlers for DescribeClientQuotas (48) and AlterClientQuotas (49). See KIP-546.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,18 +22,18 @@ use crate::handlers::text;
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_SPECIFIED: i8 = 2;
-const KINDS: [&str; 3] = ["user", "client-id", "ip"];
+const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
 const IP: &str = "ip";
 
-/// What an entity is asked to have of a kind: a name, being the default, or either.
+/// How a filter component matches an entity name: an exact name, the default entity, or either.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Wanted {
+enum NameMatch {
     Name(String),
     Default,
     Any,
 }
 
-type Filter = BTreeMap<String, Wanted>;
+type Filter = BTreeMap<String, NameMatch>;
 
 pub(crate) fn describe(cx: &Context<'_>, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     match filter(&request.components) {
@@ -50,35 +50,35 @@ pub(crate) fn describe(cx: &Context<'_>, request: DescribeClientQuotasRequest) -
     }
 }
 
-/// The filter, with the checks and texts of Kafka's brokers.
+/// Parses and validates the filter components, with the same checks and error messages as Apache Kafka.
 fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
     let invalid = |message: String| Err((ErrorCode::InvalidRequest, message));
     let mut filter = Filter::new();
     for component in components {
-        let kind = component.entity_type.to_string();
-        if kind.is_empty() {
+        let entity_type = component.entity_type.to_string();
+        if entity_type.is_empty() {
             return invalid("Unexpected empty filter component entity type.".into());
         }
-        if !KINDS.contains(&kind.as_str()) {
-            return Err((ErrorCode::UnsupportedVersion, format!("Custom entity type '{kind}' not supported")));
+        if !ENTITY_TYPES.contains(&entity_type.as_str()) {
+            return Err((ErrorCode::UnsupportedVersion, format!("Custom entity type '{entity_type}' not supported")));
         }
-        let wanted = match (component.match_type, &component._match) {
-            (MATCH_EXACT, Some(name)) => Wanted::Name(plain(&kind, name)),
+        let name_match = match (component.match_type, &component._match) {
+            (MATCH_EXACT, Some(name)) => NameMatch::Name(canonical_name(&entity_type, name)),
             (MATCH_EXACT, None) => {
                 return invalid("Request specified MATCH_TYPE_EXACT, but set match string to null.".into());
             }
-            (MATCH_DEFAULT, None) => Wanted::Default,
+            (MATCH_DEFAULT, None) => NameMatch::Default,
             (MATCH_DEFAULT, Some(_)) => {
                 return invalid("Request specified MATCH_TYPE_DEFAULT, but also specified a match string.".into());
             }
-            (MATCH_SPECIFIED, None) => Wanted::Any,
+            (MATCH_SPECIFIED, None) => NameMatch::Any,
             (MATCH_SPECIFIED, Some(_)) => {
                 return invalid("Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.".into());
             }
             (other, _) => return invalid(format!("Unknown match type {other}")),
         };
-        if filter.insert(kind.clone(), wanted).is_some() {
-            return invalid(format!("Entity type {kind} cannot appear more than once in the filter."));
+        if filter.insert(entity_type.clone(), name_match).is_some() {
+            return invalid(format!("Entity type {entity_type} cannot appear more than once in the filter."));
         }
     }
     if filter.contains_key(IP) && filter.len() > 1 {
@@ -91,10 +91,11 @@ fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
     Ok(filter)
 }
 
-/// A name as it is kept: of the many ways to write an address the one in which connections are looked up.
-fn plain(kind: &str, name: &str) -> String {
+/// Returns the stored form of an entity name. IP addresses are canonicalized so that they match the addresses of
+/// connections.
+fn canonical_name(entity_type: &str, name: &str) -> String {
     match name.parse::<IpAddr>() {
-        Ok(address) if kind == IP => address.to_canonical().to_string(),
+        Ok(address) if entity_type == IP => address.to_canonical().to_string(),
         _ => name.to_owned(),
     }
 }
@@ -105,19 +106,19 @@ fn matching<'a>(
     strict: bool,
 ) -> impl Iterator<Item = (&'a QuotaEntity, &'a BTreeMap<String, f64>)> {
     quotas.iter().filter(move |(entity, _)| {
-        let fits = |(kind, wanted): (&String, &Wanted)| match (entity.get(kind), wanted) {
+        let matches = |(entity_type, name_match): (&String, &NameMatch)| match (entity.get(entity_type), name_match) {
             (None, _) => false,
-            (Some(_), Wanted::Any) => true,
-            (Some(name), Wanted::Name(wanted)) => name.as_ref() == Some(wanted),
-            (Some(name), Wanted::Default) => name.is_none(),
+            (Some(_), NameMatch::Any) => true,
+            (Some(name), NameMatch::Name(expected)) => name.as_ref() == Some(expected),
+            (Some(name), NameMatch::Default) => name.is_none(),
         };
-        filter.iter().all(fits) && (!strict || entity.len() == filter.len())
+        filter.iter().all(matches) && (!strict || entity.len() == filter.len())
     })
 }
 
 fn described(entity: &QuotaEntity, quotas: &BTreeMap<String, f64>) -> DescribedEntry {
-    let part = |(kind, name): (&String, &Option<String>)| {
-        DescribedPart::default().with_entity_type(text(kind)).with_entity_name(name.as_ref().map(text))
+    let part = |(entity_type, name): (&String, &Option<String>)| {
+        DescribedPart::default().with_entity_type(text(entity_type)).with_entity_name(name.as_ref().map(text))
     };
     let value = |(key, value): (&String, &f64)| ValueData::default().with_key(text(key)).with_value(*value);
     DescribedEntry::default()
@@ -134,21 +135,26 @@ pub(crate) async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -
     let entries = request.entries.into_iter().zip(&parts).map(|(entry, parts)| QuotaChanges {
         entity: parts
             .iter()
-            .map(|(kind, name)| (kind.to_string(), name.as_ref().map(|name| plain(kind, name))))
+            .map(|(entity_type, name)| {
+                (entity_type.to_string(), name.as_ref().map(|name| canonical_name(entity_type, name)))
+            })
             .collect(),
         changes: entry.ops.into_iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value))).collect(),
     });
-    let wanted = AlterQuotas { entries: entries.collect(), validate_only: request.validate_only };
-    // An entity whose parts name a kind twice cannot be told apart from one that names it once.
-    let twice: Vec<bool> = parts.iter().map(|parts| kinds(parts).len() < parts.len()).collect();
-    let results: Vec<Result<(), (ErrorCode, String)>> = if twice.contains(&true) {
-        let refused = |twice: &bool| match twice {
+    let alteration = AlterQuotas { entries: entries.collect(), validate_only: request.validate_only };
+    // Duplicate entity types are detected here because they are lost when the entity is converted to a map.
+    let duplicates: Vec<bool> = parts.iter().map(|parts| entity_types(parts).len() < parts.len()).collect();
+    let results: Vec<Result<(), (ErrorCode, String)>> = if duplicates.contains(&true) {
+        let to_error = |is_duplicate: &bool| match is_duplicate {
             true => Err((ErrorCode::InvalidRequest, "an entity type cannot appear more than once".to_owned())),
-            false => Err((ErrorCode::InvalidRequest, "another entry of the request is invalid".to_owned())),
+            false => Err((
+                ErrorCode::InvalidRequest,
+                "not applied because another entry in the request is invalid".to_owned(),
+            )),
         };
-        twice.iter().map(refused).collect()
+        duplicates.iter().map(to_error).collect()
     } else {
-        match cx.broker.controller.alter_quotas(wanted).await {
+        match cx.broker.controller.alter_quotas(alteration).await {
             Ok(results) => results.into_iter().map(|r| r.map_err(|e| (e.code(), e.to_string()))).collect(),
             Err(e) => {
                 let code = e.code();
@@ -160,12 +166,12 @@ pub(crate) async fn alter(cx: &Context<'_>, request: AlterClientQuotasRequest) -
     AlterClientQuotasResponse::default().with_entries(entries.collect())
 }
 
-fn kinds(parts: &[(StrBytes, Option<StrBytes>)]) -> BTreeSet<&StrBytes> {
-    parts.iter().map(|(kind, _)| kind).collect()
+fn entity_types(parts: &[(StrBytes, Option<StrBytes>)]) -> BTreeSet<&StrBytes> {
+    parts.iter().map(|(entity_type, _)| entity_type).collect()
 }
 
 fn altered(parts: Vec<(StrBytes, Option<StrBytes>)>, result: Result<(), (ErrorCode, String)>) -> AlteredEntry {
-    let part = |(kind, name)| AlteredPart::default().with_entity_type(kind).with_entity_name(name);
+    let part = |(entity_type, name)| AlteredPart::default().with_entity_type(entity_type).with_entity_name(name);
     let entry = AlteredEntry::default().with_entity(parts.into_iter().map(part).collect());
     match result {
         Ok(()) => entry.with_error_message(None),
@@ -178,16 +184,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_kept_in_one_spelling() {
-        for (given, kept) in [
+    fn ip_addresses_are_canonicalized() {
+        for (input, canonical) in [
             ("2001:DB8::1", "2001:db8::1"),
             ("2001:db8:0:0:0:0:0:1", "2001:db8::1"),
             ("::ffff:10.0.0.1", "10.0.0.1"),
             ("10.0.0.1", "10.0.0.1"),
             ("no address", "no address"),
         ] {
-            assert_eq!(plain(IP, given), kept);
+            assert_eq!(canonical_name(IP, input), canonical);
         }
-        assert_eq!(plain("user", "2001:DB8::1"), "2001:DB8::1");
+        assert_eq!(canonical_name("user", "2001:DB8::1"), "2001:DB8::1");
     }
 }

@@ -1,9 +1,9 @@
-//! What AlterConfigs and IncrementalAlterConfigs share: which resources there are, what may be set on them, and what follows
-//! once it is.
+//! Logic shared by AlterConfigs and IncrementalAlterConfigs: resolves resources, validates the changes and submits them
+//! to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_config::table::key_of;
+use chronik_config::table::find_key;
 use chronik_config::{
     DynamicConfigError, ResourceConfigError, Scope, append_to_list, subtract_from_list, validate_client_metrics,
     validate_dynamic, validate_group_overrides, validate_topic_overrides,
@@ -21,10 +21,10 @@ use crate::handlers::admin::{
     resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
 };
 
-/// Why a resource is left as it is: an error code and a sentence.
-pub(super) type Refusal = (ErrorCode, String);
+/// The error code and message for a resource whose config changes were rejected.
+pub(super) type AlterConfigError = (ErrorCode, String);
 
-/// What is done to a key.
+/// An operation on one config key (KIP-339).
 #[derive(Clone, Debug)]
 pub(super) enum Operation {
     Set(String),
@@ -33,116 +33,131 @@ pub(super) enum Operation {
     Subtract(String),
 }
 
-/// One resource with what a request wants done to it.
-pub(super) struct Asked {
+/// The config operations that a request specifies for one resource.
+pub(super) struct ResourceAlteration {
     pub(super) resource_type: i8,
     pub(super) resource_name: String,
-    /// `Err` where the request makes no sense.
-    pub(super) operations: Result<Vec<(String, Operation)>, Refusal>,
+    /// The operations by key, or `Err` if this part of the request is malformed.
+    pub(super) operations: Result<Vec<(String, Operation)>, AlterConfigError>,
 }
 
-/// Checks and carries out, each resource with an outcome of its own. `replace` unsets whatever a resource has beyond what is
-/// asked.
-pub(super) async fn change(
+/// Validates and applies config changes, and returns one result per resource. If `replace` is true, existing configs
+/// that the request does not mention are deleted.
+pub(super) async fn alter_resources(
     cx: &Context<'_>,
-    asked: Vec<Asked>,
+    alterations: Vec<ResourceAlteration>,
     replace: bool,
     validate_only: bool,
-) -> Vec<Result<(), Refusal>> {
-    // What is appended to is read first and written later: one request at a time.
-    let changing = cx.broker.changing_configs.clone().lock_owned().await;
+) -> Vec<Result<(), AlterConfigError>> {
+    // APPEND and SUBTRACT read the current value and write it back later, so requests are serialized.
+    let lock = cx.broker.config_lock.clone().lock_owned().await;
     let image = cx.broker.controller.image();
-    let mut outcomes: Vec<Option<Result<(), Refusal>>> = Vec::with_capacity(asked.len());
+    let mut results: Vec<Option<Result<(), AlterConfigError>>> = Vec::with_capacity(alterations.len());
     let mut resources = Vec::new();
-    let twice = loggers_named_twice(&asked);
-    for one in asked {
-        if one.resource_type == BROKER_LOGGER && !replace {
-            let outcome = match twice.contains(&one.resource_name) {
-                true => Err(broker_loggers::named_twice()),
-                false => alter_loggers(cx, &one, validate_only),
+    let duplicate_loggers = duplicate_logger_resources(&alterations);
+    for alteration in alterations {
+        if alteration.resource_type == BROKER_LOGGER && !replace {
+            let result = match duplicate_loggers.contains(&alteration.resource_name) {
+                true => Err(broker_loggers::duplicate_resource_error()),
+                false => alter_loggers(cx, &alteration, validate_only),
             };
-            outcomes.push(Some(outcome));
+            results.push(Some(result));
             continue;
         }
-        match checked(cx, &image, one, replace) {
+        match validate(cx, &image, alteration, replace) {
             Ok(changes) => {
                 if !validate_only {
                     let (scope, name) = scope_and_name(&changes.resource);
-                    warn_without_effect(scope, &name, set(&changes.changes));
+                    warn_about_ignored_configs(scope, &name, set_entries(&changes.changes));
                 }
-                outcomes.push(None);
+                results.push(None);
                 resources.push(changes);
             }
-            Err(refusal) => outcomes.push(Some(Err(refusal))),
+            Err(error) => results.push(Some(Err(error))),
         }
     }
-    let wanted: Vec<ConfigResource> = resources.iter().map(|changes| changes.resource.clone()).collect();
-    let (done, decided) = oneshot::channel();
+    let submitted: Vec<ConfigResource> = resources.iter().map(|changes| changes.resource.clone()).collect();
+    let (done, response) = oneshot::channel();
     let controller = cx.broker.controller.clone();
-    // The next request reads what this one has written, whether or not the client is still there to hear of it.
+    // A separate task holds the lock until the write completes, so the next request sees this write even if the client
+    // disconnects.
     cx.broker.env.tasks.spawn_control(Box::pin(async move {
-        let decided = controller.set_configs(SetConfigs { resources, validate_only }).await;
-        drop(changing);
-        let _ = done.send(decided);
+        let response = controller.set_configs(SetConfigs { resources, validate_only }).await;
+        drop(lock);
+        let _ = done.send(response);
     }));
-    let decided = decided.await.unwrap_or(Err(SubmitError::Stopping));
-    cx.broker.reconciler.caught_up().await;
-    let decided = match decided {
-        Ok(results) => results
+    let response = response.await.unwrap_or(Err(SubmitError::Stopping));
+    cx.broker.reconciler.wait_until_caught_up().await;
+    let response = match response {
+        Ok(entries) => entries
             .into_iter()
-            .map(|one| (one.resource, one.result.map_err(|e| (e.code(), e.to_string()))))
+            .map(|entry| (entry.resource, entry.result.map_err(|e| (e.code(), e.to_string()))))
             .collect::<BTreeMap<_, _>>(),
         Err(e) => {
-            let refusal = (e.code(), e.to_string());
-            wanted.iter().map(|resource| (resource.clone(), Err(refusal.clone()))).collect()
+            let error = (e.code(), e.to_string());
+            submitted.iter().map(|resource| (resource.clone(), Err(error.clone()))).collect()
         }
     };
-    let mut wanted = wanted.iter();
-    outcomes
+    let mut submitted = submitted.iter();
+    results
         .into_iter()
-        .map(|outcome| {
-            let of_controller = || wanted.next().and_then(|resource| decided.get(resource).cloned());
-            outcome.or_else(of_controller).unwrap_or_else(|| Err(unanswered()))
+        .map(|result| {
+            let controller_result = || submitted.next().and_then(|resource| response.get(resource).cloned());
+            result.or_else(controller_result).unwrap_or_else(|| Err(missing_result_error()))
         })
         .collect()
 }
 
-fn unanswered() -> Refusal {
-    (ErrorCode::UnknownServerError, "the controller gave no answer".into())
+fn missing_result_error() -> AlterConfigError {
+    (ErrorCode::UnknownServerError, "the controller returned no result for this resource".into())
 }
 
-fn loggers_named_twice(asked: &[Asked]) -> BTreeSet<String> {
+fn duplicate_logger_resources(alterations: &[ResourceAlteration]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let of_loggers = asked.iter().filter(|one| one.resource_type == BROKER_LOGGER).map(|one| &one.resource_name);
+    let of_loggers = alterations
+        .iter()
+        .filter(|alteration| alteration.resource_type == BROKER_LOGGER)
+        .map(|alteration| &alteration.resource_name);
     of_loggers.filter(|name| !names.insert(*name)).cloned().collect()
 }
 
-fn alter_loggers(cx: &Context<'_>, asked: &Asked, validate_only: bool) -> Result<(), Refusal> {
-    let operations = asked.operations.as_ref().map_err(Clone::clone)?;
+fn alter_loggers(
+    cx: &Context<'_>,
+    alteration: &ResourceAlteration,
+    validate_only: bool,
+) -> Result<(), AlterConfigError> {
+    let operations = alteration.operations.as_ref().map_err(Clone::clone)?;
     let mut keys = BTreeSet::new();
     if !operations.iter().all(|(key, _)| keys.insert(key)) {
         return Err(invalid_request("Error due to duplicate config keys".into()));
     }
-    broker_loggers::alter(cx, &asked.resource_name, operations, validate_only)
+    broker_loggers::alter(cx, &alteration.resource_name, operations, validate_only)
 }
 
-fn checked(cx: &Context<'_>, image: &Image, asked: Asked, replace: bool) -> Result<ResourceChanges, Refusal> {
-    let resource = resource(asked.resource_type, asked.resource_name)?;
-    let operations = asked.operations?;
+fn validate(
+    cx: &Context<'_>,
+    image: &Image,
+    alteration: ResourceAlteration,
+    replace: bool,
+) -> Result<ResourceChanges, AlterConfigError> {
+    let resource = resource(alteration.resource_type, alteration.resource_name)?;
+    let operations = alteration.operations?;
     let mut keys = BTreeSet::new();
     if let Some((key, _)) = operations.iter().find(|(key, _)| !keys.insert(key.as_str())) {
-        return Err(invalid_request(format!("the config '{key}' is given twice")));
+        return Err(invalid_request(format!("config '{key}' appears more than once in the request")));
     }
     let before = image.configs(&resource);
     let (scope, _) = scope_and_name(&resource);
     let mut changes = Vec::with_capacity(operations.len());
     for (key, operation) in operations {
-        let now = before.get(&key).map(String::as_str);
+        let current = before.get(&key).map(String::as_str);
         let value = match operation {
             Operation::Set(value) => Some(value),
             Operation::Delete => None,
-            Operation::Append(value) => Some(append_to_list(scope, &key, now, &value).map_err(invalid_config)?),
-            Operation::Subtract(value) => Some(subtract_from_list(scope, &key, now, &value).map_err(invalid_config)?),
+            Operation::Append(value) => Some(append_to_list(scope, &key, current, &value).map_err(invalid_config)?),
+            Operation::Subtract(value) => {
+                Some(subtract_from_list(scope, &key, current, &value).map_err(invalid_config)?)
+            }
         };
         changes.push((key, value));
     }
@@ -160,24 +175,27 @@ fn checked(cx: &Context<'_>, image: &Image, asked: Asked, replace: bool) -> Resu
                 .map_err(|e| invalid_config(e.to_string()))?;
         }
         ConfigResource::Broker(id) => {
-            for (key, value) in set(&changes) {
+            for (key, value) in set_entries(&changes) {
                 validate_dynamic(key, value, id.is_none()).map_err(|e| match e {
-                    DynamicConfigError::AllBrokersOnly { .. } => invalid_config(e.to_string()),
+                    DynamicConfigError::ClusterWideOnly { .. } => invalid_config(e.to_string()),
                     _ => invalid_request(e.to_string()),
                 })?;
             }
             cx.broker.settings.check(image, *id, &after).map_err(|e| invalid_request(e.to_string()))?;
         }
-        ConfigResource::ClientMetrics(_) => validate_client_metrics(overrides).map_err(|e| of_resource(&e))?,
+        ConfigResource::ClientMetrics(_) => {
+            validate_client_metrics(overrides).map_err(|e| resource_config_error(&e))?
+        }
         ConfigResource::Group(_) => {
-            validate_group_overrides(&cx.broker.settings.current(), overrides).map_err(|e| of_resource(&e))?;
+            validate_group_overrides(&cx.broker.settings.current(), overrides)
+                .map_err(|e| resource_config_error(&e))?;
         }
     }
     Ok(ResourceChanges { resource, changes, replace })
 }
 
-/// What is set by the changes; the rest is unset, which is no mistake where there is nothing.
-fn set(changes: &[(String, Option<String>)]) -> impl Iterator<Item = (&str, &str)> {
+/// Returns the keys that are being set, with their values. Deletions are skipped because they need no validation.
+fn set_entries(changes: &[(String, Option<String>)]) -> impl Iterator<Item = (&str, &str)> {
     changes.iter().filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)))
 }
 
@@ -190,21 +208,25 @@ fn scope_and_name(resource: &ConfigResource) -> (Scope, String) {
     }
 }
 
-/// Tells the operator of settings that are accepted, since tools send them, and do nothing.
-pub(super) fn warn_without_effect<'a>(scope: Scope, name: &str, set: impl Iterator<Item = (&'a str, &'a str)>) {
-    for (key, value) in set {
-        if key_of(scope, key).is_some_and(|row| !row.has_effect(value)) {
-            warn!(of = ?scope, name, "{key} is accepted but has no effect here");
+/// Logs a warning for each config that is accepted for compatibility with Kafka tools but has no effect in Chronik.
+pub(super) fn warn_about_ignored_configs<'a>(
+    scope: Scope,
+    name: &str,
+    configs: impl Iterator<Item = (&'a str, &'a str)>,
+) {
+    for (key, value) in configs {
+        if find_key(scope, key).is_some_and(|row| !row.has_effect(value)) {
+            warn!(?scope, name, "config {key} is accepted for Kafka compatibility but has no effect in Chronik");
         }
     }
 }
 
-fn resource(resource_type: i8, name: String) -> Result<ConfigResource, Refusal> {
+fn resource(resource_type: i8, name: String) -> Result<ConfigResource, AlterConfigError> {
     match resource_type {
         TOPIC => Ok(ConfigResource::Topic(name)),
         BROKER if name.is_empty() => Ok(ConfigResource::Broker(None)),
         BROKER => {
-            let id = name.parse().map_err(|_| invalid_request(format!("'{name}' is not the id of a broker")))?;
+            let id = name.parse().map_err(|_| invalid_request(format!("'{name}' is not a valid broker ID")))?;
             Ok(ConfigResource::Broker(Some(id)))
         }
         CLIENT_METRICS if name.is_empty() => {
@@ -213,19 +235,19 @@ fn resource(resource_type: i8, name: String) -> Result<ConfigResource, Refusal> 
         CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name)),
         GROUP if name.is_empty() => Err(invalid_request("Default group resources are not allowed.".into())),
         GROUP => Ok(ConfigResource::Group(name)),
-        // The levels of loggers are not replaced as a whole.
+        // This includes `BROKER_LOGGER`, which only IncrementalAlterConfigs supports.
         other => Err(invalid_request(format!("Unknown resource type {other}"))),
     }
 }
 
-pub(super) fn invalid_request(message: String) -> Refusal {
+pub(super) fn invalid_request(message: String) -> AlterConfigError {
     (ErrorCode::InvalidRequest, message)
 }
 
-fn of_resource(error: &ResourceConfigError) -> Refusal {
+fn resource_config_error(error: &ResourceConfigError) -> AlterConfigError {
     if error.is_invalid_request() { invalid_request(error.to_string()) } else { invalid_config(error.to_string()) }
 }
 
-pub(super) fn invalid_config(message: impl Into<String>) -> Refusal {
+pub(super) fn invalid_config(message: impl Into<String>) -> AlterConfigError {
     (ErrorCode::InvalidConfig, message.into())
 }

@@ -1,4 +1,4 @@
-//! CreatePartitions (37, KIP-195): more partitions for a topic, never fewer.
+//! Handler for CreatePartitions (37, KIP-195), which increases a topic's partition count.
 
 use chronik_metadata::request::{CreatePartitions, CreatePartitionsResult, NewPartitions};
 use chronik_protocol::error::ErrorCode;
@@ -6,15 +6,18 @@ use chronik_protocol::messages::create_partitions_response::CreatePartitionsTopi
 use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::Context;
-use crate::handlers::{NO_TIME, QUOTA_EXCEEDED, text, wire_name};
+use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
 use crate::settings::metadata_limits;
 
-/// The first version that knows THROTTLING_QUOTA_EXCEEDED (KIP-599).
-const FIRST_STRICT: i16 = 3;
+/// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
+const FIRST_WITH_STRICT_QUOTA: i16 = 3;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     if request.timeout_ms <= 0 {
-        let results = request.topics.iter().map(|t| refused(&t.name, ErrorCode::RequestTimedOut, NO_TIME.into()));
+        let results = request
+            .topics
+            .iter()
+            .map(|t| error_result(&t.name, ErrorCode::RequestTimedOut, TIMEOUT_NOT_POSITIVE.into()));
         return CreatePartitionsResponse::default().with_results(results.collect());
     }
     let topics = request.topics.iter().map(|topic| NewPartitions {
@@ -26,42 +29,42 @@ pub(crate) async fn handle(cx: &Context<'_>, request: CreatePartitionsRequest) -
             .map(|a| a.iter().map(|a| a.broker_ids.iter().map(|b| b.0).collect()).collect()),
     });
     let image = cx.broker.controller.image();
-    // One that is going to be refused costs nothing.
+    // An unknown topic or an invalid count is not charged to the mutation quota, because the controller will reject it.
     let added = |topic: &NewPartitions| {
-        let wanted = usize::try_from(topic.count)
+        let requested = usize::try_from(topic.count)
             .ok()
             .filter(|count| *count <= metadata_limits().max_partitions_per_topic as usize);
-        let known = image.topic(&topic.name).map(|known| known.partitions().len());
-        wanted.zip(known).map_or(0, |(wanted, now)| wanted.saturating_sub(now))
+        let existing = image.topic(&topic.name).map(|existing| existing.partitions().len());
+        requested.zip(existing).map_or(0, |(requested, current)| requested.saturating_sub(current))
     };
     let (topics, throttled): (Vec<_>, Vec<_>) = topics.partition(|topic| match added(topic) {
         0 => true,
-        added => cx.charge_mutation(added, cx.version() >= FIRST_STRICT),
+        added => cx.charge_mutation(added, cx.version() >= FIRST_WITH_STRICT_QUOTA),
     });
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    let wanted = CreatePartitions { topics, validate_only: request.validate_only };
-    let mut results: Vec<_> = match cx.broker.controller.create_partitions(wanted).await {
-        Ok(results) => results.into_iter().map(answer).collect(),
+    let creation = CreatePartitions { topics, validate_only: request.validate_only };
+    let mut results: Vec<_> = match cx.broker.controller.create_partitions(creation).await {
+        Ok(results) => results.into_iter().map(topic_result).collect(),
         Err(e) => {
             let code = e.code();
-            names.iter().map(|name| refused(name, code, e.to_string())).collect()
+            names.iter().map(|name| error_result(name, code, e.to_string())).collect()
         }
     };
     let throttled = throttled
         .into_iter()
-        .map(|topic| refused(&topic.name, ErrorCode::ThrottlingQuotaExceeded, QUOTA_EXCEEDED.into()));
+        .map(|topic| error_result(&topic.name, ErrorCode::ThrottlingQuotaExceeded, QUOTA_EXCEEDED.into()));
     results.extend(throttled);
     CreatePartitionsResponse::default().with_results(results)
 }
 
-fn answer(result: CreatePartitionsResult) -> CreatePartitionsTopicResult {
+fn topic_result(result: CreatePartitionsResult) -> CreatePartitionsTopicResult {
     match result.result {
         Ok(()) => CreatePartitionsTopicResult::default().with_name(wire_name(&result.name)).with_error_message(None),
-        Err(e) => refused(&result.name, e.code(), e.to_string()),
+        Err(e) => error_result(&result.name, e.code(), e.to_string()),
     }
 }
 
-fn refused(name: &str, error: ErrorCode, message: String) -> CreatePartitionsTopicResult {
+fn error_result(name: &str, error: ErrorCode, message: String) -> CreatePartitionsTopicResult {
     CreatePartitionsTopicResult::default()
         .with_name(wire_name(name))
         .with_error_code(error.code())

@@ -1,4 +1,5 @@
-//! CreateTopics (19): one atomic decision of the controller for the whole request, one result a topic.
+//! Handler for CreateTopics (19). The controller processes the whole request atomically and returns one result per
+//! topic.
 
 use chronik_config::{Scope, describe_topic, validate_topic_overrides};
 use chronik_metadata::request::{CreateTopicResult, CreateTopics, CreatedTopic, NewTopic};
@@ -8,16 +9,19 @@ use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, 
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use super::Context;
-use super::config_changes::warn_without_effect;
+use super::config_changes::warn_about_ignored_configs;
 use crate::directory::STRAY_TOPIC_ID;
-use crate::handlers::{NO_TIME, QUOTA_EXCEEDED, may_create, text, wire_name};
+use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, charge_topic_creation, text, wire_name};
 
-/// The first version that knows THROTTLING_QUOTA_EXCEEDED (KIP-599).
-const FIRST_STRICT: i16 = 6;
+/// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
+const FIRST_WITH_STRICT_QUOTA: i16 = 6;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     if request.timeout_ms <= 0 {
-        let results = request.topics.iter().map(|t| refused(&t.name, ErrorCode::RequestTimedOut, NO_TIME.into()));
+        let results = request
+            .topics
+            .iter()
+            .map(|t| error_result(&t.name, ErrorCode::RequestTimedOut, TIMEOUT_NOT_POSITIVE.into()));
         return CreateTopicsResponse::default().with_topics(results.collect());
     }
     let mut results: Vec<CreatableTopicResult> = Vec::with_capacity(request.topics.len());
@@ -25,36 +29,38 @@ pub(crate) async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> Cr
     let image = cx.broker.controller.image();
     let defaults = cx.broker.settings.topic_defaults(&image);
     for topic in &request.topics {
-        match checked(cx, topic) {
+        match validate(cx, topic) {
             Ok(topic)
                 if image.topic(&topic.name).is_none()
-                    && !may_create(cx, &topic, &defaults, cx.version() >= FIRST_STRICT) =>
+                    && !charge_topic_creation(cx, &topic, &defaults, cx.version() >= FIRST_WITH_STRICT_QUOTA) =>
             {
                 let error = ErrorCode::ThrottlingQuotaExceeded;
-                results.push(refused(&topic.name, error, QUOTA_EXCEEDED.into()));
+                results.push(error_result(&topic.name, error, QUOTA_EXCEEDED.into()));
             }
             Ok(topic) => topics.push(topic),
-            // The controller refuses it for its name, whatever is wrong with the rest.
+            // The topic is forwarded without its invalid configs so that the controller reports `TOPIC_ALREADY_EXISTS`,
+            // which takes precedence.
             Err(_) if image.topic(&topic.name).is_some() => {
                 topics.push(NewTopic { name: topic.name.to_string(), ..NewTopic::default() });
             }
-            Err(message) => results.push(refused(&topic.name, ErrorCode::InvalidConfig, message)),
+            Err(message) => results.push(error_result(&topic.name, ErrorCode::InvalidConfig, message)),
         }
     }
     let configs: Vec<_> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
     let request = CreateTopics { topics, validate_only: request.validate_only, defaults };
     match cx.broker.controller.create_topics(request).await {
-        Ok(decided) => results.extend(decided.into_iter().map(|r| answer(cx, r, &configs))),
+        Ok(created) => results.extend(created.into_iter().map(|r| topic_result(cx, r, &configs))),
         Err(e) => {
             let code = e.code();
-            results.extend(configs.iter().map(|(name, _)| refused(name, code, e.to_string())));
+            results.extend(configs.iter().map(|(name, _)| error_result(name, code, e.to_string())));
         }
     }
     CreateTopicsResponse::default().with_topics(results)
 }
 
-/// The topic with its settings found valid; they are checked here because the table of settings is the broker's.
-fn checked(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String> {
+/// Validates a topic's configs and converts it for the controller. Validation happens here because the config
+/// definitions belong to the broker.
+fn validate(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String> {
     let mut configs = Vec::with_capacity(topic.configs.len());
     let mut stray = None;
     for config in &topic.configs {
@@ -84,7 +90,7 @@ fn checked(cx: &Context<'_>, topic: &CreatableTopic) -> Result<NewTopic, String>
     })
 }
 
-fn refused(name: &str, error: ErrorCode, message: String) -> CreatableTopicResult {
+fn error_result(name: &str, error: ErrorCode, message: String) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_name(wire_name(name))
         .with_error_code(error.code())
@@ -94,19 +100,19 @@ fn refused(name: &str, error: ErrorCode, message: String) -> CreatableTopicResul
         .with_configs(Some(Vec::new()))
 }
 
-fn answer(
+fn topic_result(
     cx: &Context<'_>,
     result: CreateTopicResult,
     configs: &[(String, Vec<(String, String)>)],
 ) -> CreatableTopicResult {
     let CreatedTopic { topic_id, num_partitions, replication_factor } = match result.result {
         Ok(created) => created,
-        Err(e) => return refused(&result.name, e.code(), e.to_string()),
+        Err(e) => return error_result(&result.name, e.code(), e.to_string()),
     };
     let overrides = configs.iter().find(|(name, _)| *name == result.name).map_or(&[][..], |(_, configs)| configs);
-    // One that was only checked has no id.
+    // The topic ID is nil if the request was `validate_only`.
     if !topic_id.is_nil() {
-        warn_without_effect(Scope::Topic, &result.name, overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())));
+        warn_about_ignored_configs(Scope::Topic, &result.name, overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())));
     }
     CreatableTopicResult::default()
         .with_name(wire_name(&result.name))
@@ -114,11 +120,11 @@ fn answer(
         .with_error_message(None)
         .with_num_partitions(num_partitions)
         .with_replication_factor(replication_factor)
-        .with_configs(Some(effective(cx, overrides)))
+        .with_configs(Some(effective_configs(cx, overrides)))
 }
 
-/// KIP-525: the settings the topic got, with where each comes from.
-fn effective(cx: &Context<'_>, overrides: &[(String, String)]) -> Vec<CreatableTopicConfigs> {
+/// Returns the new topic's effective configs and the source of each (KIP-525).
+fn effective_configs(cx: &Context<'_>, overrides: &[(String, String)]) -> Vec<CreatableTopicConfigs> {
     let described =
         describe_topic(&cx.broker.settings.current(), overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())));
     let configs = described.into_iter().map(|d| {
@@ -126,7 +132,7 @@ fn effective(cx: &Context<'_>, overrides: &[(String, String)]) -> Vec<CreatableT
             .with_name(text(d.name))
             .with_value(d.value.map(text))
             .with_read_only(d.read_only)
-            .with_config_source(d.source.number())
+            .with_config_source(d.source.id())
             .with_is_sensitive(d.sensitive)
     });
     configs.collect()

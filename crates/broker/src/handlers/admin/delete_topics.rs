@@ -1,4 +1,4 @@
-//! DeleteTopics (20): by name, or from version 6 on by id. The disk is freed at once.
+//! Handler for DeleteTopics (20), by name or, from v6, by topic ID. Disk space is freed immediately.
 
 use chronik_metadata::request::{DeleteTopicResult, DeleteTopics, TopicRef};
 use chronik_protocol::error::ErrorCode;
@@ -7,75 +7,85 @@ use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use chronik_quorum::SubmitError;
 
 use super::Context;
-use crate::handlers::{NO_TIME, QUOTA_EXCEEDED, text, wire_name};
+use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
 
-/// The first version that knows THROTTLING_QUOTA_EXCEEDED (KIP-599).
-const FIRST_STRICT: i16 = 5;
+/// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
+const FIRST_WITH_STRICT_QUOTA: i16 = 5;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let mut malformed = Vec::new();
-    let mut named: Vec<TopicRef> = request.topic_names.iter().map(|name| TopicRef::Name(name.to_string())).collect();
+    let mut requested: Vec<TopicRef> =
+        request.topic_names.iter().map(|name| TopicRef::Name(name.to_string())).collect();
     for state in &request.topics {
         match (&state.name, state.topic_id.is_nil()) {
-            (Some(name), true) => named.push(TopicRef::Name(name.to_string())),
-            (None, false) => named.push(TopicRef::Id(state.topic_id)),
+            (Some(name), true) => requested.push(TopicRef::Name(name.to_string())),
+            (None, false) => requested.push(TopicRef::Id(state.topic_id)),
             (name, _) => malformed.push(
                 DeletableTopicResult::default()
                     .with_name(name.clone())
                     .with_topic_id(state.topic_id)
                     .with_error_code(ErrorCode::InvalidRequest.code())
-                    .with_error_message(Some(text("a topic is named either by its name or by its id"))),
+                    .with_error_message(Some(text("exactly one of topic name and topic ID must be specified"))),
             ),
         }
     }
-    // As Kafka: what is named twice is answered once, with an error.
-    named.sort();
-    let mut topics: Vec<TopicRef> = Vec::with_capacity(named.len());
-    for same in named.chunk_by(|a, b| a == b) {
-        match same {
-            [one] => topics.push(one.clone()),
-            [first, ..] => {
-                malformed.push(refused(first.clone(), ErrorCode::InvalidRequest, "named more than once".into()))
-            }
+    // As in Kafka, a topic that appears more than once gets a single error result.
+    requested.sort();
+    let mut topics: Vec<TopicRef> = Vec::with_capacity(requested.len());
+    for duplicates in requested.chunk_by(|a, b| a == b) {
+        match duplicates {
+            [topic] => topics.push(topic.clone()),
+            [first, ..] => malformed.push(error_result(
+                first.clone(),
+                ErrorCode::InvalidRequest,
+                "the topic appears more than once in the request".into(),
+            )),
             [] => {}
         }
     }
     if !cx.broker.settings.config().delete_topic_enable {
-        // Versions before 3 do not know the error.
+        // Versions before 3 do not support `TOPIC_DELETION_DISABLED`.
         let error = if cx.version() < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
         return respond(
-            topics.into_iter().map(|topic| refused(topic, error, "delete.topic.enable is false".into())).collect(),
+            topics
+                .into_iter()
+                .map(|topic| {
+                    error_result(topic, error, "topic deletion is disabled because delete.topic.enable is false".into())
+                })
+                .collect(),
         );
     }
     if request.timeout_ms <= 0 {
         let error = ErrorCode::RequestTimedOut;
-        malformed.extend(topics.into_iter().map(|topic| refused(topic, error, NO_TIME.into())));
+        malformed.extend(topics.into_iter().map(|topic| error_result(topic, error, TIMEOUT_NOT_POSITIVE.into())));
         return respond(malformed);
     }
     let image = cx.broker.controller.image();
     let partitions = |topic: &TopicRef| match topic {
-        TopicRef::Name(name) => image.topic(name).map_or(0, |known| known.partitions().len()),
-        TopicRef::Id(id) => image.topic_by_id(*id).map_or(0, |known| known.partitions().len()),
+        TopicRef::Name(name) => image.topic(name).map_or(0, |metadata| metadata.partitions().len()),
+        TopicRef::Id(id) => image.topic_by_id(*id).map_or(0, |metadata| metadata.partitions().len()),
     };
-    let (topics, throttled): (Vec<_>, Vec<_>) =
-        topics.into_iter().partition(|topic| cx.charge_mutation(partitions(topic), cx.version() >= FIRST_STRICT));
+    let (topics, throttled): (Vec<_>, Vec<_>) = topics
+        .into_iter()
+        .partition(|topic| cx.charge_mutation(partitions(topic), cx.version() >= FIRST_WITH_STRICT_QUOTA));
     let mut results: Vec<_> = match delete(cx, topics.clone()).await {
-        Ok(results) => results.into_iter().map(answer).collect(),
+        Ok(results) => results.into_iter().map(topic_result).collect(),
         Err(e) => {
             let code = e.code();
-            topics.into_iter().map(|topic| refused(topic, code, e.to_string())).collect()
+            topics.into_iter().map(|topic| error_result(topic, code, e.to_string())).collect()
         }
     };
     results.extend(malformed);
     let error = ErrorCode::ThrottlingQuotaExceeded;
-    results.extend(throttled.into_iter().map(|topic| refused(topic, error, QUOTA_EXCEEDED.into())));
+    results.extend(throttled.into_iter().map(|topic| error_result(topic, error, QUOTA_EXCEEDED.into())));
     respond(results)
 }
 
-/// When this returns, this broker answers for the topics no more.
+/// Deletes the topics and waits for the reconciler, so that this broker no longer serves them when the function
+/// returns.
 async fn delete(cx: &Context<'_>, topics: Vec<TopicRef>) -> Result<Vec<DeleteTopicResult>, SubmitError> {
     let deleted = cx.broker.controller.delete_topics(DeleteTopics { topics }).await?;
-    cx.broker.reconciler.caught_up().await;
+    cx.broker.reconciler.wait_until_caught_up().await;
     Ok(deleted)
 }
 
@@ -83,17 +93,17 @@ fn respond(results: Vec<DeletableTopicResult>) -> DeleteTopicsResponse {
     DeleteTopicsResponse::default().with_responses(results)
 }
 
-fn answer(result: DeleteTopicResult) -> DeletableTopicResult {
+fn topic_result(result: DeleteTopicResult) -> DeletableTopicResult {
     match result.result {
         Ok(deleted) => DeletableTopicResult::default()
             .with_name(Some(wire_name(&deleted.name)))
             .with_topic_id(deleted.topic_id)
             .with_error_message(None),
-        Err(e) => refused(result.topic, e.code(), e.to_string()),
+        Err(e) => error_result(result.topic, e.code(), e.to_string()),
     }
 }
 
-fn refused(topic: TopicRef, error: ErrorCode, message: String) -> DeletableTopicResult {
+fn error_result(topic: TopicRef, error: ErrorCode, message: String) -> DeletableTopicResult {
     let result = DeletableTopicResult::default().with_error_code(error.code()).with_error_message(Some(text(message)));
     match topic {
         TopicRef::Name(name) => result.with_name(Some(wire_name(&name))),

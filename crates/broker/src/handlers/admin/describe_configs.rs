@@ -1,10 +1,11 @@
-//! DescribeConfigs (32): every setting of a topic, this broker, a group or a subscription to metrics, with source,
-//! synonyms, type and documentation; and the levels of this broker's loggers.
+//! Handler for DescribeConfigs (32). Describes the configs of a topic, this broker, a group or a client metrics
+//! subscription, with their source, synonyms, type and documentation. Also reports this broker's log levels.
 
 use std::collections::BTreeSet;
 
 use chronik_config::{
-    Described, describe_all_brokers, describe_broker, describe_client_metrics, describe_group, describe_topic,
+    DescribedConfig, describe_broker, describe_client_metrics, describe_cluster_defaults, describe_group,
+    describe_topic,
 };
 use chronik_metadata::image::Configs;
 use chronik_metadata::placement::default_replication_factor;
@@ -25,19 +26,19 @@ use crate::topics::META;
 
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
     let mut seen = BTreeSet::new();
-    // However often a resource is named, it is described once: the answer stays in proportion.
+    // Duplicate resources are described only once, so that a small request cannot produce a huge response.
     let resources = request.resources.iter().filter(|r| seen.insert((r.resource_type, &r.resource_name)));
     let results = resources.map(|resource| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        let wanted = |name: &str| match &resource.configuration_keys {
-            // As Kafka: no keys at all ask for every key.
+        let is_requested = |name: &str| match &resource.configuration_keys {
+            // As in Kafka, an empty key list requests all keys.
             Some(keys) if !keys.is_empty() => keys.iter().any(|k| **k == *name),
             _ => true,
         };
         if resource.resource_type == BROKER_LOGGER {
-            return match broker_loggers::describe(cx, &resource.resource_name, wanted) {
+            return match broker_loggers::describe(cx, &resource.resource_name, is_requested) {
                 Ok(configs) => result.with_error_message(None).with_configs(configs),
                 Err(message) => {
                     result.with_error_code(ErrorCode::InvalidRequest.code()).with_error_message(Some(text(message)))
@@ -48,7 +49,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> Descr
             Ok(all) => {
                 let configs = all
                     .into_iter()
-                    .filter(|d| wanted(&d.name))
+                    .filter(|d| is_requested(&d.name))
                     .map(|d| entry(d, request.include_synonyms, request.include_documentation));
                 result.with_error_message(None).with_configs(configs.collect())
             }
@@ -61,7 +62,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> Descr
 fn describe(
     cx: &Context<'_>,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<Described>, (ErrorCode, Option<String>)> {
+) -> Result<Vec<DescribedConfig>, (ErrorCode, Option<String>)> {
     let settings = &*cx.broker.settings.current();
     match resource.resource_type {
         TOPIC => {
@@ -72,14 +73,15 @@ fn describe(
                 return Err((ErrorCode::UnknownTopicOrPartition, None));
             }
             let overrides = image.topic_configs(name.as_str());
-            Ok(describe_topic(settings, of(overrides)))
+            Ok(describe_topic(settings, as_pairs(overrides)))
         }
         BROKER if resource.resource_name.is_empty() => {
-            Ok(describe_all_brokers(&cx.broker.settings.of_all_brokers(&cx.broker.controller.image())))
+            Ok(describe_cluster_defaults(&cx.broker.settings.cluster_wide_settings(&cx.broker.controller.image())))
         }
         BROKER if resource.resource_name.parse() == Ok(cx.broker.settings.node_id()) => {
             let mut all = describe_broker(settings);
-            // What a topic that is made now would get.
+            // The default depends on the cluster, so report the replication factor that a new topic would currently
+            // get.
             let replicas = default_replication_factor(&cx.broker.controller.image()).to_string();
             let key = all.iter_mut().find(|described| described.name == "default.replication.factor");
             key.into_iter().for_each(|described| described.set_default(&replicas));
@@ -87,7 +89,7 @@ fn describe(
         }
         BROKER => {
             let message = format!(
-                "unexpected broker id, expected {} or the empty string, but got {}",
+                "unexpected broker ID: expected {} or an empty string, but got {}",
                 cx.broker.settings.node_id(),
                 resource.resource_name
             );
@@ -98,7 +100,7 @@ fn describe(
         }
         GROUP => {
             let image = cx.broker.controller.image();
-            Ok(describe_group(settings, of(image.group_configs(&resource.resource_name))))
+            Ok(describe_group(settings, as_pairs(image.group_configs(&resource.resource_name))))
         }
         CLIENT_METRICS if resource.resource_name.is_empty() => {
             Err((ErrorCode::InvalidRequest, Some("Client metrics subscription name must not be empty".into())))
@@ -106,22 +108,22 @@ fn describe(
         CLIENT_METRICS => {
             let image = cx.broker.controller.image();
             let name = ConfigResource::ClientMetrics(resource.resource_name.to_string());
-            Ok(describe_client_metrics(of(image.configs(&name))))
+            Ok(describe_client_metrics(as_pairs(image.configs(&name))))
         }
-        other => Err((ErrorCode::InvalidRequest, Some(format!("resource type {other} has no settings here")))),
+        other => Err((ErrorCode::InvalidRequest, Some(format!("unsupported config resource type {other}")))),
     }
 }
 
-fn of(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {
+fn as_pairs(configs: &Configs) -> impl Iterator<Item = (&str, &str)> {
     configs.iter().map(|(key, value)| (key.as_str(), value.as_str()))
 }
 
-fn entry(described: Described, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
+fn entry(described: DescribedConfig, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
     let synonyms = described.synonyms.iter().filter(|_| synonyms).map(|s| {
         DescribeConfigsSynonym::default()
             .with_name(text(s.name.clone()))
             .with_value(s.value.clone().map(text))
-            .with_source(s.source.number())
+            .with_source(s.source.id())
     });
     let documentation = documentation.then(|| text(described.documentation()));
     DescribeConfigsResourceResult::default()
@@ -129,8 +131,8 @@ fn entry(described: Described, synonyms: bool, documentation: bool) -> DescribeC
         .with_name(text(described.name))
         .with_value(described.value.map(text))
         .with_read_only(described.read_only)
-        .with_config_source(described.source.number())
+        .with_config_source(described.source.id())
         .with_is_sensitive(described.sensitive)
-        .with_config_type(described.kind.number())
+        .with_config_type(described.config_type.id())
         .with_documentation(documentation)
 }

@@ -1,4 +1,4 @@
-//! DescribeLogDirs (35): what each partition takes on the disk, and how full that is.
+//! Handler for DescribeLogDirs (35), which reports the size of each partition and the total and usable disk space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,23 +17,24 @@ use crate::directory::DataDir;
 use crate::handlers::{text, wire_name};
 use crate::partitions::Partitions;
 
-/// The partitions asked for, by topic; `None` for all.
-type Wanted = Option<BTreeMap<String, BTreeSet<PartitionId>>>;
+/// The requested partitions by topic name, or `None` for all partitions.
+type PartitionFilter = Option<BTreeMap<String, BTreeSet<PartitionId>>>;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
-    let wanted: Wanted = request.topics.map(|topics| {
-        let mut wanted = BTreeMap::<_, BTreeSet<_>>::new();
+    let filter: PartitionFilter = request.topics.map(|topics| {
+        let mut filter = BTreeMap::<_, BTreeSet<_>>::new();
         for topic in topics {
-            wanted.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
+            filter.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
         }
-        wanted
+        filter
     });
-    // One at a time, and none for a client that has gone: the threads that may block are few, and the broker needs them.
-    let turn = cx.broker.surveying.clone().lock_owned().await;
+    // Scans run one at a time because the blocking thread pool is small and the broker needs it for other work. A
+    // request that is cancelled while it waits for the lock never starts a scan.
+    let lock = cx.broker.log_dir_scan_lock.clone().lock_owned().await;
     let (dir, partitions, image) = (cx.broker.dir.clone(), cx.broker.partitions.clone(), cx.broker.controller.image());
     let work = move || {
-        let result = describe(&dir, &partitions, &image, &wanted);
-        drop(turn);
+        let result = describe(&dir, &partitions, &image, &filter);
+        drop(lock);
         result
     };
     let result = blocking(&*cx.broker.env.tasks, work).await;
@@ -41,17 +42,19 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeLogDirsRequest) ->
     DescribeLogDirsResponse::default().with_results(vec![result.unwrap_or_else(failed)])
 }
 
-/// Looks at files: blocks.
-fn describe(dir: &DataDir, partitions: &Partitions, image: &Image, wanted: &Wanted) -> DescribeLogDirsResult {
+/// Describes the log directory. Performs blocking file I/O.
+fn describe(dir: &DataDir, partitions: &Partitions, image: &Image, filter: &PartitionFilter) -> DescribeLogDirsResult {
     let result = DescribeLogDirsResult::default().with_log_dir(text(dir.path().display().to_string()));
     if dir.has_failed() {
         return result.with_error_code(ErrorCode::KafkaStorageError.code());
     }
-    let topics: io::Result<Vec<_>> = match wanted {
+    let topics: io::Result<Vec<_>> = match filter {
         None => image.topics().map(|topic| describe_topic(partitions, topic, |_| true)).collect(),
-        Some(wanted) => {
-            let known = wanted.iter().filter_map(|(name, indexes)| Some((image.topic(name)?, indexes)));
-            known.map(|(topic, indexes)| describe_topic(partitions, topic, |index| indexes.contains(&index))).collect()
+        Some(filter) => {
+            let existing = filter.iter().filter_map(|(name, indexes)| Some((image.topic(name)?, indexes)));
+            existing
+                .map(|(topic, indexes)| describe_topic(partitions, topic, |index| indexes.contains(&index)))
+                .collect()
         }
     };
     match (topics, dir.disk().space(dir.path())) {
@@ -60,7 +63,7 @@ fn describe(dir: &DataDir, partitions: &Partitions, image: &Image, wanted: &Want
             .with_total_bytes(i64::try_from(space.total_bytes).unwrap_or(i64::MAX))
             .with_usable_bytes(i64::try_from(space.free_bytes).unwrap_or(i64::MAX)),
         (Err(e), _) | (_, Err(e)) => {
-            tracing::warn!(dir = %dir.path().display(), "cannot be described: {e}");
+            tracing::warn!(dir = %dir.path().display(), "failed to describe the log directory: {e}");
             result.with_error_code(ErrorCode::KafkaStorageError.code())
         }
     }
@@ -69,14 +72,14 @@ fn describe(dir: &DataDir, partitions: &Partitions, image: &Image, wanted: &Want
 fn describe_topic(
     partitions: &Partitions,
     topic: &Topic,
-    wanted: impl Fn(PartitionId) -> bool,
+    is_requested: impl Fn(PartitionId) -> bool,
 ) -> io::Result<DescribeLogDirsTopic> {
     let partition = |index| {
         let bytes = partitions.log_bytes(topic, index)?;
         let described = DescribeLogDirsPartition::default().with_partition_index(index);
         Ok(described.with_partition_size(i64::try_from(bytes).unwrap_or(i64::MAX)))
     };
-    let partitions = (0..topic.partitions().len() as PartitionId).filter(|index| wanted(*index)).map(partition);
+    let partitions = (0..topic.partitions().len() as PartitionId).filter(|index| is_requested(*index)).map(partition);
     let partitions = partitions.collect::<io::Result<_>>()?;
     Ok(DescribeLogDirsTopic::default().with_name(wire_name(topic.name())).with_partitions(partitions))
 }

@@ -1,4 +1,4 @@
-//! DescribeProducers (61): the idempotent producers a partition remembers (KIP-664).
+//! Handler for DescribeProducers (61, KIP-664), which reports the idempotent producer state of partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +11,17 @@ use super::Context;
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let image = cx.broker.controller.image();
     let mut seen = BTreeMap::<_, BTreeSet<_>>::new();
-    let topics = request.topics.into_iter().map(|asked| {
-        let topic = image.topic(&asked.name);
-        // However often a partition is named, it is described once: the answer stays in proportion.
-        let seen = seen.entry(asked.name.clone()).or_default();
-        let partitions = asked.partition_indexes.into_iter().filter(|index| seen.insert(*index));
+    let topics = request.topics.into_iter().map(|requested| {
+        let topic = image.topic(&requested.name);
+        // Duplicate partitions are described only once, so that a small request cannot produce a huge response.
+        let seen = seen.entry(requested.name.clone()).or_default();
+        let partitions = requested.partition_indexes.into_iter().filter(|index| seen.insert(*index));
         let partitions = partitions.map(|index| {
             let response = PartitionResponse::default().with_partition_index(index).with_error_message(None);
             let partition = topic
                 .filter(|topic| topic.partition(index).is_some())
                 .ok_or(ErrorCode::UnknownTopicOrPartition)
-                .and_then(|topic| cx.broker.partitions.leader(topic, index));
+                .and_then(|topic| cx.broker.partitions.get_leader(topic, index));
             match partition {
                 Ok(partition) => response.with_active_producers(partition.with_producers(|all| {
                     let state = |(producer_id, state): (i64, &chronik_storage::producers::ProducerState)| {
@@ -39,7 +39,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> Des
             }
         });
         let partitions = partitions.collect();
-        TopicResponse::default().with_partitions(partitions).with_name(asked.name)
+        TopicResponse::default().with_partitions(partitions).with_name(requested.name)
     });
     DescribeProducersResponse::default().with_topics(topics.collect())
 }

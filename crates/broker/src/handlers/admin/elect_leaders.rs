@@ -1,4 +1,5 @@
-//! ElectLeaders (43): of preferred leaders, or of any replica where nobody leads, which may lose records (KIP-460).
+//! Handler for ElectLeaders (43, KIP-460): preferred leader elections, and unclean elections for leaderless partitions,
+//! which may lose records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,22 +14,23 @@ use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, Topi
 use super::Context;
 use crate::handlers::text;
 
-/// Kafka's types of elections.
+/// The `election_type` value for a preferred leader election.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// The first version with an error for all.
+/// The first version with a top-level error code.
 const FIRST_WITH_ERROR: i16 = 1;
 
-/// The answer to a request of which nothing is done. The first version has a place for the error only with the partitions.
-pub(crate) fn refused(
-    asked: Option<Vec<TopicPartitions>>,
+/// Returns the response for a request that failed as a whole. The error is set on every partition, because v0 has no
+/// top-level error code.
+pub(crate) fn error_response(
+    requested: Option<Vec<TopicPartitions>>,
     version: i16,
     error: ErrorCode,
-    why: &str,
+    reason: &str,
 ) -> ElectLeadersResponse {
-    let topics = asked.into_iter().flatten().map(|asked| {
-        let partitions = asked.partitions.into_iter().map(|index| result(index, error, why));
-        ReplicaElectionResult::default().with_topic(asked.topic).with_partition_result(partitions.collect())
+    let topics = requested.into_iter().flatten().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|index| result(index, error, reason));
+        ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(partitions.collect())
     });
     let response = ElectLeadersResponse::default().with_replica_election_results(topics.collect());
     if version < FIRST_WITH_ERROR { response } else { response.with_error_code(error.code()) }
@@ -39,41 +41,41 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
         PREFERRED => false,
         UNCLEAN => true,
         _ => {
-            let why = "No such type of election.";
-            return refused(request.topic_partitions, cx.version(), ErrorCode::InvalidRequest, why);
+            let reason = "Unknown election type.";
+            return error_response(request.topic_partitions, cx.version(), ErrorCode::InvalidRequest, reason);
         }
     };
     let image = cx.broker.controller.image();
     let mut results = BTreeMap::<TopicName, Vec<PartitionResult>>::new();
-    let asks_for_all = request.topic_partitions.is_none();
+    let is_for_all_partitions = request.topic_partitions.is_none();
     let mut partitions = BTreeSet::new();
-    for asked in request.topic_partitions.clone().into_iter().flatten() {
-        for index in asked.partitions {
-            let known = image.topic(&asked.topic).filter(|topic| topic.partition(index).is_some());
-            match known {
+    for requested in request.topic_partitions.clone().into_iter().flatten() {
+        for index in requested.partitions {
+            let metadata = image.topic(&requested.topic).filter(|topic| topic.partition(index).is_some());
+            match metadata {
                 Some(topic) => drop(partitions.insert((topic.id, index))),
                 None => {
-                    let (error, why) = (ErrorCode::UnknownTopicOrPartition, "No such topic or partition.");
-                    results.entry(asked.topic.clone()).or_default().push(result(index, error, why));
+                    let (error, reason) = (ErrorCode::UnknownTopicOrPartition, "No such topic or partition.");
+                    results.entry(requested.topic.clone()).or_default().push(result(index, error, reason));
                 }
             }
         }
     }
-    let asked = ElectLeaders { unclean, partitions: (!asks_for_all).then_some(partitions) };
-    let elected = match cx.broker.controller.elect_leaders(asked).await {
+    let election = ElectLeaders { unclean, partitions: (!is_for_all_partitions).then_some(partitions) };
+    let elected = match cx.broker.controller.elect_leaders(election).await {
         Ok(elected) => elected,
-        Err(e) => return refused(request.topic_partitions, cx.version(), e.code(), &e.to_string()),
+        Err(e) => return error_response(request.topic_partitions, cx.version(), e.code(), &e.to_string()),
     };
     if unclean {
-        cx.broker.partitions.tell_of_unclean_elections(&elected);
+        cx.broker.partitions.report_unclean_elections(&elected);
     }
     let image = cx.broker.controller.image();
     for elected in elected {
         let Some(name) = name_of(&image, elected.topic_id) else { continue };
-        let (error, why) = match elected.outcome {
+        let (error, reason) = match elected.result {
             Ok(_) => (ErrorCode::None, ""),
-            // Of all partitions only those are named that had an election.
-            Err(ElectLeaderError::NotNeeded) if asks_for_all => continue,
+            // A request for all partitions omits those that needed no election.
+            Err(ElectLeaderError::NotNeeded) if is_for_all_partitions => continue,
             Err(ElectLeaderError::NotNeeded) => {
                 (ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.")
             }
@@ -83,9 +85,12 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
             Err(ElectLeaderError::NotAvailable) => {
                 (ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
             }
-            Err(ElectLeaderError::TooMany) => (ErrorCode::RequestTimedOut, "Too many elections at once."),
+            Err(ElectLeaderError::TooMany) => (
+                ErrorCode::RequestTimedOut,
+                "Too many leader elections in one request. Retry for the remaining partitions.",
+            ),
         };
-        results.entry(name).or_default().push(result(elected.partition, error, why));
+        results.entry(name).or_default().push(result(elected.partition, error, reason));
     }
     let topics = results.into_iter().map(|(topic, partitions)| {
         ReplicaElectionResult::default().with_partition_result(partitions).with_topic(topic)
@@ -97,7 +102,7 @@ fn name_of(image: &Image, topic_id: chronik_protocol::Uuid) -> Option<TopicName>
     Some(TopicName(text(image.topic_by_id(topic_id)?.name().to_owned())))
 }
 
-fn result(index: i32, error: ErrorCode, why: &str) -> PartitionResult {
-    let message = (error != ErrorCode::None).then(|| text(why.to_owned()));
+fn result(index: i32, error: ErrorCode, reason: &str) -> PartitionResult {
+    let message = (error != ErrorCode::None).then(|| text(reason.to_owned()));
     PartitionResult::default().with_partition_id(index).with_error_code(error.code()).with_error_message(message)
 }

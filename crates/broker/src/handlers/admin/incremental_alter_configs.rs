@@ -1,4 +1,5 @@
-//! IncrementalAlterConfigs (44): sets, unsets, and changes of lists, key by key (KIP-339).
+//! Handler for IncrementalAlterConfigs (44, KIP-339), which applies SET, DELETE, APPEND and SUBTRACT to individual
+//! config keys.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::incremental_alter_configs_request::AlterableConfig;
@@ -6,22 +7,23 @@ use chronik_protocol::messages::incremental_alter_configs_response::AlterConfigs
 use chronik_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::Context;
-use super::config_changes::{Asked, Operation, Refusal, change, invalid_request};
+use super::config_changes::{AlterConfigError, Operation, ResourceAlteration, alter_resources, invalid_request};
 use crate::handlers::text;
 
 pub(crate) async fn handle(
     cx: &Context<'_>,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let named: Vec<_> = request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone())).collect();
-    let asked = request.resources.into_iter().map(|one| Asked {
-        resource_type: one.resource_type,
-        resource_name: one.resource_name.to_string(),
-        operations: one.configs.into_iter().map(operation).collect(),
+    let resource_ids: Vec<_> =
+        request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.clone())).collect();
+    let alterations = request.resources.into_iter().map(|resource| ResourceAlteration {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.to_string(),
+        operations: resource.configs.into_iter().map(operation).collect(),
     });
-    let outcomes = change(cx, asked.collect(), false, request.validate_only).await;
-    let responses = named.into_iter().zip(outcomes).map(|((resource_type, resource_name), outcome)| {
-        let (error, message) = outcome.map_or_else(|(e, why)| (e, Some(why)), |()| (ErrorCode::None, None));
+    let results = alter_resources(cx, alterations.collect(), false, request.validate_only).await;
+    let responses = resource_ids.into_iter().zip(results).map(|((resource_type, resource_name), result)| {
+        let (error, message) = result.map_or_else(|(e, reason)| (e, Some(reason)), |()| (ErrorCode::None, None));
         AlterConfigsResourceResponse::default()
             .with_resource_type(resource_type)
             .with_resource_name(resource_name)
@@ -31,18 +33,18 @@ pub(crate) async fn handle(
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-fn operation(config: AlterableConfig) -> Result<(String, Operation), Refusal> {
+fn operation(config: AlterableConfig) -> Result<(String, Operation), AlterConfigError> {
     let key = config.name.to_string();
     let value = config.value.map(|value| value.to_string());
-    let needed = |value: Option<String>| {
+    let require_value = |value: Option<String>| {
         value.ok_or_else(|| invalid_request(format!("Null value not supported for : {}", config.name.as_str())))
     };
     let operation = match config.config_operation {
-        0 => Operation::Set(needed(value)?),
+        0 => Operation::Set(require_value(value)?),
         1 => Operation::Delete,
-        2 => Operation::Append(needed(value)?),
-        3 => Operation::Subtract(needed(value)?),
-        other => return Err(invalid_request(format!("unknown operation {other}"))),
+        2 => Operation::Append(require_value(value)?),
+        3 => Operation::Subtract(require_value(value)?),
+        other => return Err(invalid_request(format!("unknown config operation {other}"))),
     };
     Ok((key, operation))
 }

@@ -1,4 +1,4 @@
-//! ListConfigResources (74, KIP-714 and KIP-1142): what there is that has settings.
+//! Handler for ListConfigResources (74, KIP-714 and KIP-1142), which lists the resources that have configs.
 
 use chronik_metadata::image::{RESOURCE_CLIENT_METRICS, RESOURCE_GROUP};
 use chronik_protocol::error::ErrorCode;
@@ -9,31 +9,32 @@ use super::Context;
 use super::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::handlers::text;
 
-/// All that can be listed, as an empty list of types asks for.
-const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
+/// All supported resource types. A request with an empty type list selects all of them.
+const ALL_TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 pub(crate) fn handle(cx: &Context<'_>, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse {
     let mut types = match cx.version() {
         0 => vec![CLIENT_METRICS],
-        _ if request.resource_types.is_empty() => ALL.to_vec(),
+        _ if request.resource_types.is_empty() => ALL_TYPES.to_vec(),
         _ => request.resource_types,
     };
     types.sort_unstable();
     types.dedup();
-    if types.iter().any(|one| !ALL.contains(one)) {
+    if types.iter().any(|resource_type| !ALL_TYPES.contains(resource_type)) {
         return ListConfigResourcesResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code());
     }
-    let resources = types.into_iter().flat_map(|one| {
-        let named =
-            move |name: String| ConfigResource::default().with_resource_name(text(name)).with_resource_type(one);
-        names(cx, one).into_iter().map(named)
+    let resources = types.into_iter().flat_map(|resource_type| {
+        let named = move |name: String| {
+            ConfigResource::default().with_resource_name(text(name)).with_resource_type(resource_type)
+        };
+        names(cx, resource_type).into_iter().map(named)
     });
     ListConfigResourcesResponse::default().with_config_resources(resources.collect())
 }
 
 fn names(cx: &Context<'_>, resource_type: i8) -> Vec<String> {
     let image = cx.broker.controller.image();
-    let configured = |resource_type| image.configured(resource_type).map(str::to_owned).collect();
+    let configured = |resource_type| image.configured_resources(resource_type).map(str::to_owned).collect();
     match resource_type {
         TOPIC => image.topics().map(|topic| topic.name().to_owned()).collect(),
         BROKER | BROKER_LOGGER => image.brokers().map(|broker| broker.id.to_string()).collect(),

@@ -1,4 +1,5 @@
-//! ListTransactions (66, KIP-664): there are none. What cannot be a filter is told as Kafka tells it.
+//! Handler for ListTransactions (66, KIP-664). Chronik does not support transactions, so the list is always empty.
+//! Invalid filters are reported as in Kafka.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use regex::Regex;
 
-/// Kafka's states of a transaction.
+/// The transaction state names that Kafka accepts as filters.
 const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",

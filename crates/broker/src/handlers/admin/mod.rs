@@ -1,4 +1,4 @@
-//! Changes to topics, and their settings.
+//! Handlers for administrative APIs: topics, configs, ACLs, quotas, credentials, leader elections and reassignments.
 
 pub(crate) mod acls;
 pub(crate) mod alter_configs;
@@ -37,7 +37,7 @@ use crate::settings::{LiveSettings, Loggers};
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
-/// What these handlers are given.
+/// The broker services that the admin handlers use.
 pub(crate) struct Services {
     pub(crate) env: Env,
     pub(crate) loggers: Arc<dyn Loggers>,
@@ -46,10 +46,10 @@ pub(crate) struct Services {
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
-    /// Held while configs are read, changed and written back.
-    pub(crate) changing_configs: Arc<Mutex<()>>,
-    /// Held while those of a delegation token are derived.
-    pub(crate) deriving_credentials: Arc<Mutex<()>>,
-    /// Held while one of the threads that may block looks at all logs for somebody.
-    pub(crate) surveying: Arc<Mutex<()>>,
+    /// Serializes the read-modify-write cycle of config changes.
+    pub(crate) config_lock: Arc<Mutex<()>>,
+    /// Allows only one SCRAM credential derivation for a delegation token at a time.
+    pub(crate) token_derivation_lock: Arc<Mutex<()>>,
+    /// Allows only one DescribeLogDirs scan on the blocking thread pool at a time.
+    pub(crate) log_dir_scan_lock: Arc<Mutex<()>>,
 }

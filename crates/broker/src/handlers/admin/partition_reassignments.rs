@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments (45) and ListPartitionReassignments (46): partitions move to other brokers (KIP-455).
+//! Handlers for AlterPartitionReassignments (45) and ListPartitionReassignments (46). See KIP-455.
 
 use chronik_metadata::request::{AlterPartitionReassignments, Reassignment};
 use chronik_metadata::{Partition, Topic};
@@ -26,29 +26,32 @@ pub(crate) async fn alter(
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(allow_replication_factor_change)
         .with_error_message(None);
-    let asked = request.topics.iter().flat_map(|topic| {
+    let reassignments = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| Reassignment {
             topic: topic.name.to_string(),
             partition: partition.partition_index,
             replicas: partition.replicas.as_ref().map(|ids| ids.iter().map(|id| id.0).collect()),
         })
     });
-    let wanted = AlterPartitionReassignments { partitions: asked.collect(), allow_replication_factor_change };
-    let mut results = match cx.broker.controller.alter_partition_reassignments(wanted).await {
+    let alteration =
+        AlterPartitionReassignments { partitions: reassignments.collect(), allow_replication_factor_change };
+    let mut results = match cx.broker.controller.alter_partition_reassignments(alteration).await {
         Ok(results) => results.into_iter(),
         Err(e) => {
             return response.with_error_code(e.code().code()).with_error_message(Some(text(e.to_string())));
         }
     };
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut results).map(|(asked, result)| {
-            let response = ReassignablePartitionResponse::default().with_partition_index(asked.partition_index);
+        let partitions = topic.partitions.iter().zip(&mut results).map(|(requested, result)| {
+            let response = ReassignablePartitionResponse::default().with_partition_index(requested.partition_index);
             match result {
                 Ok(()) => {
-                    let (topic, partition) = (topic.name.as_str(), asked.partition_index);
-                    match &asked.replicas {
-                        Some(replicas) => info!(topic, partition, ?replicas, "these brokers are to hold the partition"),
-                        None => info!(topic, partition, "the reassignment is given up"),
+                    let (topic, partition) = (topic.name.as_str(), requested.partition_index);
+                    match &requested.replicas {
+                        Some(replicas) => {
+                            info!(topic, partition, ?replicas, "accepted partition reassignment to the given replicas")
+                        }
+                        None => info!(topic, partition, "cancelled partition reassignment"),
                     }
                     response.with_error_message(None)
                 }
@@ -60,18 +63,19 @@ pub(crate) async fn alter(
     response.with_responses(topics.collect())
 }
 
-/// What is under way, of all partitions or of those that are asked for. Unknown ones are passed over, as Kafka does.
+/// Lists the ongoing reassignments of the requested partitions, or of all partitions. As in Kafka, unknown partitions
+/// are ignored.
 pub(crate) fn list(cx: &Context<'_>, request: ListPartitionReassignmentsRequest) -> ListPartitionReassignmentsResponse {
     let image = cx.broker.controller.image();
     let topics: Vec<_> = match &request.topics {
         None => image.topics().filter_map(|topic| ongoing(topic, (0..).zip(topic.partitions()))).collect(),
-        Some(asked) => {
-            let ongoing_of = |asked: &ListPartitionReassignmentsTopics| {
-                let topic = image.topic(&asked.name)?;
-                let indexes = asked.partition_indexes.iter().copied();
+        Some(requested) => {
+            let ongoing_of = |requested: &ListPartitionReassignmentsTopics| {
+                let topic = image.topic(&requested.name)?;
+                let indexes = requested.partition_indexes.iter().copied();
                 ongoing(topic, indexes.filter_map(|index| Some((index, topic.partition(index)?))))
             };
-            asked.iter().filter_map(ongoing_of).collect()
+            requested.iter().filter_map(ongoing_of).collect()
         }
     };
     ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics)
@@ -81,13 +85,13 @@ fn ongoing<'a>(
     topic: &Topic,
     partitions: impl Iterator<Item = (i32, &'a Partition)>,
 ) -> Option<OngoingTopicReassignment> {
-    let moving = partitions.filter(|(_, known)| known.is_reassigned());
-    let partition = |(index, known): (i32, &Partition)| {
+    let moving = partitions.filter(|(_, state)| state.is_reassigning());
+    let partition = |(index, state): (i32, &Partition)| {
         OngoingPartitionReassignment::default()
             .with_partition_index(index)
-            .with_replicas(wire_ids(known.replicas()))
-            .with_adding_replicas(wire_ids(known.adding()))
-            .with_removing_replicas(wire_ids(known.removing()))
+            .with_replicas(wire_ids(state.replicas()))
+            .with_adding_replicas(wire_ids(state.adding()))
+            .with_removing_replicas(wire_ids(state.removing()))
     };
     let partitions: Vec<_> = moving.map(partition).collect();
     let named = OngoingTopicReassignment::default().with_name(wire_name(topic.name()));

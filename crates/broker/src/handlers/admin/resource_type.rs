@@ -1,4 +1,4 @@
-//! Kafka's numbers of the resources that have settings.
+//! Kafka's numeric IDs for config resource types (`ConfigResource.Type`).
 
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;

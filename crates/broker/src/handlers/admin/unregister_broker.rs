@@ -1,4 +1,5 @@
-//! UnregisterBroker (64): a node is gone for good, as a broker (KIP-631) and as one of those who keep the metadata log.
+//! Handler for UnregisterBroker (64, KIP-631), which decommissions a node: removes it permanently both as a broker and
+//! as a member of the metadata quorum.
 
 use chronik_metadata::request::UnregisterBroker;
 use chronik_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};

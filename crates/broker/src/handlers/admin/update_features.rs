@@ -1,4 +1,4 @@
-//! UpdateFeatures (57): the levels of features go up and down (KIP-584, KIP-1022).
+//! Handler for UpdateFeatures (57), which upgrades or downgrades finalized feature levels. See KIP-584 and KIP-1022.
 
 use chronik_metadata::request::{FeatureUpdate, UpdateFeatures, UpgradeType};
 use chronik_protocol::StrBytes;
@@ -10,16 +10,16 @@ use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use super::Context;
 use crate::handlers::text;
 
-/// The first version that answers for all features at once.
+/// The first version whose response has only a top-level error code and no per-feature results.
 const FIRST_WITHOUT_RESULTS: i16 = 2;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let names: Vec<StrBytes> = request.feature_updates.iter().map(|update| update.feature.clone()).collect();
-    let wanted = UpdateFeatures {
+    let updates = UpdateFeatures {
         updates: request.feature_updates.iter().map(update).collect(),
         validate_only: request.validate_only,
     };
-    match cx.broker.controller.update_features(wanted).await {
+    match cx.broker.controller.update_features(updates).await {
         Ok(Ok(())) => {
             let names = if cx.version() < FIRST_WITHOUT_RESULTS { names } else { Vec::new() };
             UpdateFeaturesResponse::default()
@@ -29,13 +29,14 @@ pub(crate) async fn handle(cx: &Context<'_>, request: UpdateFeaturesRequest) -> 
         Ok(Err(error)) => {
             let message =
                 format!("The update failed for all features since the following feature had an error: {error}");
-            refused(error.code(), message)
+            error_response(error.code(), message)
         }
-        Err(e) => refused(e.code(), e.to_string()),
+        Err(e) => error_response(e.code(), e.to_string()),
     }
 }
 
-/// As in Kafka, version 0 only goes up: its flag for the way down is read by nobody.
+/// Converts one feature update for the controller. The `allow_downgrade` flag of v0 is ignored, so, as in Kafka, v0 can
+/// only upgrade.
 fn update(update: &FeatureUpdateKey) -> FeatureUpdate {
     let upgrade_type = match update.upgrade_type {
         1 => Some(UpgradeType::Upgrade),
@@ -47,7 +48,7 @@ fn update(update: &FeatureUpdateKey) -> FeatureUpdate {
 }
 
 fn updated(name: StrBytes) -> UpdatableFeatureResult {
-    // Kafka names its error code in the place of the message.
+    // On success, Kafka puts the name of the error code in the message field.
     let message = StrBytes::from_static_str("NONE");
     UpdatableFeatureResult::default()
         .with_feature(name)
@@ -55,6 +56,6 @@ fn updated(name: StrBytes) -> UpdatableFeatureResult {
         .with_error_message(Some(message))
 }
 
-fn refused(error: ErrorCode, message: String) -> UpdateFeaturesResponse {
+fn error_response(error: ErrorCode, message: String) -> UpdateFeaturesResponse {
     UpdateFeaturesResponse::default().with_error_code(error.code()).with_error_message(Some(text(message)))
 }

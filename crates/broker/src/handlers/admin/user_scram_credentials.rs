@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials (50) and AlterUserScramCredentials (51), KIP-554.
+//! Handlers for DescribeUserScramCredentials (50) and AlterUserScramCredentials (51). See KIP-554.
 
 use std::collections::BTreeMap;
 
@@ -20,25 +20,27 @@ use chronik_security::scram::Credential;
 use super::Context;
 use crate::handlers::text;
 
-const OF_NODES: &str = "the nodes of the cluster log in with it: it is changed in sasl.jaas.config of all of them";
+const INTER_BROKER_CREDENTIAL_ERROR: &str = "this credential is used for inter-broker authentication and cannot be altered through this API; change it in \
+     sasl.jaas.config on every node";
 
-/// One result for each user that is named, else for all, with the errors and texts of Kafka's brokers.
+/// Describes the credentials of the requested users, or of all users if none are listed. Error codes and messages match
+/// Apache Kafka's.
 pub(crate) fn describe(
     cx: &Context<'_>,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let image = cx.broker.controller.image();
-    let known = by_user(image.scram_credentials());
-    let mut times = BTreeMap::new();
+    let credentials = by_user(image.scram_credentials());
+    let mut counts = BTreeMap::new();
     for user in request.users.unwrap_or_default() {
-        *times.entry(user.name.to_string()).or_insert(0) += 1;
+        *counts.entry(user.name.to_string()).or_insert(0) += 1;
     }
-    if times.is_empty() {
-        times = known.keys().map(|user| ((*user).to_owned(), 1)).collect();
+    if counts.is_empty() {
+        counts = credentials.keys().map(|user| ((*user).to_owned(), 1)).collect();
     }
-    let results = times.into_iter().map(|(user, times)| {
+    let results = counts.into_iter().map(|(user, count)| {
         let result = DescribeUserScramCredentialsResult::default().with_user(text(&user));
-        let (error, message) = match (times, known.get(user.as_str())) {
+        let (error, message) = match (count, credentials.get(user.as_str())) {
             (1, Some(infos)) => return result.with_error_message(None).with_credential_infos(infos.clone()),
             (1, None) => (ErrorCode::ResourceNotFound, "Attempt to describe a user credential that does not exist"),
             _ => (
@@ -62,7 +64,7 @@ fn by_user(credentials: &ScramCredentials) -> BTreeMap<&str, Vec<CredentialInfo>
     by_user
 }
 
-/// One result for each user.
+/// Applies credential deletions and upsertions, and returns one result per user.
 pub(crate) async fn alter(
     cx: &Context<'_>,
     request: AlterUserScramCredentialsRequest,
@@ -75,16 +77,16 @@ pub(crate) async fn alter(
     let upsertions = request.upsertions.into_iter().map(|upsertion| ScramChange {
         user: upsertion.name.to_string(),
         mechanism: upsertion.mechanism.into(),
-        credential: Some(kept(&upsertion)),
+        credential: Some(derive_credential(&upsertion)),
     });
-    let (of_nodes, changes): (Vec<_>, Vec<_>) =
-        deletions.chain(upsertions).partition(|change| is_of_nodes(cx, &change.user, change.mechanism));
+    let (inter_broker_changes, changes): (Vec<_>, Vec<_>) =
+        deletions.chain(upsertions).partition(|change| is_inter_broker_credential(cx, &change.user, change.mechanism));
     let salt_secret = cx.broker.env.random.uuid().into_bytes().to_vec();
     let users: Vec<_> = changes.iter().map(|change| change.user.clone()).collect();
     let mut results: BTreeMap<_, _> = match cx
         .broker
         .controller
-        .alter_scram_credentials(AlterScramCredentials { changes, salt_secret, only_first: false })
+        .alter_scram_credentials(AlterScramCredentials { changes, salt_secret, bootstrap_only: false })
         .await
     {
         Ok(results) => {
@@ -92,38 +94,42 @@ pub(crate) async fn alter(
         }
         Err(e) => users.into_iter().map(|user| (user, Err((e.code(), e.to_string())))).collect(),
     };
-    let refused = (ErrorCode::UnacceptableCredential, OF_NODES.to_owned());
-    results.extend(of_nodes.into_iter().map(|change| (change.user, Err(refused.clone()))));
+    let rejection = (ErrorCode::UnacceptableCredential, INTER_BROKER_CREDENTIAL_ERROR.to_owned());
+    results.extend(inter_broker_changes.into_iter().map(|change| (change.user, Err(rejection.clone()))));
     let results = results.into_iter().map(|(user, result)| {
-        let answer = AlterUserScramCredentialsResult::default().with_user(text(user));
+        let entry = AlterUserScramCredentialsResult::default().with_user(text(user));
         match result {
-            Ok(()) => answer.with_error_message(None),
-            Err((error, message)) => answer.with_error_code(error.code()).with_error_message(Some(text(message))),
+            Ok(()) => entry.with_error_message(None),
+            Err((error, message)) => entry.with_error_code(error.code()).with_error_message(Some(text(message))),
         }
     });
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// Whether the nodes of a cluster log in by this password at a listener that clients use as well. They would lose each other if it changed.
-fn is_of_nodes(cx: &Context<'_>, user: &str, mechanism: i32) -> bool {
+/// Returns whether the cluster's nodes authenticate to each other with this credential on a listener that clients also
+/// use. Changing it would break inter-broker connections.
+fn is_inter_broker_credential(cx: &Context<'_>, user: &str, mechanism: i32) -> bool {
     let config = cx.broker.settings.config();
     let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
     let is_in_cluster = cx.broker.controller.image().quorum().next().is_some();
-    let mut logins = [brokers, controllers].into_iter().filter(|by| !config.listeners[by.index].controller);
-    let is_login = |by: &NodeListener| {
-        let login = by.login.as_ref().filter(|login| login.user == user);
+    let mut logins = [brokers, controllers].into_iter().filter(|listener| !config.listeners[listener.index].controller);
+    let is_login = |listener: &NodeListener| {
+        let login = listener.login.as_ref().filter(|login| login.user == user);
         login.is_some_and(|login| login.mechanism.hash().map(scram_mechanism) == Some(mechanism))
     };
     is_in_cluster && logins.any(is_login)
 }
 
-/// What is kept of a salted password, with which alone one could log in.
-fn kept(new: &ScramCredentialUpsertion) -> NewCredential {
-    let (salt, iterations) = (new.salt.to_vec(), new.iterations);
-    let Some(hash) = scram_hash(new.mechanism.into()).filter(|hash| hash.size() == new.salted_password.len()) else {
+/// Derives the stored key and server key from an upsertion. The salted password is not stored, because it is sufficient
+/// to authenticate. The keys are empty if the mechanism or the password length is invalid.
+fn derive_credential(upsertion: &ScramCredentialUpsertion) -> NewCredential {
+    let (salt, iterations) = (upsertion.salt.to_vec(), upsertion.iterations);
+    let Some(hash) =
+        scram_hash(upsertion.mechanism.into()).filter(|hash| hash.size() == upsertion.salted_password.len())
+    else {
         return NewCredential { salt, stored_key: Vec::new(), server_key: Vec::new(), iterations };
     };
     let Credential { salt, stored_key, server_key, .. } =
-        Credential::from_salted_password(hash, salt, &new.salted_password, iterations.unsigned_abs());
+        Credential::from_salted_password(hash, salt, &upsertion.salted_password, iterations.unsigned_abs());
     NewCredential { salt, stored_key, server_key, iterations }
 }

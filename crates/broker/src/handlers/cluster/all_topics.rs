@@ -1,5 +1,5 @@
-//! Answers about all topics, which take long to make where there are many: the last one is kept as it was sent, for whoever would get the
-//! same.
+//! Caches the encoded Metadata response for all topics, which is expensive to build if there are many topics. The most
+//! recent response is reused for any request that would produce the same bytes.
 
 use std::sync::Arc;
 
@@ -13,72 +13,74 @@ use chronik_protocol::{ByteBufMut, Encodable, ProtoError};
 use super::metadata;
 use crate::handlers::Throttled;
 
-/// An answer to a Metadata request.
-pub(crate) struct Answer<'a> {
-    /// Without topics where it is about all of them.
+/// A Metadata response that is encoded from the cache if it covers all topics.
+pub(crate) struct CacheableMetadata<'a> {
+    /// The response. Its topic list is empty if `all` is set.
     pub(super) response: MetadataResponse,
     pub(super) all: Option<AllTopics<'a>>,
 }
 
+/// The inputs for describing all topics, and the cache to use.
 pub(super) struct AllTopics<'a> {
     pub(super) image: Arc<Image>,
-    /// What clients may do with each.
+    /// The authorized-operations bit field to report for every topic.
     pub(super) operations: i32,
-    pub(super) last: &'a LastAnswer,
+    pub(super) cache: &'a AllTopicsCache,
 }
 
+/// The most recently encoded all-topics Metadata response, with its cache key.
 #[derive(Default)]
-pub(crate) struct LastAnswer(ArcSwapOption<(Given, Bytes)>);
+pub(crate) struct AllTopicsCache(ArcSwapOption<(AllTopicsCacheKey, Bytes)>);
 
-/// All that an answer about all topics follows from.
+/// Every input that determines an all-topics response.
 #[derive(PartialEq)]
-struct Given {
+struct AllTopicsCacheKey {
     version: i16,
-    /// The answer but for the topics: who asks and where decides what it says of brokers.
-    rest: MetadataResponse,
+    /// The response without its topics. The broker list in it depends on the client and the listener.
+    base: MetadataResponse,
     operations: i32,
-    /// The record that changed a topic or a partition last.
+    /// The metadata offset of the most recent change to a topic or partition.
     changed_at: Offset,
-    /// That of `__meta`, which is listed as well.
+    /// The leader epoch of `__meta`, which is also listed.
     epoch: LeaderEpoch,
 }
 
-impl Answer<'_> {
-    /// With all topics in it, for whoever does not see all.
-    pub(crate) fn whole(self) -> MetadataResponse {
-        let Answer { response, all } = self;
+impl CacheableMetadata<'_> {
+    /// Builds the full response without using the cache, so that the caller can filter the topics by ACL.
+    pub(crate) fn into_response(self) -> MetadataResponse {
+        let CacheableMetadata { response, all } = self;
         let Some(all) = all else { return response };
-        let topics = metadata::all(&all.image, response.controller_id, all.operations);
+        let topics = metadata::describe_all_topics(&all.image, response.controller_id, all.operations);
         response.with_topics(topics)
     }
 }
 
 impl AllTopics<'_> {
-    /// The body of the answer.
-    fn encode(&self, rest: &MetadataResponse, version: i16) -> Result<Bytes, ProtoError> {
-        let given = Given {
+    /// Returns the encoded response body, from the cache if the key matches.
+    fn encode(&self, base: &MetadataResponse, version: i16) -> Result<Bytes, ProtoError> {
+        let key = AllTopicsCacheKey {
             version,
-            rest: rest.clone(),
+            base: base.clone(),
             operations: self.operations,
             changed_at: self.image.topics_version().max(self.image.partitions_version()),
             epoch: self.image.epoch(),
         };
-        if let Some(last) = &*self.last.0.load()
-            && last.0 == given
+        if let Some(cached) = &*self.cache.0.load()
+            && cached.0 == key
         {
-            return Ok(last.1.clone());
+            return Ok(cached.1.clone());
         }
-        let topics = metadata::all(&self.image, rest.controller_id, self.operations);
+        let topics = metadata::describe_all_topics(&self.image, base.controller_id, self.operations);
         let mut body = Vec::new();
-        rest.clone().with_topics(topics).encode(&mut body, version)?;
+        base.clone().with_topics(topics).encode(&mut body, version)?;
         body.shrink_to_fit();
         let body = Bytes::from(body);
-        self.last.0.store(Some(Arc::new((given, body.clone()))));
+        self.cache.0.store(Some(Arc::new((key, body.clone()))));
         Ok(body)
     }
 }
 
-impl Encodable for Answer<'_> {
+impl Encodable for CacheableMetadata<'_> {
     fn encode<B: ByteBufMut>(&self, frame: &mut B, version: i16) -> Result<(), ProtoError> {
         match &self.all {
             Some(all) => frame.put_shared_bytes(all.encode(&self.response, version)?),
@@ -95,7 +97,7 @@ impl Encodable for Answer<'_> {
     }
 }
 
-impl Throttled for Answer<'_> {
+impl Throttled for CacheableMetadata<'_> {
     fn set_throttle_time_ms(&mut self, throttle_ms: i32) {
         self.response.set_throttle_time_ms(throttle_ms);
     }

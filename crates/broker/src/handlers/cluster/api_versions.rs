@@ -1,4 +1,5 @@
-//! ApiVersions (18): what this broker speaks. Open before authentication.
+//! Handler for ApiVersions (18), which reports the supported API versions and features. Clients may send it before they
+//! authenticate.
 
 use chronik_metadata::features::{FEATURES, Feature};
 use chronik_protocol::StrBytes;
@@ -11,14 +12,15 @@ use super::Context;
 
 pub(crate) const KEY: i16 = 18;
 
-/// The first version with the software's name, and with features.
+/// The first version with the client software name and version (KIP-511) and with features (KIP-584).
 const FIRST_WITH_FEATURES: i16 = 3;
-/// The first version in which a feature may have the least version 0.
+/// The first version in which a supported feature may have a minimum version of 0.
 const FIRST_WITH_VERSION_0: i16 = 4;
 
 pub(crate) fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
     if cx.version() >= FIRST_WITH_FEATURES
-        && !(is_software(&request.client_software_name) && is_software(&request.client_software_version))
+        && !(is_valid_software_field(&request.client_software_name)
+            && is_valid_software_field(&request.client_software_version))
     {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
     }
@@ -26,11 +28,11 @@ pub(crate) fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersio
     if cx.version() < FIRST_WITH_FEATURES { response } else { with_features(response, cx) }
 }
 
-/// The features that are there (KIP-584), and the levels at which they are in force; one that is off has none.
+/// Adds the supported features and their finalized levels (KIP-584). A disabled feature has no finalized level.
 fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersionsResponse {
     let image = cx.broker.controller.image();
-    // Older clients take a least version of 0 for an error, so they are not told.
-    let told = |feature: &&Feature| cx.version() >= FIRST_WITH_VERSION_0 || *feature.supported.start() > 0;
+    // Features with a minimum version of 0 are omitted for older clients, which treat that value as an error.
+    let is_reported = |feature: &&Feature| cx.version() >= FIRST_WITH_VERSION_0 || *feature.supported.start() > 0;
     let supported = |feature: &Feature| {
         SupportedFeatureKey::default()
             .with_name(StrBytes::from_static_str(feature.name))
@@ -43,12 +45,13 @@ fn with_features(response: ApiVersionsResponse, cx: &Context<'_>) -> ApiVersions
         (level > 0).then(|| key.with_min_version_level(level).with_max_version_level(level))
     };
     response
-        .with_supported_features(FEATURES.iter().filter(told).map(supported).collect())
+        .with_supported_features(FEATURES.iter().filter(is_reported).map(supported).collect())
         .with_finalized_features_epoch(image.offset())
         .with_finalized_features(FEATURES.iter().filter_map(finalized).collect())
 }
 
-/// KIP-511: the asker's version is above ours; tells the range of this API so that it asks again.
+/// Returns the response to a request whose version is too new. It lists the supported ApiVersions range so that the
+/// client can retry with an older version (KIP-511).
 pub(crate) fn unsupported_version() -> ApiVersionsResponse {
     let rows = api::TABLE.iter().filter(|api| api.key == KEY).map(row).collect();
     ApiVersionsResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code()).with_api_keys(rows)
@@ -58,8 +61,9 @@ fn row(api: &api::Api) -> ApiVersion {
     ApiVersion::default().with_api_key(api.key).with_min_version(api.advertised_min()).with_max_version(api.max)
 }
 
-/// KIP-511's `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
-fn is_software(name: &str) -> bool {
+/// Returns whether a client software name or version matches the KIP-511 pattern
+/// `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
+fn is_valid_software_field(name: &str) -> bool {
     let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = name.as_bytes();
     edge(bytes.first())
@@ -73,11 +77,11 @@ mod tests {
 
     #[test]
     fn software_names_follow_kip_511() {
-        for good in ["librdkafka", "apache-kafka-java", "a", "2.12.1"] {
-            assert!(is_software(good), "{good}");
+        for valid in ["librdkafka", "apache-kafka-java", "a", "2.12.1"] {
+            assert!(is_valid_software_field(valid), "{valid:?} should be valid");
         }
         for bad in ["", "-a", "a-", "a b", "a_b", "ä", "a/b"] {
-            assert!(!is_software(bad), "{bad}");
+            assert!(!is_valid_software_field(bad), "{bad:?} should be invalid");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! DescribeCluster (60, KIP-700): the brokers and who is the controller; those that are fenced where they are asked for (KIP-1073).
+//! Handler for DescribeCluster (60, KIP-700), which reports the brokers and the controller. Fenced brokers are included
+//! on request (KIP-1073).
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -7,7 +8,7 @@ use chronik_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClust
 use super::Context;
 use crate::handlers::{operations, text};
 
-/// KIP-919: 1 asks a broker for brokers, 2 a controller for controllers.
+/// The `endpoint_type` values (KIP-919): 1 requests broker endpoints and 2 requests controller endpoints.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
@@ -29,7 +30,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeClusterRequest) -> Descr
             .with_endpoint_type(request.endpoint_type);
     }
     let image = cx.broker.controller.image();
-    let registered = cx.broker.advertised.registered(&image, cx.origin).into_iter();
+    let registered = cx.broker.advertised.registered_brokers(&image, cx.origin).into_iter();
     let brokers = registered.filter(|node| !node.is_fenced || request.include_fenced_brokers).map(|node| {
         DescribeClusterBroker::default()
             .with_broker_id(BrokerId(node.id))

@@ -1,5 +1,5 @@
-//! DescribeQuorum (55): who keeps the metadata log (KIP-595, KIP-836, KIP-853). Kafka's tools ask for it under Kafka's name of
-//! that log.
+//! Handler for DescribeQuorum (55), which reports the leader, voters and observers of the metadata log. See KIP-595,
+//! KIP-836 and KIP-853.
 
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::Uuid;
@@ -13,16 +13,16 @@ use super::Context;
 use crate::handlers::text;
 use crate::topics::META;
 
-/// Kafka's name of the metadata log.
+/// Kafka's topic name for the metadata log, which Kafka's tools use in requests.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
-/// The first version that tells voters by their directories, and where they are (KIP-853).
+/// The first version with replica directory IDs and node endpoints (KIP-853).
 const FIRST_WITH_DIRECTORIES: i16 = 2;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    let log = log(cx).await;
-    let topics = request.topics.into_iter().map(|asked| {
-        let is_log = [CLUSTER_METADATA, META].contains(&asked.topic_name.as_str());
-        let partitions = asked.partitions.into_iter().map(|partition| match partition.partition_index {
+    let log = describe_metadata_log(cx).await;
+    let topics = request.topics.into_iter().map(|topic| {
+        let is_log = [CLUSTER_METADATA, META].contains(&topic.topic_name.as_str());
+        let partitions = topic.partitions.into_iter().map(|partition| match partition.partition_index {
             0 if is_log => log.clone(),
             index => PartitionData::default()
                 .with_partition_index(index)
@@ -32,36 +32,37 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> 
                 .with_leader_epoch(-1)
                 .with_high_watermark(-1),
         });
-        TopicData::default().with_partitions(partitions.collect()).with_topic_name(asked.topic_name)
+        TopicData::default().with_partitions(partitions.collect()).with_topic_name(topic.topic_name)
     });
     let nodes = if cx.version() >= FIRST_WITH_DIRECTORIES { nodes(cx) } else { Vec::new() };
     DescribeQuorumResponse::default().with_error_message(None).with_topics(topics.collect()).with_nodes(nodes)
 }
 
-/// The leader knows how far the others are.
-async fn log(cx: &Context<'_>) -> PartitionData {
+/// Describes the metadata log partition. Replica progress comes from the quorum leader.
+async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
     let controller = &cx.broker.controller;
     let (members, image) = (controller.members().await, controller.image());
     let leader_id = BrokerId(controller.controller().unwrap_or(-1));
-    let known = PartitionData::default()
+    let partition = PartitionData::default()
         .with_partition_index(0)
         .with_error_message(None)
         .with_leader_id(leader_id)
         .with_leader_epoch(controller.log().leader().epoch);
     let members = match members {
         Ok(members) => members,
-        Err(_) => return known.with_error_code(ErrorCode::NotLeaderOrFollower.code()).with_high_watermark(-1),
+        Err(_) => return partition.with_error_code(ErrorCode::NotLeaderOrFollower.code()).with_high_watermark(-1),
     };
-    // Who keeps the log alone needs to look at nobody, and knows of nobody but of old.
+    // A single-member quorum has no followers to track, so any member state is stale.
     let members = if image.quorum().count() > 1 { members } else { Vec::new() };
-    let ends = members.iter().map(|of| of.log_end);
+    let ends = members.iter().map(|member| member.log_end);
     let log_end = ends.max().unwrap_or(0).max(controller.end_offset());
-    // By the leader's clock.
-    let now_ms = members.iter().map(|of| of.caught_up_ms).max().unwrap_or_else(|| cx.broker.env.clock.wall_ms());
-    let replica = |node_id: i32, directory_id: Uuid, known: Option<&MemberState>| {
-        let (end, caught_up_ms) = match known {
+    // All reported timestamps use the leader's clock.
+    let now_ms =
+        members.iter().map(|member| member.caught_up_ms).max().unwrap_or_else(|| cx.broker.env.clock.wall_ms());
+    let replica = |node_id: i32, directory_id: Uuid, progress: Option<&MemberState>| {
+        let (end, caught_up_ms) = match progress {
             _ if leader_id == node_id => (log_end, now_ms),
-            Some(known) => (known.log_end, known.caught_up_ms),
+            Some(progress) => (progress.log_end, progress.caught_up_ms),
             None => (-1, -1),
         };
         let directory_id = if cx.version() >= FIRST_WITH_DIRECTORIES { directory_id } else { Uuid::nil() };
@@ -71,25 +72,28 @@ async fn log(cx: &Context<'_>) -> PartitionData {
             .with_log_end_offset(end)
             .with_last_fetch_timestamp(caught_up_ms)
             .with_last_caught_up_timestamp(caught_up_ms);
-        match known.and_then(|known| Some((known.applied?, known.fingerprint))) {
-            Some((applied, of)) => ReplicaImage { applied, image: of.map(|of| (of.offset, of.hash)) }.tell(state),
+        match progress.and_then(|progress| Some((progress.applied?, progress.fingerprint))) {
+            Some((applied, fingerprint)) => {
+                ReplicaImage { applied, image: fingerprint.map(|fingerprint| (fingerprint.offset, fingerprint.hash)) }
+                    .attach_to(state)
+            }
             None => state,
         }
     };
-    let of = |role: i32| {
+    let with_role = |role: i32| {
         let of_role = image.quorum().filter(move |member| member.role == role);
         let state = |member: &QuorumMember| {
-            let known = members.iter().find(|of| of.member_id == member.member_id);
-            replica(member.node_id, member.directory_id.uuid(), known)
+            let progress = members.iter().find(|candidate| candidate.member_id == member.member_id);
+            replica(member.node_id, member.directory_id.uuid(), progress)
         };
         of_role.map(state).collect::<Vec<_>>()
     };
-    let (mut voters, observers) = (of(QuorumMember::VOTER), of(QuorumMember::LEARNER));
+    let (mut voters, observers) = (with_role(QuorumMember::VOTER), with_role(QuorumMember::OBSERVER));
     if voters.is_empty() {
-        // Alone, a node is the one voter, and has all it ever committed.
+        // A standalone node is its own only voter and is always caught up.
         voters.push(replica(cx.broker.settings.node_id(), cx.broker.identity.directory_id, None));
     }
-    known.with_high_watermark(controller.end_offset()).with_current_voters(voters).with_observers(observers)
+    partition.with_high_watermark(controller.end_offset()).with_current_voters(voters).with_observers(observers)
 }
 
 fn nodes(cx: &Context<'_>) -> Vec<Node> {

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (75, KIP-966): topics page by page, with a cursor.
+//! Handler for DescribeTopicPartitions (75, KIP-966), which describes topics in pages using a cursor.
 
 use chronik_metadata::{Image, Partition, Topic};
 use chronik_protocol::error::ErrorCode;
@@ -9,14 +9,14 @@ use chronik_protocol::messages::{BrokerId, DescribeTopicPartitionsRequest, Descr
 use chronik_protocol::types::TopicName;
 
 use super::Context;
-use super::metadata::{down, offline_replicas};
+use super::metadata::{fenced_brokers, offline_replicas};
 use crate::handlers::{operations, wire_ids, wire_name};
 use crate::topics::{META, META_ID, is_internal};
 
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let image = cx.broker.controller.image();
-    let most = cx.broker.settings.config().max_request_partition_size_limit;
-    let limit = usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, most);
+    let max_limit = cx.broker.settings.config().max_request_partition_size_limit;
+    let limit = usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, max_limit);
     let (from_topic, from_partition) = match &request.cursor {
         Some(cursor) => (cursor.topic_name.to_string(), cursor.partition_index.max(0) as usize),
         None => (String::new(), 0),
@@ -24,24 +24,24 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) 
     let mut names: Vec<String> = request.topics.iter().map(|t| t.name.to_string()).collect();
     let all = names.is_empty();
     if all {
-        // Before they are counted: the cursor names the next one.
-        let may_be_seen = |name: &str| cx.access.is_none_or(|access| access.sees_topic(name));
+        // Unauthorized topics are filtered out before paging so that the next cursor cannot reveal one.
+        let may_describe = |name: &str| cx.access.is_none_or(|access| access.can_describe_topic(name));
         let all = image.topics().map(|topic| topic.name()).chain([META]);
-        let seen = all.filter(|name| **name >= *from_topic && may_be_seen(name));
-        names = seen.take(limit + 1).map(str::to_owned).collect();
+        let visible = all.filter(|name| **name >= *from_topic && may_describe(name));
+        names = visible.take(limit + 1).map(str::to_owned).collect();
     }
     if !all && request.cursor.is_some() && !names.contains(&from_topic) {
-        // As Kafka: the cursor must be on one of the topics asked for.
-        let topics = names.iter().map(|name| refused(name, ErrorCode::InvalidRequest));
+        // As in Kafka, the cursor must point to one of the requested topics.
+        let topics = names.iter().map(|name| error_topic(name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse::default().with_topics(topics.collect()).with_next_cursor(None);
     }
     names.retain(|name| *name >= from_topic);
     names.sort_unstable();
     names.dedup();
 
-    let mut page = Page { left: limit, topics: Vec::new(), next: None };
+    let mut page = Page { remaining: limit, topics: Vec::new(), next: None };
     for name in names {
-        if page.left == 0 {
+        if page.remaining == 0 {
             page.next = Some((name, 0));
             break;
         }
@@ -59,7 +59,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) 
 }
 
 struct Page {
-    left: usize,
+    remaining: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
     next: Option<(String, usize)>,
 }
@@ -67,7 +67,7 @@ struct Page {
 impl Page {
     fn add(&mut self, cx: &Context<'_>, image: &Image, name: &str, first: usize) {
         if name == META {
-            self.left = self.left.saturating_sub(1);
+            self.remaining = self.remaining.saturating_sub(1);
             self.topics.push(describe_meta(cx, image));
             return;
         }
@@ -77,28 +77,28 @@ impl Page {
             } else {
                 ErrorCode::UnknownTopicOrPartition
             };
-            self.topics.push(refused(name, error));
+            self.topics.push(error_topic(name, error));
             return;
         };
         let count = topic.partitions().len();
-        let end = count.min(first.saturating_add(self.left));
-        self.left -= end.saturating_sub(first);
+        let end = count.min(first.saturating_add(self.remaining));
+        self.remaining -= end.saturating_sub(first);
         if end < count {
             self.next = Some((name.to_owned(), end));
         }
-        self.topics.push(describe(topic, &down(image), first.min(end)..end));
+        self.topics.push(describe(topic, &fenced_brokers(image), first.min(end)..end));
     }
 }
 
-fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+fn error_topic(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic::default()
         .with_error_code(error.code())
         .with_name(Some(wire_name(name)))
-        .with_topic_authorized_operations(operations::NONE_ASKED)
+        .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
-fn describe(topic: &Topic, down: &[i32], range: std::ops::Range<usize>) -> DescribeTopicPartitionsResponseTopic {
-    let partitions = range.map(|index| describe_partition(index, &topic.partitions()[index], down));
+fn describe(topic: &Topic, fenced: &[i32], range: std::ops::Range<usize>) -> DescribeTopicPartitionsResponseTopic {
+    let partitions = range.map(|index| describe_partition(index, &topic.partitions()[index], fenced));
     DescribeTopicPartitionsResponseTopic::default()
         .with_name(Some(wire_name(topic.name())))
         .with_topic_id(topic.id)
@@ -107,7 +107,7 @@ fn describe(topic: &Topic, down: &[i32], range: std::ops::Range<usize>) -> Descr
         .with_topic_authorized_operations(operations::ON_TOPIC)
 }
 
-fn describe_partition(index: usize, partition: &Partition, down: &[i32]) -> DescribeTopicPartitionsResponsePartition {
+fn describe_partition(index: usize, partition: &Partition, fenced: &[i32]) -> DescribeTopicPartitionsResponsePartition {
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
         .with_partition_index(index as i32)
@@ -115,12 +115,12 @@ fn describe_partition(index: usize, partition: &Partition, down: &[i32]) -> Desc
         .with_leader_epoch(partition.leader_epoch)
         .with_replica_nodes(wire_ids(partition.replicas()))
         .with_isr_nodes(wire_ids(partition.isr()))
-        .with_offline_replicas(offline_replicas(partition, down))
+        .with_offline_replicas(offline_replicas(partition, fenced))
         .with_eligible_leader_replicas(Some(wire_ids(partition.elr())))
         .with_last_known_elr(Some(Vec::new()))
 }
 
-/// The metadata log as a read-only topic, as the metadata handler tells it.
+/// Describes the metadata log as a read-only topic, in the same way as the Metadata handler.
 fn describe_meta(cx: &Context<'_>, image: &Image) -> DescribeTopicPartitionsResponseTopic {
     let controller = cx.broker.controller_id(image);
     let partition = DescribeTopicPartitionsResponsePartition::default()

@@ -1,4 +1,4 @@
-//! FindCoordinator (10): who coordinates a group. Transactions there are none yet.
+//! Handler for FindCoordinator (10). Only group coordinators exist, because Chronik does not support transactions.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
@@ -9,27 +9,28 @@ use super::Context;
 use crate::cluster::NodeEndpoint;
 use crate::handlers::text;
 
-/// The first version that asks for several keys at once.
+/// The first version that looks up multiple keys in one request (KIP-699).
 const FIRST_BATCHED: i16 = 4;
-/// Kafka's types of keys.
+/// The `key_type` value for a group ID.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-type Found = Result<NodeEndpoint, (ErrorCode, &'static str)>;
+type CoordinatorLookup = Result<NodeEndpoint, (ErrorCode, &'static str)>;
 
 pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     let image = cx.broker.controller.image();
     let brokers = match request.key_type {
-        GROUP => Ok(cx.broker.advertised.brokers(&image, cx.origin)),
-        TRANSACTION => Err(no_transactions(cx)),
-        _ => Err((ErrorCode::InvalidRequest, "unknown type of coordinator key")),
+        GROUP => Ok(cx.broker.advertised.unfenced_brokers(&image, cx.origin)),
+        TRANSACTION => Err(reject_transactional_producer(cx)),
+        _ => Err((ErrorCode::InvalidRequest, "unknown coordinator key type")),
     };
-    let find = |key: &str| -> Found {
+    let find = |key: &str| -> CoordinatorLookup {
         let chosen = image.coordinator_of(key);
-        let found = brokers.as_ref().map_err(|refused| *refused)?.iter().find(|node| Some(node.id) == chosen);
-        found
-            .cloned()
-            .ok_or((ErrorCode::CoordinatorNotAvailable, "no broker is up that can be reached by this listener"))
+        let found = brokers.as_ref().map_err(|error| *error)?.iter().find(|node| Some(node.id) == chosen);
+        found.cloned().ok_or((
+            ErrorCode::CoordinatorNotAvailable,
+            "the group's coordinator is offline or has no endpoint for this listener",
+        ))
     };
     if cx.version() < FIRST_BATCHED {
         let response = FindCoordinatorResponse::default();
@@ -39,9 +40,9 @@ pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindC
                 .with_host(text(node.host))
                 .with_port(node.port.into())
                 .with_error_message(None),
-            Err((error, why)) => response
+            Err((error, reason)) => response
                 .with_error_code(error.code())
-                .with_error_message((cx.version() > 0).then(|| text(why)))
+                .with_error_message((cx.version() > 0).then(|| text(reason)))
                 .with_node_id(BrokerId(-1))
                 .with_port(-1),
         };
@@ -54,9 +55,9 @@ pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindC
                 .with_host(text(node.host))
                 .with_port(node.port.into())
                 .with_error_message(None),
-            Err((error, why)) => coordinator
+            Err((error, reason)) => coordinator
                 .with_error_code(error.code())
-                .with_error_message(Some(text(why)))
+                .with_error_message(Some(text(reason)))
                 .with_node_id(BrokerId(-1))
                 .with_port(-1),
         }
@@ -64,13 +65,15 @@ pub(crate) fn handle(cx: &Context<'_>, request: FindCoordinatorRequest) -> FindC
     FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
 }
 
-/// An error upon which a transactional producer gives up: for the others it asks again until its time is over.
-fn no_transactions(cx: &Context<'_>) -> (ErrorCode, &'static str) {
-    warn!(peer = %cx.origin.peer, client_id = cx.header.client_id.as_deref().unwrap_or_default(), "transactions are not supported: a producer is refused");
-    // librdkafka, which asks in these versions, gives up for no other; the Java producer shows the text for this one alone.
+/// Logs a transaction coordinator lookup and returns an error that the producer treats as fatal. With other errors it
+/// would retry until its timeout expires.
+fn reject_transactional_producer(cx: &Context<'_>) -> (ErrorCode, &'static str) {
+    warn!(peer = %cx.origin.peer, client_id = cx.header.client_id.as_deref().unwrap_or_default(), "rejected transactional producer: Chronik does not support transactions");
+    // librdkafka uses the older versions and treats only `TRANSACTIONAL_ID_AUTHORIZATION_FAILED` as fatal. The Java
+    // producer shows the broker's message only for `INVALID_REQUEST`.
     let error = match cx.version() {
         ..FIRST_BATCHED => ErrorCode::TransactionalIdAuthorizationFailed,
         _ => ErrorCode::InvalidRequest,
     };
-    (error, "this broker has no transactions")
+    (error, "this broker does not support transactions")
 }

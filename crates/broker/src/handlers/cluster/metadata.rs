@@ -1,4 +1,5 @@
-//! Metadata (3): brokers, topics, partitions and their leaders; creates a topic that is asked for when that is allowed.
+//! Handler for Metadata (3), which reports brokers, topics, partitions and leaders, and auto-creates requested topics
+//! if that is allowed.
 
 use std::collections::BTreeSet;
 
@@ -13,31 +14,32 @@ use chronik_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use chronik_protocol::types::TopicName;
 
 use super::Context;
-use super::all_topics::{AllTopics, Answer};
+use super::all_topics::{AllTopics, CacheableMetadata};
 use super::auto_create::AutoCreator;
 use crate::handlers::{operations, text, wire_ids, wire_name};
 use crate::topics;
 
-/// Version 0 has no null: its empty list asks for all. Said as later versions do, before topics that are refused are taken out.
-pub(crate) fn say_all(request: &mut MetadataRequest, version: i16) {
+/// Converts the empty topic list of a v0 request, which means all topics, to the null that later versions use. Must run
+/// before authorization, which can leave the list empty.
+pub(crate) fn normalize_topic_list(request: &mut MetadataRequest, version: i16) {
     if version == 0 && request.topics.as_ref().is_some_and(Vec::is_empty) {
         request.topics = None;
     }
 }
 
-pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> Answer<'a> {
+pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> CacheableMetadata<'a> {
     let operations = operations::on_topic(request.include_topic_authorized_operations);
     let topics = match request.topics.as_deref() {
         None => Vec::new(),
-        Some(asked) => {
-            // Versions before 4 cannot say that they do not want the topic.
+        Some(requested) => {
+            // Versions before 4 have no `allow_auto_topic_creation` field and always allow creation.
             let may_create = cx.version() < 4 || request.allow_auto_topic_creation;
-            named(cx, asked, may_create, operations).await
+            describe_requested_topics(cx, requested, may_create, operations).await
         }
     };
-    let is_about_all = request.topics.is_none();
+    let wants_all_topics = request.topics.is_none();
     let image = cx.broker.controller.image();
-    let brokers = cx.broker.advertised.brokers(&image, cx.origin).into_iter().map(|node| {
+    let brokers = cx.broker.advertised.unfenced_brokers(&image, cx.origin).into_iter().map(|node| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(node.id))
             .with_host(text(node.host))
@@ -50,40 +52,40 @@ pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> An
         .with_controller_id(cx.broker.controller_id(&image))
         .with_topics(topics)
         .with_cluster_authorized_operations(operations::on_cluster(request.include_cluster_authorized_operations));
-    let all = is_about_all.then_some(AllTopics { image, operations, last: &cx.broker.all_topics });
-    Answer { response, all }
+    let all = wants_all_topics.then_some(AllTopics { image, operations, cache: &cx.broker.all_topics });
+    CacheableMetadata { response, all }
 }
 
-pub(super) fn all(image: &Image, controller: BrokerId, operations: i32) -> Vec<MetadataResponseTopic> {
-    let down = down(image);
-    let mut topics: Vec<_> = image.topics().map(|topic| describe(topic, &down, operations)).collect();
+pub(super) fn describe_all_topics(image: &Image, controller: BrokerId, operations: i32) -> Vec<MetadataResponseTopic> {
+    let fenced = fenced_brokers(image);
+    let mut topics: Vec<_> = image.topics().map(|topic| describe(topic, &fenced, operations)).collect();
     topics.push(meta_topic(image, controller, operations));
     topics
 }
 
-async fn named(
+async fn describe_requested_topics(
     cx: &Context<'_>,
-    asked: &[MetadataRequestTopic],
+    requested: &[MetadataRequestTopic],
     may_create: bool,
     operations: i32,
 ) -> Vec<MetadataResponseTopic> {
-    let named = asked.iter().map(|topic| match &topic.name {
-        // Java clients give an empty name with an id.
+    let named = requested.iter().map(|topic| match &topic.name {
+        // Java clients send an empty name, instead of null, when they look up a topic by ID.
         Some(name) if !(name.is_empty() && cx.version() >= 12 && !topic.topic_id.is_nil()) => (Some(name), Uuid::nil()),
         _ => (None, topic.topic_id),
     });
-    let (mut seen, mut answers) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut responses) = (BTreeSet::new(), Vec::new());
     let mut creator = (may_create && cx.broker.settings.config().auto_create_topics_enable).then(AutoCreator::default);
-    // As Kafka: however often a topic is named, it is described once.
+    // As in Kafka, a topic that is requested more than once is described only once.
     for (name, id) in named.filter(|topic| seen.insert(*topic)) {
-        answers.push(match name {
+        responses.push(match name {
             Some(name) => by_name(cx, name, creator.as_mut(), operations).await,
-            // Topics by id came with version 12; before, a null name is a mistake (KIP-516).
-            None if cx.version() < 12 => nameless(),
+            // Lookup by topic ID requires v12 (KIP-516). In earlier versions a null name is invalid.
+            None if cx.version() < 12 => null_name_error(),
             None => by_id(cx, id, operations),
         });
     }
-    answers
+    responses
 }
 
 async fn by_name(
@@ -97,7 +99,7 @@ async fn by_name(
         return meta_topic(&image, cx.broker.controller_id(&image), operations);
     }
     if let Some(topic) = image.topic(name) {
-        return describe(topic, &down(&image), operations);
+        return describe(topic, &fenced_brokers(&image), operations);
     }
     let error = if TopicName::new(name).is_err() {
         ErrorCode::InvalidTopicException
@@ -106,8 +108,8 @@ async fn by_name(
             Ok(()) => {
                 let image = cx.broker.controller.image();
                 match image.topic(name) {
-                    Some(topic) => return describe(topic, &down(&image), operations),
-                    // Deleted again in between.
+                    Some(topic) => return describe(topic, &fenced_brokers(&image), operations),
+                    // The topic was deleted immediately after its creation.
                     None => ErrorCode::UnknownTopicOrPartition,
                 }
             }
@@ -119,39 +121,39 @@ async fn by_name(
     MetadataResponseTopic::default()
         .with_error_code(error.code())
         .with_name(Some(wire_name(name)))
-        .with_topic_authorized_operations(operations::NONE_ASKED)
+        .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
-fn nameless() -> MetadataResponseTopic {
+fn null_name_error() -> MetadataResponseTopic {
     MetadataResponseTopic::default()
         .with_error_code(ErrorCode::InvalidRequest.code())
         .with_name(Some(wire_name("")))
-        .with_topic_authorized_operations(operations::NONE_ASKED)
+        .with_topic_authorized_operations(operations::NOT_REQUESTED)
 }
 
 fn by_id(cx: &Context<'_>, id: Uuid, operations: i32) -> MetadataResponseTopic {
     let image = cx.broker.controller.image();
     match image.topic_by_id(id) {
         _ if id == topics::META_ID => meta_topic(&image, cx.broker.controller_id(&image), operations),
-        Some(topic) => describe(topic, &down(&image), operations),
+        Some(topic) => describe(topic, &fenced_brokers(&image), operations),
         None => MetadataResponseTopic::default()
             .with_error_code(ErrorCode::UnknownTopicId.code())
             .with_name(None)
             .with_topic_id(id)
-            .with_topic_authorized_operations(operations::NONE_ASKED),
+            .with_topic_authorized_operations(operations::NOT_REQUESTED),
     }
 }
 
-/// The brokers whose replicas are offline.
-pub(super) fn down(image: &Image) -> Vec<i32> {
+/// Returns the IDs of the fenced brokers, whose replicas are reported as offline.
+pub(super) fn fenced_brokers(image: &Image) -> Vec<i32> {
     image.brokers().filter(|broker| broker.fenced).map(|broker| broker.id).collect()
 }
 
-pub(super) fn offline_replicas(partition: &Partition, down: &[i32]) -> Vec<BrokerId> {
-    partition.replicas().iter().filter(|id| down.contains(id)).map(|id| BrokerId(*id)).collect()
+pub(super) fn offline_replicas(partition: &Partition, fenced: &[i32]) -> Vec<BrokerId> {
+    partition.replicas().iter().filter(|id| fenced.contains(id)).map(|id| BrokerId(*id)).collect()
 }
 
-fn describe(topic: &Topic, down: &[i32], operations: i32) -> MetadataResponseTopic {
+fn describe(topic: &Topic, fenced: &[i32], operations: i32) -> MetadataResponseTopic {
     let partitions = topic.partitions().iter().enumerate().map(|(index, partition)| {
         MetadataResponsePartition::default()
             .with_error_code(if partition.leader < 0 { ErrorCode::LeaderNotAvailable.code() } else { 0 })
@@ -160,7 +162,7 @@ fn describe(topic: &Topic, down: &[i32], operations: i32) -> MetadataResponseTop
             .with_leader_epoch(partition.leader_epoch)
             .with_replica_nodes(wire_ids(partition.replicas()))
             .with_isr_nodes(wire_ids(partition.isr()))
-            .with_offline_replicas(offline_replicas(partition, down))
+            .with_offline_replicas(offline_replicas(partition, fenced))
     });
     MetadataResponseTopic::default()
         .with_name(Some(wire_name(topic.name())))
@@ -170,7 +172,7 @@ fn describe(topic: &Topic, down: &[i32], operations: i32) -> MetadataResponseTop
         .with_topic_authorized_operations(operations)
 }
 
-/// The metadata log as a read-only topic; its leader is the controller, on every node.
+/// Describes the metadata log as a read-only topic. Every node reports the controller as its leader.
 fn meta_topic(image: &Image, controller: BrokerId, operations: i32) -> MetadataResponseTopic {
     let partition = MetadataResponsePartition::default()
         .with_leader_id(controller)

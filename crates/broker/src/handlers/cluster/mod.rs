@@ -1,4 +1,5 @@
-//! What there is: versions, brokers, topics.
+//! Handlers for the APIs that describe the cluster: API versions, brokers, topics, coordinators and the metadata
+//! quorum.
 
 mod all_topics;
 pub(crate) mod api_versions;
@@ -17,39 +18,42 @@ use chronik_metadata::Image;
 use chronik_protocol::messages::BrokerId;
 use chronik_quorum::ControllerHandle;
 
-pub(crate) use self::all_topics::LastAnswer;
+pub(crate) use self::all_topics::AllTopicsCache;
 use super::RequestContext;
-use crate::cluster::Advertised;
+use crate::cluster::AdvertisedEndpoints;
 use crate::directory::Identity;
 use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
-/// What these handlers are given.
+/// The broker services that the cluster handlers use.
 pub(crate) struct Services {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) advertised: Arc<Advertised>,
+    pub(crate) advertised: Arc<AdvertisedEndpoints>,
     pub(crate) partitions: Arc<Partitions>,
-    pub(crate) all_topics: LastAnswer,
+    pub(crate) all_topics: AllTopicsCache,
 }
 
 impl Services {
-    /// Who leads the metadata log, as clients are told.
+    /// Returns the controller ID to report to clients.
     fn controller_id(&self, image: &Image) -> BrokerId {
-        BrokerId(controller_among(image, self.controller.controller(), self.settings.node_id()))
+        BrokerId(advertised_controller(image, self.controller.controller(), self.settings.node_id()))
     }
 }
 
-/// One of the brokers that serve, as with Apache Kafka: a client waits for a controller that is not among them, and librdkafka
-/// does so for ever. Where it is not up, or not known, any of them takes what is for it; -1 = nobody is up.
-fn controller_among(image: &Image, controller: Option<i32>, own: i32) -> i32 {
+/// Chooses the controller ID to report to clients: the active controller if it is an unfenced broker, otherwise this
+/// broker or any other unfenced broker, or -1 if there is none.
+///
+/// As in Apache Kafka, the ID must be in the broker list, because clients wait for a controller that is not listed
+/// (librdkafka indefinitely). Any broker can forward requests to the active controller.
+fn advertised_controller(image: &Image, controller: Option<i32>, node_id: i32) -> i32 {
     let mut up = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
     let is_up = |id: &i32| image.broker(*id).is_some_and(|broker| !broker.fenced);
-    controller.filter(is_up).or_else(|| Some(own).filter(is_up)).or_else(|| up.next()).unwrap_or(-1)
+    controller.filter(is_up).or_else(|| Some(node_id).filter(is_up)).or_else(|| up.next()).unwrap_or(-1)
 }
 
 #[cfg(test)]
@@ -60,13 +64,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_controller_is_among_the_brokers_that_clients_are_told() {
+    fn advertised_controller_is_an_unfenced_broker() {
         let mut image = Image::default();
         let broker =
             |broker_id, fenced| Record::RegisterBroker(RegisterBroker { broker_id, fenced, ..Default::default() });
         image.apply(0, 0, &[broker(1, true), broker(2, false), broker(3, false)]);
-        let told = |controller, own| controller_among(&image, controller, own);
-        assert_eq!((told(Some(3), 2), told(None, 3), told(Some(1), 3), told(Some(1), 1)), (3, 3, 3, 2));
-        assert_eq!(controller_among(&Image::default(), Some(1), 1), -1);
+        let advertised = |controller, node_id| advertised_controller(&image, controller, node_id);
+        assert_eq!(
+            (advertised(Some(3), 2), advertised(None, 3), advertised(Some(1), 3), advertised(Some(1), 1)),
+            (3, 3, 3, 2)
+        );
+        assert_eq!(advertised_controller(&Image::default(), Some(1), 1), -1);
     }
 }

@@ -1,4 +1,5 @@
-//! SaslHandshake (17) and SaslAuthenticate (36) where they come out of turn: the listener does not ask, or has asked.
+//! Error responses for SaslHandshake (17) and SaslAuthenticate (36) requests that arrive outside an authentication
+//! exchange: the listener does not use SASL, or the client has already authenticated.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};

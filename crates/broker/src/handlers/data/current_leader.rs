@@ -1,4 +1,5 @@
-//! Whom a client is to ask instead, in the answer that refuses it: so it need not look for the new leader first (KIP-951).
+//! Adds the current leader and its endpoint to Produce and Fetch error responses, so that the client can retry without
+//! a metadata refresh (KIP-951).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,62 +14,63 @@ use super::Context;
 use crate::cluster::NodeEndpoint;
 use crate::handlers::text;
 
-/// The first versions that have room for it.
-const FIRST_PRODUCE: i16 = 10;
-const FIRST_FETCH: i16 = 16;
+/// The first Produce version with leader hints.
+const FIRST_PRODUCE_WITH_HINTS: i16 = 10;
+const FIRST_FETCH_WITH_HINTS: i16 = 16;
 
-/// The leaders that an answer names.
-struct Leaders {
+/// Collects the leaders that one response refers to.
+struct LeaderHints {
     image: Arc<Image>,
-    own: i32,
-    named: BTreeSet<i32>,
+    node_id: i32,
+    leader_ids: BTreeSet<i32>,
 }
 
-impl Leaders {
+impl LeaderHints {
     fn new(cx: &Context<'_>) -> Self {
-        let (image, own) = (cx.broker.controller.image(), cx.broker.settings.node_id());
-        Leaders { image, own, named: BTreeSet::new() }
+        let (image, node_id) = (cx.broker.controller.image(), cx.broker.settings.node_id());
+        LeaderHints { image, node_id, leader_ids: BTreeSet::new() }
     }
 
-    /// Who leads a partition by an image that is newer than the refusal, if that is another broker.
-    fn of(
+    /// Returns the partition's leader and leader epoch from the latest image, if the error is about leadership and
+    /// another broker is the leader.
+    fn current_leader(
         &mut self,
         error_code: i16,
         (id, name): (TopicId, &str),
         index: PartitionId,
     ) -> Option<(BrokerId, LeaderEpoch)> {
-        let is_elsewhere = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code);
-        if !is_elsewhere.contains(&error_code) {
+        let leadership_errors = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch].map(ErrorCode::code);
+        if !leadership_errors.contains(&error_code) {
             return None;
         }
         let topic = self.image.topic_by_id(id).or_else(|| self.image.topic(name))?;
-        let known = topic.partition(index).filter(|known| known.leader >= 0 && known.leader != self.own)?;
-        self.named.insert(known.leader);
-        Some((BrokerId(known.leader), known.leader_epoch))
+        let state = topic.partition(index).filter(|state| state.leader >= 0 && state.leader != self.node_id)?;
+        self.leader_ids.insert(state.leader);
+        Some((BrokerId(state.leader), state.leader_epoch))
     }
 
     fn endpoints(self, cx: &Context<'_>) -> impl Iterator<Item = NodeEndpoint> {
-        // Most answers name none.
-        let brokers = match self.named.is_empty() {
+        // Most responses have no leader hints, so the endpoint lookup is usually skipped.
+        let brokers = match self.leader_ids.is_empty() {
             true => Vec::new(),
-            false => cx.broker.advertised.brokers(&self.image, cx.origin),
+            false => cx.broker.advertised.unfenced_brokers(&self.image, cx.origin),
         };
-        brokers.into_iter().filter(move |broker| self.named.contains(&broker.id))
+        brokers.into_iter().filter(move |broker| self.leader_ids.contains(&broker.id))
     }
 }
 
-fn place(node: NodeEndpoint) -> (BrokerId, StrBytes, i32, Option<StrBytes>) {
+fn endpoint_fields(node: NodeEndpoint) -> (BrokerId, StrBytes, i32, Option<StrBytes>) {
     (BrokerId(node.id), text(node.host), node.port.into(), node.rack.map(text))
 }
 
 pub(super) fn add_to_produce(cx: &Context<'_>, response: &mut ProduceResponse) {
-    if cx.version() < FIRST_PRODUCE {
+    if cx.version() < FIRST_PRODUCE_WITH_HINTS {
         return;
     }
-    let mut leaders = Leaders::new(cx);
+    let mut leaders = LeaderHints::new(cx);
     for topic in &mut response.responses {
         for partition in &mut topic.partition_responses {
-            let leader = leaders.of(partition.error_code, (topic.topic_id, &topic.name), partition.index);
+            let leader = leaders.current_leader(partition.error_code, (topic.topic_id, &topic.name), partition.index);
             if let Some((id, epoch)) = leader {
                 partition.current_leader =
                     produce_response::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch);
@@ -76,20 +78,21 @@ pub(super) fn add_to_produce(cx: &Context<'_>, response: &mut ProduceResponse) {
         }
     }
     let endpoint = |node| {
-        let (id, host, port, rack) = place(node);
+        let (id, host, port, rack) = endpoint_fields(node);
         produce_response::NodeEndpoint::default().with_node_id(id).with_host(host).with_port(port).with_rack(rack)
     };
     response.node_endpoints = leaders.endpoints(cx).map(endpoint).collect();
 }
 
 pub(super) fn add_to_fetch(cx: &Context<'_>, response: &mut fetch_response::FetchResponse) {
-    if cx.version() < FIRST_FETCH {
+    if cx.version() < FIRST_FETCH_WITH_HINTS {
         return;
     }
-    let mut leaders = Leaders::new(cx);
+    let mut leaders = LeaderHints::new(cx);
     for topic in &mut response.responses {
         for partition in &mut topic.partitions {
-            let leader = leaders.of(partition.error_code, (topic.topic_id, &topic.topic), partition.partition_index);
+            let leader =
+                leaders.current_leader(partition.error_code, (topic.topic_id, &topic.topic), partition.partition_index);
             if let Some((id, epoch)) = leader {
                 partition.current_leader =
                     fetch_response::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch);
@@ -97,7 +100,7 @@ pub(super) fn add_to_fetch(cx: &Context<'_>, response: &mut fetch_response::Fetc
         }
     }
     let endpoint = |node| {
-        let (id, host, port, rack) = place(node);
+        let (id, host, port, rack) = endpoint_fields(node);
         fetch_response::NodeEndpoint::default().with_node_id(id).with_host(host).with_port(port).with_rack(rack)
     };
     response.node_endpoints = leaders.endpoints(cx).map(endpoint).collect();

@@ -1,4 +1,5 @@
-//! DeleteRecords (21): raises the first readable offset, durably, through the metadata log.
+//! Handler for DeleteRecords (21), which advances a partition's log start offset. The new offset is persisted in the
+//! metadata log.
 
 use std::sync::Arc;
 
@@ -13,46 +14,52 @@ use tracing::warn;
 
 use super::Context;
 use crate::partitions::Partition;
-use crate::topics::{self, Found};
+use crate::topics::{self, ResolvedTopic};
 
-/// Delete up to the high watermark.
+/// The special offset that deletes all records below the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let (mut topics, mut undecided) = (Vec::with_capacity(request.topics.len()), None);
+    let (mut topics, mut controller_error) = (Vec::with_capacity(request.topics.len()), None);
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            partitions.push(delete(cx, &topic.name, asked.partition_index, asked.offset, &mut undecided).await);
+        for requested in &topic.partitions {
+            partitions.push(
+                delete(cx, &topic.name, requested.partition_index, requested.offset, &mut controller_error).await,
+            );
         }
         topics.push((topic, partitions));
     }
-    cx.broker.reconciler.caught_up().await;
-    // Who leads no more does not show where the log starts now. The next leader does.
+    cx.broker.reconciler.wait_until_caught_up().await;
+    // A broker that has lost leadership cannot report the new log start offset, so the client must retry on the new
+    // leader.
     let log_start = |partition: Arc<Partition>| {
         partition.is_leader().then(|| partition.offsets().log_start).ok_or(ErrorCode::NotLeaderOrFollower)
     };
     let topics = topics.into_iter().map(|(topic, partitions)| {
-        let answers = topic.partitions.iter().zip(partitions).map(|(asked, deleted)| {
-            let answer = DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
+        let results = topic.partitions.iter().zip(partitions).map(|(requested, deleted)| {
+            let result = DeleteRecordsPartitionResult::default().with_partition_index(requested.partition_index);
             match deleted.and_then(log_start) {
-                Ok(log_start) => answer.with_low_watermark(log_start),
-                Err(e) => answer.with_low_watermark(-1).with_error_code(e.code()),
+                Ok(log_start) => result.with_low_watermark(log_start),
+                Err(e) => result.with_low_watermark(-1).with_error_code(e.code()),
             }
         });
-        DeleteRecordsTopicResult::default().with_partitions(answers.collect()).with_name(topic.name)
+        DeleteRecordsTopicResult::default().with_partitions(results.collect()).with_name(topic.name)
     });
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-/// Has the log start moved, which takes effect once this broker has caught up. `undecided`: why the controller has not decided upon
-/// a partition before. That may have taken seconds, and it is not asked again.
+/// Asks the controller to advance the log start offset. The change takes effect when this broker applies the new
+/// metadata.
+///
+/// `controller_error` holds the failure of an earlier partition's controller request. It is returned without a new
+/// attempt, because each attempt could take seconds.
 async fn delete(
     cx: &Context<'_>,
     topic: &str,
     index: i32,
     offset: i64,
-    undecided: &mut Option<ErrorCode>,
+    controller_error: &mut Option<ErrorCode>,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let image = cx.broker.controller.image();
     let (partition, topic_id) = find(cx, &image, topic, index)?;
@@ -60,7 +67,7 @@ async fn delete(
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
-    // Before the offsets: the controller refuses them where this is not their epoch any more.
+    // The epoch is read before the offsets, so the controller rejects the request if leadership changes in between.
     let leader_epoch = Some(partition.offsets().leader_epoch);
     let offsets = partition.offsets();
     let offset = if offset == HIGH_WATERMARK { offsets.high_watermark } else { offset };
@@ -68,7 +75,7 @@ async fn delete(
         return Err(ErrorCode::OffsetOutOfRange);
     }
     if offset > offsets.log_start {
-        if let Some(error) = *undecided {
+        if let Some(error) = *controller_error {
             return Err(error);
         }
         let request = ChangeLogStart { topic_id, partition: index, offset, leader_epoch };
@@ -76,8 +83,8 @@ async fn delete(
             Ok(Ok(_)) => {}
             Ok(Err(e)) => return Err(e.code()),
             Err(e) => {
-                warn!(topic, partition = index, "cannot delete records: {e}");
-                return Err(*undecided.insert(e.code()));
+                warn!(topic, partition = index, "failed to delete records because the controller request failed: {e}");
+                return Err(*controller_error.insert(e.code()));
             }
         }
     }
@@ -86,9 +93,10 @@ async fn delete(
 
 fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {
     match topics::find_by_name(image, topic)? {
-        Found::Topic(found) if found.id != AUDIT_TOPIC_ID => {
-            Ok((cx.broker.partitions.leader(found, index).map_err(|e| topics::gone(e, false))?, found.id))
-        }
-        Found::Topic(_) | Found::Meta => Err(ErrorCode::InvalidTopicException),
+        ResolvedTopic::Topic(found) if found.id != AUDIT_TOPIC_ID => Ok((
+            cx.broker.partitions.get_leader(found, index).map_err(|e| topics::deleted_topic_error(e, false))?,
+            found.id,
+        )),
+        ResolvedTopic::Topic(_) | ResolvedTopic::Meta => Err(ErrorCode::InvalidTopicException),
     }
 }

@@ -1,5 +1,8 @@
-//! Fetch (1): whole batches below the high watermark, at once or when enough has come. Nothing polls: a fetch is told which of its
-//! partitions changed, and looks at these alone.
+//! Handler for Fetch (1). Returns whole batches, up to the high watermark for consumers and up to the log end offset
+//! for followers.
+//!
+//! A fetch waits until `min_bytes` are available or `max_wait_ms` has passed. It does not poll: partitions notify the
+//! waiting fetch, which rereads only those that changed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,134 +11,152 @@ use bytes::Bytes;
 use chronik_env::fs::FileSlice;
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::frame::{MAX_HOLE, hole};
+use chronik_protocol::frame::{MAX_PLACEHOLDER_BYTES, placeholder};
 use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
 use chronik_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
 use chronik_protocol::types::{DEBUGGING_CONSUMER, Offset, PartitionKey};
-use chronik_replication::{Fetch, FetchPosition};
+use chronik_replication::{FetchPosition, ReplicaFetch};
 use chronik_security::acl::Operation;
-use chronik_storage::{ReadError, Run};
+use chronik_storage::{BatchSlice, ReadError};
 use tokio::time::{Duration, Instant};
 use tracing::warn;
 
 use super::{Context, Services, current_leader};
 use crate::access::{Access, is_node};
-use crate::backpressure::Gathered;
-use crate::handlers::data::fetch_session::{FetchKind, NOTHING_TOLD, Target, TargetKey, Targets, Told};
+use crate::backpressure::FetchReservation;
+use crate::handlers::data::fetch_session::{FetchKind, LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
 use crate::handlers::wire_name;
 use crate::metrics::TopicTraffic;
 use crate::origin::Origin;
 use crate::partitions::Waiter;
-use crate::partitions::{NO_EPOCH, Readable, headers};
+use crate::partitions::{NO_EPOCH, Readable, batch_headers};
 use crate::partitions::{Offsets, Partition};
-use crate::quotas::Use;
+use crate::quotas::QuotaType;
+use crate::time_slice::TimeSlice;
 use crate::topics;
-use crate::turn::Turn;
 
 mod beyond_end;
 mod wait;
 
-/// The first version that names topics by id.
+/// The first version that identifies topics by ID (KIP-516).
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
-/// The first version with fetch sessions.
+/// The first version with fetch sessions (KIP-227).
 const FIRST_WITH_SESSIONS: i16 = 7;
 const READ_COMMITTED: i8 = 1;
-/// Whoever names a longer rack is taken to be in none.
+/// Maximum length of a client's rack ID, in bytes. A longer rack ID is ignored.
 const MAX_RACK_BYTES: usize = 1_000;
-/// A fetch that has more partitions than this to answer waits only briefly: nobody counts the memory that it holds meanwhile.
-const FEW_PARTITIONS: usize = 1_000;
-const BRIEFLY: Duration = Duration::from_secs(1);
+/// A fetch with more partition results than this waits at most [`LARGE_FETCH_MAX_WAIT`], because the memory that it
+/// uses while waiting is not tracked.
+const LARGE_FETCH_PARTITIONS: usize = 1_000;
+const LARGE_FETCH_MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// What one request wants.
-struct Wanted {
+/// The parameters of one Fetch request.
+struct FetchParams {
     max_bytes: usize,
     min_bytes: usize,
     deadline: Instant,
     read_committed: bool,
     by_topic_id: bool,
-    /// The broker that follows the partitions, and its epoch. `None` for consumers.
+    /// The follower's broker ID and broker epoch, or `None` for a consumer.
     follower: Option<(BrokerId, i64)>,
-    /// Whether the consumer wants to know what this very replica has, whoever leads. So does a node that has lost records.
-    of_replica: bool,
-    /// Whether whoever asks may speak as a node.
+    /// Whether the request uses the debugging replica ID (-2) to read the local replica even if it is not the leader.
+    /// Nodes use this to repair lost records.
+    is_debug_fetch: bool,
+    /// Whether this is a follower or repair fetch from a client that is authorized to act as a cluster node.
     is_node: bool,
-    /// Where a consumer is, if it says so: it may read from a follower as well (KIP-392).
+    /// The consumer's rack, if it sent one. Such a consumer may fetch from a follower (KIP-392).
     rack: Option<Box<str>>,
-    /// A follower from which consumers read is told of the high watermark as soon as it moves.
-    shows_records: bool,
+    /// Whether this is a follower that serves consumers (KIP-392), and so must receive every high watermark change
+    /// immediately.
+    needs_high_watermark: bool,
 }
 
-impl Wanted {
-    /// Consumers read what is committed, followers all there is.
+impl FetchParams {
+    /// Returns a byte counter that grows when the partition has new data for this fetch: committed bytes for a
+    /// consumer, appended bytes for a follower.
     fn progress(&self, partition: &Readable) -> u64 {
         match partition {
-            Readable::Data(partition) if self.shows_records => partition.appended_bytes() + partition.readable_bytes(),
+            Readable::Data(partition) if self.needs_high_watermark => {
+                partition.appended_bytes() + partition.readable_bytes()
+            }
             Readable::Data(partition) if self.follower.is_some() => partition.appended_bytes(),
             partition => partition.progress(),
         }
     }
 }
 
-/// Who follows, if it is no consumer that asks. Before version 15 brokers did not say under which epoch, and are not believed.
+/// Returns the follower's broker ID and broker epoch, or `None` for a consumer. Requests before v15 have no broker
+/// epoch and are not treated as follower fetches.
 fn follower(request: &FetchRequest) -> Option<(BrokerId, i64)> {
     let state = &request.replica_state;
     (state.replica_id.0 >= 0).then_some((state.replica_id, state.replica_epoch))
 }
 
-fn is_of_replica(request: &FetchRequest) -> bool {
+fn has_debug_replica_id(request: &FetchRequest) -> bool {
     [request.replica_id, request.replica_state.replica_id].contains(&BrokerId(DEBUGGING_CONSUMER))
 }
 
-/// Whether another node asks, to follow or to mend.
-fn is_of_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
+/// Returns whether the request is a replication or repair fetch from an authorized cluster node.
+fn is_from_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
     let config = broker.settings.config();
-    (follower(request).is_some() || is_of_replica(request))
+    (follower(request).is_some() || has_debug_replica_id(request))
         && is_node(&config, &broker.controller.image(), &config.inter_broker.brokers, origin)
 }
 
-pub(crate) fn is_of_follower(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
-    follower(request).is_some() && is_of_node(broker, origin, request)
+pub(crate) fn is_from_follower(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
+    follower(request).is_some() && is_from_node(broker, origin, request)
 }
 
-/// What one look found.
-struct Found<'a> {
-    /// By turn, of the partitions about which the client does not know everything yet.
-    answers: Vec<(u64, Answer)>,
-    records: Gathered<'a>,
-    /// An error, or a log that diverged: the client is told at once.
+/// The result of one read pass over a fetch's partitions.
+struct FetchResult<'a> {
+    /// The results for the partitions that have something to report, each with its position in the fetch order.
+    partitions: Vec<(u64, PartitionRead)>,
+    records: FetchReservation<'a>,
+    /// Whether to respond immediately, for example because of an error or a diverging epoch.
     urgent: bool,
-    /// Where among the answers a consumer is told that its offset is out of range, since the log here ends before it.
+    /// Indexes into `partitions` of the `OFFSET_OUT_OF_RANGE` errors for offsets beyond the local log end offset.
     beyond_end: Vec<usize>,
-    /// The turn of the metadata log, if it is among the partitions.
+    /// The position of the metadata log in the fetch order, if it is one of the fetched partitions.
     meta: Option<u64>,
-    /// When there may be more for a follower that is throttled.
-    held_up_until: Option<Instant>,
+    /// When the replication throttle next allows data for a throttled follower.
+    throttled_until: Option<Instant>,
 }
 
-impl<'a> Found<'a> {
-    fn nothing(cx: &'a Context<'a>, wanted: &Wanted) -> Self {
-        let records = Gathered::none(&cx.broker.responses, wanted.max_bytes);
-        Found { answers: Vec::new(), records, urgent: false, beyond_end: Vec::new(), meta: None, held_up_until: None }
+impl<'a> FetchResult<'a> {
+    fn empty(cx: &'a Context<'a>, params: &FetchParams) -> Self {
+        let records = FetchReservation::new(&cx.broker.responses, params.max_bytes);
+        FetchResult {
+            partitions: Vec::new(),
+            records,
+            urgent: false,
+            beyond_end: Vec::new(),
+            meta: None,
+            throttled_until: None,
+        }
     }
 }
 
-struct Answer {
+/// The result of reading one partition.
+struct PartitionRead {
     data: PartitionData,
-    told: Option<Told>,
-    /// Where the records are, where they are left in their file: then `data` has a hole for them.
-    in_file: Option<Run>,
-    /// Where the records are counted; none of a partition that is not a topic's.
+    sent_offsets: Option<LastSentOffsets>,
+    /// The location of the records if they are sent directly from the log file. `data` then contains a placeholder for
+    /// them.
+    in_file: Option<BatchSlice>,
+    /// The topic's traffic metrics, or `None` for the metadata log and for results without a read.
     traffic: Option<Arc<TopicTraffic>>,
-    /// How far whoever asks may read: consumers to the high watermark, followers to the log end.
+    /// The offset up to which the client may read: the high watermark for a consumer, the log end offset for a
+    /// follower.
     end: Offset,
 }
 
-impl Answer {
-    /// Whether there are batches and no record in them. Compaction leaves such for the sequences of producers, and a client that is
-    /// given nothing else again and again may take it for an error (librdkafka, after ten times: MSG_SIZE_TOO_LARGE).
-    fn is_emptied(&self) -> bool {
+impl PartitionRead {
+    /// Returns whether the result has batches but all of them are empty. Compaction keeps empty batches to preserve
+    /// producer sequence numbers. A client that repeatedly gets only those may fail: librdkafka reports
+    /// `MSG_SIZE_TOO_LARGE` after ten attempts.
+    fn has_only_empty_batches(&self) -> bool {
         let batches = self.data.records.as_deref().filter(|_| self.in_file.is_none()).unwrap_or_default();
-        !batches.is_empty() && headers(batches).all(|header| header.records_count == 0)
+        !batches.is_empty() && batch_headers(batches).all(|header| header.records_count == 0)
     }
 
     fn has_records(&self) -> bool {
@@ -146,83 +167,90 @@ impl Answer {
         self.data.diverging_epoch.end_offset >= 0
     }
 
-    /// Whether the client knows all of this, and there is nothing more to read: so it stays until the partition changes.
-    fn is_settled(&self, target: &Target) -> bool {
-        let is_at_end = target.asked.fetch_offset >= self.end;
-        self.told == Some(target.told) && is_at_end && !self.has_records() && !self.is_diverging()
+    /// Returns whether the client is caught up and already has these offsets, so there is nothing to report until the
+    /// partition changes.
+    fn is_up_to_date(&self, target: &Target) -> bool {
+        let is_at_end = target.request.fetch_offset >= self.end;
+        self.sent_offsets == Some(target.last_sent) && is_at_end && !self.has_records() && !self.is_diverging()
     }
 }
 
-/// The response, and what belongs into its holes.
+/// Handles a Fetch request. Returns the response and, in order, the file ranges that fill its record placeholders.
 pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, VecDeque<FileSlice>) {
     let none = VecDeque::new;
     let max_bytes =
         (request.max_bytes.min(i32::try_from(cx.broker.settings.config().fetch_max_bytes).unwrap_or(i32::MAX)).max(0)
             as usize)
-            .min(cx.most_to_fetch());
-    let largest = max_bytes.min(cx.broker.responses.room_for_fetch());
+            .min(cx.max_fetch_bytes());
+    let largest = max_bytes.min(cx.broker.responses.fetch_budget());
     let (follower, config) = (follower(&request), cx.broker.settings.config());
-    let wanted = Wanted {
+    let params = FetchParams {
         max_bytes,
-        // As Kafka: nobody waits for more than may be had.
+        // As in Kafka, `min_bytes` is capped at the maximum response size.
         min_bytes: (request.min_bytes.max(0) as usize).min(largest),
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
         read_committed: request.isolation_level == READ_COMMITTED,
         by_topic_id: cx.version() >= FIRST_WITH_TOPIC_IDS,
         follower,
-        of_replica: is_of_replica(&request),
-        is_node: is_of_node(cx.broker, cx.origin, &request),
-        shows_records: follower.is_some() && config.reads_from_nearest_replica,
-        // A copy: the fetch may wait for long, and the frame is not to.
+        is_debug_fetch: has_debug_replica_id(&request),
+        is_node: is_from_node(cx.broker, cx.origin, &request),
+        needs_high_watermark: follower.is_some() && config.reads_from_nearest_replica,
+        // The rack is copied so that a long wait does not keep the request buffer alive.
         rack: Some(&*request.rack_id)
             .filter(|rack| follower.is_none() && (1..=MAX_RACK_BYTES).contains(&rack.len()))
             .map(Box::from),
     };
-    if let Some(access) = cx.access.filter(|_| follower.is_some() && !wanted.is_node) {
-        access.has_posed_as_node();
+    if let Some(access) = cx.access.filter(|_| follower.is_some() && !params.is_node) {
+        access.audit_node_impersonation();
     }
     if cx.version() < FIRST_WITH_SESSIONS {
         request.session_id = 0;
         request.session_epoch = -1;
     }
-    if wanted.by_topic_id {
-        name_topics(&cx.broker.controller.image(), &mut request);
+    if params.by_topic_id {
+        resolve_topic_names(&cx.broker.controller.image(), &mut request);
     }
-    let mut kind = match cx.broker.fetch_sessions.begin(request, wanted.by_topic_id, cx.broker.env.clock.monotonic_ms())
+    let mut kind = match cx.broker.fetch_sessions.begin(request, params.by_topic_id, cx.broker.env.clock.monotonic_ms())
     {
         Ok(kind) => kind,
         Err(e) => return (FetchResponse::default().with_error_code(e.code()), none()),
     };
-    let mut found = read_enough(cx, kind.targets(), &wanted).await;
-    if !found.beyond_end.is_empty() {
-        found = beyond_end::confirmed(cx, kind.targets(), &wanted, found).await;
+    let mut result = read_min_bytes(cx, kind.targets(), &params).await;
+    if !result.beyond_end.is_empty() {
+        result = beyond_end::confirm_out_of_range(cx, kind.targets(), &params, result).await;
     }
     let is_throttled =
-        wanted.follower.is_none() && cx.charge(Use::Fetch, found.records.bytes).max(cx.charge_time().into()) > 0;
+        params.follower.is_none() && cx.charge(QuotaType::Fetch, result.records.bytes).max(cx.charge_time().into()) > 0;
     if is_throttled {
-        // As Kafka: the client gets nothing now, and asks again when it may.
-        cx.take_back(Use::Fetch, found.records.bytes);
+        // As in Kafka, a throttled client gets an empty response and fetches again after the throttle time.
+        cx.refund(QuotaType::Fetch, result.records.bytes);
         let session_id = if let FetchKind::Incremental(session) = &kind { session.id() } else { 0 };
         return (FetchResponse::default().with_session_id(session_id), none());
     }
-    if wanted.follower.is_none() {
-        cx.broker.metrics.fetched(found.records.bytes as u64);
+    if params.follower.is_none() {
+        cx.broker.metrics.record_fetch(result.records.bytes as u64);
     }
-    for (_, answer) in found.answers.iter().filter(|_| wanted.follower.is_none()) {
-        if let (Some(traffic), Some(records)) = (&answer.traffic, &answer.data.records) {
-            traffic.fetched(records.len() as u64);
+    for (_, partition) in result.partitions.iter().filter(|_| params.follower.is_none()) {
+        if let (Some(traffic), Some(records)) = (&partition.traffic, &partition.data.records) {
+            traffic.record_fetch(records.len() as u64);
         }
     }
-    // Partitions with records are in the response, and in this order.
-    let files = found.answers.iter_mut().filter_map(|(_, answer)| answer.in_file.take()).map(|run| run.bytes).collect();
-    let mut response = respond(cx, kind, found, &wanted);
+    // Every partition that has records appears in the response in this order, so the file ranges match the
+    // placeholders.
+    let files = result
+        .partitions
+        .iter_mut()
+        .filter_map(|(_, partition)| partition.in_file.take())
+        .map(|run| run.bytes)
+        .collect();
+    let mut response = respond(cx, kind, result, &params);
     current_leader::add_to_fetch(cx, &mut response);
     (response, files)
 }
 
-/// Says of the topics that a request has ids of what they are called, where they are there. However often it has one, its name
-/// takes memory once.
-fn name_topics(image: &Image, request: &mut FetchRequest) {
+/// Resolves topic IDs to names (Fetch v13+, KIP-516). Unknown IDs get an empty name. Repeated IDs share one allocation
+/// of the name.
+fn resolve_topic_names(image: &Image, request: &mut FetchRequest) {
     let mut names = BTreeMap::new();
     for topic in &mut request.topics {
         let find =
@@ -231,244 +259,257 @@ fn name_topics(image: &Image, request: &mut FetchRequest) {
     }
 }
 
-/// Reads until there is enough, something urgent, or no more time.
-async fn read_enough<'a>(cx: &'a Context<'a>, targets: &mut Targets, wanted: &Wanted) -> Found<'a> {
-    let mut found = read_due(cx, targets, wanted).await;
-    let is_large = found.answers.len() > FEW_PARTITIONS;
-    let deadline = if is_large { wanted.deadline.min(Instant::now() + BRIEFLY) } else { wanted.deadline };
-    while found.records.bytes < wanted.min_bytes && !found.urgent && targets.len() > 0 && !is_cut(targets, &found) {
-        let deadline = found.held_up_until.map_or(deadline, |until| deadline.min(until));
-        let (missing, meta) = ((wanted.min_bytes - found.records.bytes) as u64, found.meta);
-        // Too few: they are read again rather than held while the fetch waits, for others need the room.
-        let has_records = found.records.bytes > 0;
+/// Reads the partitions, and waits for more data until `min_bytes` is reached, an immediate response is required, or
+/// the deadline passes.
+async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &FetchParams) -> FetchResult<'a> {
+    let mut result = read_pending(cx, targets, params).await;
+    let is_large = result.partitions.len() > LARGE_FETCH_PARTITIONS;
+    let deadline = if is_large { params.deadline.min(Instant::now() + LARGE_FETCH_MAX_WAIT) } else { params.deadline };
+    while result.records.bytes < params.min_bytes
+        && !result.urgent
+        && targets.len() > 0
+        && !has_more_available(targets, &result)
+    {
+        let deadline = result.throttled_until.map_or(deadline, |until| deadline.min(until));
+        let (missing, meta) = ((params.min_bytes - result.records.bytes) as u64, result.meta);
+        // Records below `min_bytes` are dropped and reread later, so that a waiting fetch does not hold response memory
+        // that other fetches need.
+        let has_records = result.records.bytes > 0;
         if has_records {
-            found = Found::nothing(cx, wanted);
+            result = FetchResult::empty(cx, params);
         }
-        if wait::until_grown(cx, targets, wanted, meta, missing, deadline).await || has_records {
-            found = read_due(cx, targets, wanted).await;
+        if wait::for_new_data(cx, targets, params, meta, missing, deadline).await || has_records {
+            result = read_pending(cx, targets, params).await;
         }
         if deadline <= Instant::now() {
             break;
         }
     }
-    found
+    result
 }
 
-/// Whether there are records, and more of them that came after a limit or in another segment: as for Kafka, which counts those
-/// bytes, waiting would change nothing.
-fn is_cut(targets: &Targets, found: &Found<'_>) -> bool {
-    let is_cut = |(turn, answer): &(u64, Answer)| {
-        let data = &answer.data;
-        let next = match &answer.in_file {
+/// Returns whether the result has records and more are available beyond a size limit or segment boundary. Waiting would
+/// not add to the response. Kafka also responds in this case, because it counts those bytes toward `min_bytes`.
+fn has_more_available(targets: &Targets, result: &FetchResult<'_>) -> bool {
+    let has_more = |(position, partition): &(u64, PartitionRead)| {
+        let data = &partition.data;
+        let next = match &partition.in_file {
             Some(run) => Some(run.next_offset),
-            None => headers(data.records.as_deref().unwrap_or_default()).last().map(|last| last.next_offset()),
+            None => batch_headers(data.records.as_deref().unwrap_or_default()).last().map(|last| last.next_offset()),
         };
-        let next = next.or_else(|| Some(targets.get(*turn)?.asked.fetch_offset));
+        let next = next.or_else(|| Some(targets.get(*position)?.request.fetch_offset));
         next.is_some_and(|next| next < data.high_watermark)
     };
-    found.records.bytes > 0 && found.answers.iter().any(is_cut)
+    result.records.bytes > 0 && result.partitions.iter().any(has_more)
 }
 
-/// One look at the partitions that may have something to tell, in their order, within the limits (KIP-74): the first batch found is
-/// returned whole whatever its size. Others have their turn in between where it takes long.
-async fn read_due<'a>(cx: &'a Context<'a>, targets: &mut Targets, wanted: &Wanted) -> Found<'a> {
-    targets.note_changes();
-    let due = targets.due();
-    cx.broker.metrics.looked_at(due.len());
-    let look = Look::new(cx, targets, wanted);
-    let mut found = Found::nothing(cx, wanted);
+/// Reads each partition that may have changed, in fetch order and within the size limits. The first batch is returned
+/// whole even if it exceeds the limits (KIP-74). Yields to other tasks when its time slice expires.
+async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &FetchParams) -> FetchResult<'a> {
+    targets.collect_changes();
+    let pending = targets.pending();
+    cx.broker.metrics.record_partition_checks(pending.len());
+    let fetch_cx = FetchContext::new(cx, targets, params);
+    let mut result = FetchResult::empty(cx, params);
     let clock = &*cx.broker.env.clock;
-    let mut thread = Turn::begin(clock);
-    for turn in due {
-        thread.share(clock).await;
-        let Some(target) = targets.get_mut(turn) else { continue };
-        let (left, is_first) = (found.records.room(), found.records.bytes == 0);
-        let answer = match look.watched(turn, target) {
+    let mut time_slice = TimeSlice::start(clock);
+    for position in pending {
+        time_slice.yield_if_expired(clock).await;
+        let Some(target) = targets.get_mut(position) else { continue };
+        let (remaining, is_first) = (result.records.remaining(), result.records.bytes == 0);
+        let read = match fetch_cx.find_and_watch(position, target) {
             Ok(partition) => {
                 if let Readable::Meta(_) = partition {
-                    found.meta = Some(turn);
+                    result.meta = Some(position);
                 }
-                let joining = look.joining(&partition, target);
-                let held_up = joining.and_then(|joining| cx.broker.throttle.holds_up(joining, Instant::now()));
-                found.held_up_until = found.held_up_until.into_iter().chain(held_up).min();
-                let (left, is_first) = if held_up.is_some() { (0, false) } else { (left, is_first) };
-                let answer = look.read(&partition, target, left, is_first, &mut thread).await;
-                let is_out_of_range = matches!(answer, Err(ErrorCode::OffsetOutOfRange)) && !wanted.of_replica;
-                if is_out_of_range && target.asked.fetch_offset >= partition.offsets().log_start {
-                    found.beyond_end.push(found.answers.len());
+                let catching_up = fetch_cx.throttleable(&partition, target);
+                let throttled =
+                    catching_up.and_then(|replica| cx.broker.throttle.throttled_until(replica, Instant::now()));
+                result.throttled_until = result.throttled_until.into_iter().chain(throttled).min();
+                let (remaining, is_first) = if throttled.is_some() { (0, false) } else { (remaining, is_first) };
+                let read = fetch_cx.read(&partition, target, remaining, is_first, &mut time_slice).await;
+                let is_out_of_range = matches!(read, Err(ErrorCode::OffsetOutOfRange)) && !params.is_debug_fetch;
+                if is_out_of_range && target.request.fetch_offset >= partition.offsets().log_start {
+                    result.beyond_end.push(result.partitions.len());
                 }
-                if let (Some(joining), Ok(answer)) = (joining, &answer) {
-                    let bytes = answer.data.records.as_ref().map_or(0, Bytes::len);
-                    cx.broker.throttle.count(joining, bytes, Instant::now());
+                if let (Some(replica), Ok(read)) = (catching_up, &read) {
+                    let bytes = read.data.records.as_ref().map_or(0, Bytes::len);
+                    cx.broker.throttle.record_bytes(replica, bytes, Instant::now());
                 }
-                answer
+                read
             }
             Err(e) => Err(e),
         };
-        let answer = answer.unwrap_or_else(|e| refused(target, e));
-        if answer.is_settled(target) && found.meta != Some(turn) {
-            targets.settle(turn);
+        let read = read.unwrap_or_else(|e| error_read(target, e));
+        if read.is_up_to_date(target) && result.meta != Some(position) {
+            targets.mark_up_to_date(position);
             continue;
         }
-        found.records.add(answer.data.records.as_ref().map_or(0, Bytes::len));
-        found.urgent |= answer.data.error_code != 0
-            || answer.is_diverging()
-            || answer.data.preferred_read_replica.0 >= 0
-            // Without a session nobody knows what it was told.
-            || (wanted.shows_records && target.told != NOTHING_TOLD && answer.told != Some(target.told));
-        found.answers.push((turn, answer));
+        result.records.add(read.data.records.as_ref().map_or(0, Bytes::len));
+        result.urgent |= read.data.error_code != 0
+            || read.is_diverging()
+            || read.data.preferred_read_replica.0 >= 0
+            // Without a session, the last high watermark sent to the follower is unknown, so a change cannot be
+            // detected.
+            || (params.needs_high_watermark && target.last_sent != NO_OFFSETS_SENT && read.sent_offsets != Some(target.last_sent));
+        result.partitions.push((position, read));
     }
-    found
+    result
 }
 
-/// What it takes to look at partitions.
-struct Look<'a> {
+/// The state shared by all partition reads of one pass.
+struct FetchContext<'a> {
     cx: &'a Context<'a>,
     image: Arc<Image>,
-    /// By the ACLs in the image: a fetch that waited gets nothing that its client may not read any more.
+    /// The permissions according to `image`, so that a fetch that has waited cannot read topics whose ACLs were revoked
+    /// in the meantime.
     access: Option<Arc<Access>>,
-    wanted: &'a Wanted,
+    params: &'a FetchParams,
     waiter: Arc<Waiter>,
 }
 
-impl<'a> Look<'a> {
-    fn new(cx: &'a Context<'a>, targets: &Targets, wanted: &'a Wanted) -> Self {
+impl<'a> FetchContext<'a> {
+    fn new(cx: &'a Context<'a>, targets: &Targets, params: &'a FetchParams) -> Self {
         let image = cx.broker.controller.image();
-        let access = cx.access.map(|access| access.at(image.clone()));
-        Look { cx, image, access, wanted, waiter: targets.waiter().clone() }
+        let access = cx.access.map(|access| access.with_image(image.clone()));
+        FetchContext { cx, image, access, params, waiter: targets.waiter().clone() }
     }
 
-    /// The partition. Whatever changes there after this, the fetch is told.
-    fn watched(&self, turn: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
+    /// Looks up the partition and registers a watch, so that the fetch is notified of any later change.
+    fn find_and_watch(&self, position: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
         let cx = Context { access: self.access.as_ref(), ..*self.cx };
         loop {
-            let found = find(&cx, &self.image, target, self.wanted)?;
-            let Readable::Data(partition) = &found else { return Ok(found) };
-            if target.watch.as_ref().is_some_and(|watch| watch.renew(partition.watches())) {
-                return Ok(found);
+            let readable = find(&cx, &self.image, target, self.params)?;
+            let Readable::Data(partition) = &readable else { return Ok(readable) };
+            if target.watch.as_ref().is_some_and(|watch| watch.rearm(partition.watches())) {
+                return Ok(readable);
             }
-            target.watch = Some(partition.watches().add(&self.waiter, turn));
+            target.watch = Some(partition.watches().add(&self.waiter, position));
             target.progress = None;
-            // It may have been closed or deleted before it was watched: then another is found now.
+            // The partition may have been closed or deleted before the watch was added, so the loop looks it up again.
         }
     }
 
-    /// The partition, if a follower asks for it that is neither in sync nor has all that is committed.
-    fn joining<'p>(&self, partition: &'p Readable, target: &Target) -> Option<&'p Partition> {
-        let ((follower, _), Readable::Data(partition)) = (self.wanted.follower?, partition) else { return None };
+    /// Returns the partition if the fetcher is a follower that is outside the ISR and below the high watermark. The
+    /// replication throttle applies only to such followers.
+    fn throttleable<'p>(&self, partition: &'p Readable, target: &Target) -> Option<&'p Partition> {
+        let ((follower, _), Readable::Data(partition)) = (self.params.follower?, partition) else { return None };
         let PartitionKey { topic_id, index } = partition.key;
         let is_in_sync = self.image.partition(topic_id, index)?.isr().contains(&follower.0);
-        let is_behind = || target.asked.fetch_offset < partition.offsets().high_watermark;
+        let is_behind = || target.request.fetch_offset < partition.offsets().high_watermark;
         (!is_in_sync && is_behind()).then_some(&**partition)
     }
 
-    /// The broker from which the consumer is to fetch instead, if this one is to send it there.
-    fn nearest(&self, partition: &Readable, offset: Offset) -> Option<i32> {
+    /// Returns the replica in the consumer's rack that the consumer should be redirected to (KIP-392), or `None` to
+    /// serve it here.
+    fn preferred_read_replica(&self, partition: &Readable, offset: Offset) -> Option<i32> {
         let Services { settings, advertised, .. } = self.cx.broker;
-        let rack = self.wanted.rack.as_deref().filter(|_| settings.config().reads_from_nearest_replica)?;
+        let rack = self.params.rack.as_deref().filter(|_| settings.config().reads_from_nearest_replica)?;
         let Readable::Data(partition) = partition else { return None };
-        let (own, PartitionKey { topic_id, index }) = (settings.node_id(), partition.key);
+        let (node_id, PartitionKey { topic_id, index }) = (settings.node_id(), partition.key);
         let replicas = self.image.topic_by_id(topic_id)?.partition(index)?.replicas();
         let rack_of = |id| advertised.rack(&self.image, self.cx.origin, id);
-        // Most need no closer look, which locks the partition.
-        let is_elsewhere = rack_of(own) != Some(rack) && replicas.iter().any(|id| rack_of(*id) == Some(rack));
-        is_elsewhere.then(|| partition.read_replica(rack, rack_of, offset)).flatten().filter(|id| *id != own)
+        // This check avoids taking the partition lock for most fetches.
+        let is_elsewhere = rack_of(node_id) != Some(rack) && replicas.iter().any(|id| rack_of(*id) == Some(rack));
+        is_elsewhere.then(|| partition.read_replica(rack, rack_of, offset)).flatten().filter(|id| *id != node_id)
     }
 
-    /// What the partition holds for the fetch.
+    /// Reads one partition. For a follower, also records its fetch position.
     async fn read(
         &self,
         partition: &Readable,
         target: &mut Target,
-        left: usize,
+        remaining: usize,
         is_first: bool,
-        thread: &mut Turn,
-    ) -> Result<Answer, ErrorCode> {
-        target.progress = Some(self.wanted.progress(partition));
-        if let (Some(follower), Readable::Data(partition)) = (self.wanted.follower, partition) {
-            let fetch = fetch_of(follower, target);
-            if partition.has_lost_what_is_held(&fetch.position) {
+        time_slice: &mut TimeSlice,
+    ) -> Result<PartitionRead, ErrorCode> {
+        target.progress = Some(self.params.progress(partition));
+        if let (Some(follower), Readable::Data(partition)) = (self.params.follower, partition) {
+            let fetch = follower_fetch(follower, target);
+            if partition.follower_has_lost_records(&fetch.position) {
                 return Err(ErrorCode::KafkaStorageError);
             }
-            if std::mem::take(&mut target.is_named) {
-                self.cx.broker.partitions.fetched(partition, &fetch)?;
+            if std::mem::take(&mut target.is_in_request) {
+                self.cx.broker.partitions.record_follower_fetch(partition, &fetch)?;
             }
         }
-        let asked = target.asked.fetch_offset;
-        if let Some(nearest) = self.nearest(partition, asked) {
-            let data = answer_with(target, &partition.offsets(), self.wanted.read_committed);
+        let fetch_offset = target.request.fetch_offset;
+        if let Some(nearest) = self.preferred_read_replica(partition, fetch_offset) {
+            let data = partition_data(target, &partition.offsets(), self.params.read_committed);
             let data = data.with_preferred_read_replica(BrokerId(nearest));
-            return Ok(Answer { data, told: None, in_file: None, traffic: None, end: Offset::MAX });
+            return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX });
         }
-        let read = |from| read_one(self.cx, partition, target, from, self.wanted, left, is_first);
-        let answer = read(asked)?;
-        if self.wanted.follower.is_none()
-            && !self.wanted.of_replica
-            && answer.is_emptied()
-            && let Some(offset) = partition.next_record(asked, thread, &*self.cx.broker.env.clock).await
+        let read = |from| read_one(self.cx, partition, target, from, self.params, remaining, is_first);
+        let result = read(fetch_offset)?;
+        if self.params.follower.is_none()
+            && !self.params.is_debug_fetch
+            && result.has_only_empty_batches()
+            && let Some(offset) = partition.next_record(fetch_offset, time_slice, &*self.cx.broker.env.clock).await
         {
             return read(offset);
         }
-        Ok(answer)
+        Ok(result)
     }
 }
 
-/// What the partition holds from an offset on, which is the one asked for or one that nothing lies before.
+/// Reads one partition starting at `from`, which is the fetch offset or a later offset if only empty batches lie in
+/// between.
 fn read_one(
     cx: &Context<'_>,
     partition: &Readable,
     target: &Target,
     from: Offset,
-    wanted: &Wanted,
-    left: usize,
+    params: &FetchParams,
+    remaining: usize,
     first: bool,
-) -> Result<Answer, ErrorCode> {
-    let asked = &target.asked;
-    // As Kafka: here every negative epoch is none.
-    partition.check_epoch(asked.current_leader_epoch.max(NO_EPOCH))?;
+) -> Result<PartitionRead, ErrorCode> {
+    let request = &target.request;
+    // As in Kafka, any negative leader epoch skips the epoch check.
+    partition.check_epoch(request.current_leader_epoch.max(NO_EPOCH))?;
     let offsets = partition.offsets();
-    let mut data = answer_with(target, &offsets, wanted.read_committed);
-    let end = if wanted.follower.is_some() { offsets.log_end } else { offsets.high_watermark };
-    let told = Some(Told { high_watermark: offsets.high_watermark, log_start: offsets.log_start });
-    let is_out_of_range = asked.fetch_offset < offsets.log_start || asked.fetch_offset > offsets.log_end;
-    match divergence(partition, asked.last_fetched_epoch, asked.fetch_offset) {
+    let mut data = partition_data(target, &offsets, params.read_committed);
+    let end = if params.follower.is_some() { offsets.log_end } else { offsets.high_watermark };
+    let sent_offsets = Some(LastSentOffsets { high_watermark: offsets.high_watermark, log_start: offsets.log_start });
+    let is_out_of_range = request.fetch_offset < offsets.log_start || request.fetch_offset > offsets.log_end;
+    match divergence(partition, request.last_fetched_epoch, request.fetch_offset) {
         Ok(Some(diverging)) => {
             data.diverging_epoch = diverging;
-            return Ok(Answer { data, told, in_file: None, traffic: None, end });
+            return Ok(PartitionRead { data, sent_offsets, in_file: None, traffic: None, end });
         }
         Ok(None) if !is_out_of_range => {}
-        _ if wanted.follower.is_some() => {
-            // It is told where the log is, and need not ask.
+        _ if params.follower.is_some() => {
+            // The error includes the log start and end offsets, which saves the follower a ListOffsets request.
             let data =
                 data.with_error_code(ErrorCode::OffsetOutOfRange.code()).with_last_stable_offset(offsets.log_end);
-            return Ok(Answer { data, told: None, in_file: None, traffic: None, end });
+            return Ok(PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end });
         }
-        outcome => return Err(outcome.err().unwrap_or(ErrorCode::OffsetOutOfRange)),
+        result => return Err(result.err().unwrap_or(ErrorCode::OffsetOutOfRange)),
     }
-    let limit = left.min(asked.partition_max_bytes.max(0) as usize);
+    let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
     let mut in_file = None;
-    if asked.fetch_offset < end && (limit > 0 || first) {
-        let run = || partition.reader().run(from, limit.min(MAX_HOLE), end);
-        in_file = cx.broker.responses.trusts_files().then(run).flatten();
+    if request.fetch_offset < end && (limit > 0 || first) {
+        let run = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), end);
+        in_file = cx.broker.responses.is_zero_copy_enabled().then(run).flatten();
         let records = match &in_file {
-            Some(run) => Ok(hole(run.bytes.len)),
+            Some(run) => Ok(placeholder(run.bytes.len)),
             None => partition.reader().read(from, limit, first, end),
         };
-        data.records = Some(records.map_err(|e| unreadable(cx, partition, target, wanted, &e))?);
+        data.records = Some(records.map_err(|e| read_error_code(cx, partition, target, params, &e))?);
     }
-    Ok(Answer { data, told, in_file, traffic: partition.traffic().cloned(), end })
+    Ok(PartitionRead { data, sent_offsets, in_file, traffic: partition.traffic().cloned(), end })
 }
 
-/// What a follower says of itself by asking for a partition.
-fn fetch_of((replica, broker_epoch): (BrokerId, i64), target: &Target) -> Fetch {
-    let asked = &target.asked;
-    let (offset, last_fetched_epoch) = (asked.fetch_offset, asked.last_fetched_epoch);
-    let (leader_epoch, log_start) = (asked.current_leader_epoch, asked.log_start_offset);
+/// Returns the replication state that a follower reports by fetching a partition.
+fn follower_fetch((replica, broker_epoch): (BrokerId, i64), target: &Target) -> ReplicaFetch {
+    let request = &target.request;
+    let (offset, last_fetched_epoch) = (request.fetch_offset, request.last_fetched_epoch);
+    let (leader_epoch, log_start) = (request.current_leader_epoch, request.log_start_offset);
     let position = FetchPosition { leader_epoch, offset, last_fetched_epoch, log_start };
-    Fetch { replica: replica.0, broker_epoch, position }
+    ReplicaFetch { replica: replica.0, broker_epoch, position }
 }
 
-/// KIP-595: the client's last record is of an epoch that ended earlier here.
+/// Returns the diverging epoch if the fetcher's log is not a prefix of the local log, judging by its last fetched epoch
+/// and fetch offset (KIP-595).
 fn divergence(
     partition: &Readable,
     last_fetched_epoch: i32,
@@ -485,72 +526,78 @@ fn divergence(
     Ok(diverged.then(|| EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset)))
 }
 
-fn unreadable(
+fn read_error_code(
     cx: &Context<'_>,
     partition: &Readable,
     target: &Target,
-    wanted: &Wanted,
+    params: &FetchParams,
     error: &ReadError,
 ) -> ErrorCode {
     match error {
         ReadError::Removed => ErrorCode::UnknownTopicOrPartition,
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        // Nodes that lack the same would wait for each other if they were told that it may come back.
-        ReadError::Damaged { .. } if wanted.of_replica => ErrorCode::CorruptMessage,
-        // Others have them, and soon they are here again. Clients come again after this error.
-        ReadError::Damaged { .. } if matches!(partition, Readable::Data(partition) if partition.is_mendable()) => {
-            cx.broker.partitions.found_damage();
+        // A repair fetch gets a final error. With a retriable one, replicas that lack the same records would wait for
+        // each other.
+        ReadError::Corrupt { .. } if params.is_debug_fetch => ErrorCode::CorruptMessage,
+        // The records can be repaired from another replica, so the client gets a retriable error.
+        ReadError::Corrupt { .. } if matches!(partition, Readable::Data(partition) if partition.is_repairable()) => {
+            cx.broker.partitions.notify_corruption();
             ErrorCode::KafkaStorageError
         }
-        ReadError::Damaged { .. } => {
+        ReadError::Corrupt { .. } => {
             warn!(
                 partition = target.key.index,
-                offset = target.asked.fetch_offset,
-                "a fetch reached damaged records: {error}"
+                offset = target.request.fetch_offset,
+                "fetch failed because it reached corrupt records: {error}"
             );
             ErrorCode::CorruptMessage
         }
         _ => {
-            warn!(partition = target.key.index, offset = target.asked.fetch_offset, "cannot read: {error}");
+            warn!(
+                partition = target.key.index,
+                offset = target.request.fetch_offset,
+                "fetch failed to read the log: {error}"
+            );
             ErrorCode::KafkaStorageError
         }
     }
 }
 
-fn find(cx: &Context<'_>, image: &Image, target: &Target, wanted: &Wanted) -> Result<Readable, ErrorCode> {
+fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) -> Result<Readable, ErrorCode> {
     let TargetKey { topic_id, topic, index } = &target.key;
-    let is_allowed = |name: &str| match (cx.access, wanted.follower) {
-        _ if wanted.is_node => true,
+    let is_allowed = |name: &str| match (cx.access, params.follower) {
+        _ if params.is_node => true,
         (_, Some(_)) => false,
-        // The metadata log has what passwords can be guessed by, also those that were.
+        // Once SCRAM users have been created, the metadata log contains credentials that allow offline password
+        // guessing, even if those users were deleted.
         (None, None) => name != topics::META || image.salt_secret().is_empty(),
-        (Some(access), None) if name == topics::META => access.on_cluster(Operation::ClusterAction),
-        (Some(access), None) => access.may_read(name),
+        (Some(access), None) if name == topics::META => access.authorize_cluster(Operation::ClusterAction),
+        (Some(access), None) => access.authorize_read(name),
     };
     let allowed = |name: &str| if is_allowed(name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) };
-    let found = if wanted.by_topic_id {
-        let found =
-            topics::find_by_id(image, *topic_id).map_err(|unknown| missing(image, &target.name).unwrap_or(unknown))?;
+    let found = if params.by_topic_id {
+        let found = topics::find_by_id(image, *topic_id)
+            .map_err(|unknown| stale_topic_id_error(image, &target.name).unwrap_or(unknown))?;
         allowed(found.name())?;
         found
     } else {
-        // First: whether there is such a topic is told to nobody else.
+        // Authorization comes first, so that an unauthorized client cannot learn whether the topic exists.
         allowed(topic)?;
         topics::find_by_name(image, topic)?
     };
     let partitions = &cx.broker.partitions;
     let readable = match &found {
-        topics::Found::Topic(topic) if wanted.of_replica || wanted.rack.is_some() => {
-            partitions.replica(topic, *index).map(Readable::Data)
+        topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch || params.rack.is_some() => {
+            partitions.get_replica(topic, *index).map(Readable::Data)
         }
         _ => partitions.readable(image, &found, *index),
     };
-    readable.map_err(|e| topics::gone(e, false))
+    readable.map_err(|e| topics::deleted_topic_error(e, false))
 }
 
-/// As Kafka, what is said of a topic that no longer has the id it was fetched by: whether another has its name. `None` where the id
-/// was never known.
-fn missing(image: &Image, name: &str) -> Option<ErrorCode> {
+/// Returns Kafka's error for a topic ID that no longer exists: `INCONSISTENT_TOPIC_ID` if another topic has its `name`,
+/// otherwise `UNKNOWN_TOPIC_OR_PARTITION`. Returns `None` if the ID was never resolved to a name.
+fn stale_topic_id_error(image: &Image, name: &str) -> Option<ErrorCode> {
     match image.topic(name) {
         _ if name.is_empty() => None,
         Some(_) => Some(ErrorCode::InconsistentTopicId),
@@ -558,11 +605,11 @@ fn missing(image: &Image, name: &str) -> Option<ErrorCode> {
     }
 }
 
-fn answer_with(target: &Target, offsets: &Offsets, read_committed: bool) -> PartitionData {
+fn partition_data(target: &Target, offsets: &Offsets, read_committed: bool) -> PartitionData {
     PartitionData::default()
         .with_partition_index(target.key.index)
         .with_high_watermark(offsets.high_watermark)
-        // Without transactions every record below the high watermark is stable.
+        // Without transactions, the last stable offset equals the high watermark.
         .with_last_stable_offset(offsets.high_watermark)
         .with_log_start_offset(offsets.log_start)
         .with_aborted_transactions(read_committed.then(Vec::new))
@@ -570,39 +617,39 @@ fn answer_with(target: &Target, offsets: &Offsets, read_committed: bool) -> Part
         .with_records(Some(Bytes::new()))
 }
 
-fn refused(target: &Target, error: ErrorCode) -> Answer {
+fn error_read(target: &Target, error: ErrorCode) -> PartitionRead {
     let none = Offsets { high_watermark: -1, log_start: -1, log_end: -1, leader_epoch: -1 };
-    let data = answer_with(target, &none, false).with_error_code(error.code());
-    Answer { data, told: None, in_file: None, traffic: None, end: Offset::MAX }
+    let data = partition_data(target, &none, false).with_error_code(error.code());
+    PartitionRead { data, sent_offsets: None, in_file: None, traffic: None, end: Offset::MAX }
 }
 
-fn respond(cx: &Context<'_>, mut kind: FetchKind, found: Found<'_>, wanted: &Wanted) -> FetchResponse {
+fn respond(cx: &Context<'_>, mut kind: FetchKind, result: FetchResult<'_>, params: &FetchParams) -> FetchResponse {
     let mut response = FetchResponse::default();
     let is_incremental = matches!(kind, FetchKind::Incremental(_));
     let targets = kind.targets();
-    for (turn, answer) in found.answers {
-        let Some(key) = targets.get(turn).map(|target| target.key.clone()) else { continue };
-        // After an error whatever comes next is news.
-        let told = answer.told.unwrap_or(NOTHING_TOLD);
-        let is_news = targets.tell(turn, told, is_incremental && answer.has_records());
-        if is_news || !is_incremental || answer.told.is_none() || answer.is_diverging() {
-            add(&mut response, key, answer.data);
+    for (position, read) in result.partitions {
+        let Some(key) = targets.get(position).map(|target| target.key.clone()) else { continue };
+        // An error resets the sent offsets, so the next result is always included in the response.
+        let sent_offsets = read.sent_offsets.unwrap_or(NO_OFFSETS_SENT);
+        let has_changed = targets.record_sent(position, sent_offsets, is_incremental && read.has_records());
+        if has_changed || !is_incremental || read.sent_offsets.is_none() || read.is_diverging() {
+            add_partition(&mut response, key, read.data);
         }
     }
     match kind {
         FetchKind::Sessionless(_) => {}
         FetchKind::New(targets) => {
             let (is_privileged, now_ms) =
-                (wanted.is_node && wanted.follower.is_some(), cx.broker.env.clock.monotonic_ms());
-            response.session_id = cx.broker.fetch_sessions.create(targets, wanted.by_topic_id, is_privileged, now_ms);
+                (params.is_node && params.follower.is_some(), cx.broker.env.clock.monotonic_ms());
+            response.session_id = cx.broker.fetch_sessions.create(targets, params.by_topic_id, is_privileged, now_ms);
         }
         FetchKind::Incremental(session) => response.session_id = session.id(),
     }
     response
 }
 
-/// Adds a partition's answer to its topic's, which is the last one as long as partitions come topic by topic.
-fn add(response: &mut FetchResponse, key: TargetKey, data: PartitionData) {
+/// Appends a partition's data to the last topic in the response, or starts a new topic entry if the topic differs.
+fn add_partition(response: &mut FetchResponse, key: TargetKey, data: PartitionData) {
     let same = |t: &FetchableTopicResponse| t.topic == key.topic && t.topic_id == key.topic_id;
     if !response.responses.last().is_some_and(same) {
         response.responses.push(FetchableTopicResponse::default().with_topic(key.topic).with_topic_id(key.topic_id));

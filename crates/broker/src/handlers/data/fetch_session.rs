@@ -1,7 +1,8 @@
-//! Fetch sessions (KIP-227): a client names its partitions once and then only what changes.
+//! Incremental fetch sessions (KIP-227): a client lists its partitions once and afterwards sends only changes.
 //!
-//! The cache is bounded in sessions and in the partitions of all of them; those unused for longest make room for a new session.
-//! Session id 0 means "no session". A fetch has the partitions of its session for itself until it is over.
+//! The cache limits both the number of sessions and the total number of partitions, and evicts the least recently used
+//! sessions first. Session ID 0 means no session. A fetch has exclusive ownership of its session's partitions until it
+//! completes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,76 +13,79 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::FetchRequest;
 use parking_lot::Mutex;
 
-pub(crate) use self::targets::{NOTHING_TOLD, Target, TargetKey, Targets, Told};
+pub(crate) use self::targets::{LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
 
 mod targets;
 #[cfg(test)]
 mod tests;
 
-/// Session epochs of a request that belongs to no running session.
-const INITIAL: i32 = 0;
-const FINAL: i32 = -1;
-/// A session used within this time is not evicted for another (KIP-227's `min.incremental.fetch.session.eviction.ms`).
+/// The session epoch that requests a new session.
+const INITIAL_EPOCH: i32 = 0;
+/// The session epoch that closes the session, if any, and fetches without one.
+const FINAL_EPOCH: i32 = -1;
+/// Minimum idle time before a session can be evicted (`min.incremental.fetch.session.eviction.ms` in KIP-227). A
+/// follower can evict a consumer's session sooner.
 const MIN_EVICTION_MS: u64 = 120_000;
-/// Partitions one session may remember.
+/// Maximum number of partitions in one session.
 const MAX_PARTITIONS: usize = 100_000;
-/// Partitions all sessions together may remember: some 230 MB, and 170 MB more where each is of another topic with a long name.
-const MAX_PARTITIONS_OF_ALL: usize = 500_000;
+/// Maximum number of partitions across all sessions. They use about 230 MB, plus 170 MB if each belongs to a different
+/// topic with a long name.
+const MAX_TOTAL_PARTITIONS: usize = 500_000;
 
-struct Session {
+struct CachedSession {
     epoch: i32,
     by_topic_id: bool,
-    /// Whether it is a follower's.
+    /// Whether the session belongs to a follower.
     is_privileged: bool,
-    /// `None` while a fetch has them.
+    /// The session's partitions, or `None` while a fetch is using them.
     targets: Option<Targets>,
-    /// When it was last used, in milliseconds of the monotonic clock.
-    used_ms: u64,
+    /// The time of last use, in monotonic milliseconds.
+    last_used_ms: u64,
 }
 
-impl Session {
+impl CachedSession {
     fn partitions(&self) -> usize {
         self.targets.as_ref().map_or(0, Targets::len)
     }
 }
 
-type ById = BTreeMap<i32, Arc<Mutex<Session>>>;
+type SessionsById = BTreeMap<i32, Arc<Mutex<CachedSession>>>;
 
-/// The sessions of all clients of this broker.
+/// The broker's fetch session cache.
 pub(crate) struct FetchSessions {
-    by_id: Mutex<ById>,
-    places: Arc<Places>,
-    slots: usize,
+    by_id: Mutex<SessionsById>,
+    budget: Arc<PartitionBudget>,
+    max_sessions: usize,
     random: Random,
 }
 
-/// How many partitions all sessions remember.
+/// The number of partitions cached across all sessions, limited to [`MAX_TOTAL_PARTITIONS`].
 #[derive(Default)]
-struct Places(AtomicUsize);
+struct PartitionBudget(AtomicUsize);
 
-impl Places {
-    /// Takes so many places, all or none. Whether they were left.
-    fn take(&self, places: usize) -> bool {
-        let more = |taken: usize| Some(taken + places).filter(|&taken| taken <= MAX_PARTITIONS_OF_ALL);
+impl PartitionBudget {
+    /// Reserves `count` partitions, either all or none. Returns whether the reservation succeeded.
+    fn try_reserve(&self, count: usize) -> bool {
+        let more = |used: usize| Some(used + count).filter(|&used| used <= MAX_TOTAL_PARTITIONS);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
-    fn left(&self) -> usize {
-        MAX_PARTITIONS_OF_ALL.saturating_sub(self.0.load(Ordering::Relaxed))
+    fn available(&self) -> usize {
+        MAX_TOTAL_PARTITIONS.saturating_sub(self.0.load(Ordering::Relaxed))
     }
 
-    fn give_back(&self, places: usize) {
-        self.0.fetch_sub(places, Ordering::Relaxed);
+    fn release(&self, count: usize) {
+        self.0.fetch_sub(count, Ordering::Relaxed);
     }
 }
 
-/// How one fetch request is to be answered.
+/// How a Fetch request uses sessions, with the partitions to read.
 pub(crate) enum FetchKind {
-    /// Everything asked for is answered; no session.
+    /// A full fetch without a session.
     Sessionless(Targets),
-    /// Everything asked for is answered, and remembered.
+    /// A full fetch that also creates a session.
     New(Targets),
-    /// Only what changed is answered.
+    /// An incremental fetch, whose response includes only the partitions that changed.
     Incremental(OpenSession),
 }
 
@@ -94,10 +98,10 @@ impl FetchKind {
     }
 }
 
-/// A running session within one request, to which its partitions belong until this is dropped.
+/// A session that is in use by a request. Dropping it returns the partitions to the cached session.
 pub(crate) struct OpenSession {
     id: i32,
-    session: Arc<Mutex<Session>>,
+    session: Arc<Mutex<CachedSession>>,
     pub(crate) targets: Targets,
 }
 
@@ -109,35 +113,36 @@ impl OpenSession {
 
 impl Drop for OpenSession {
     fn drop(&mut self) {
-        self.targets.waiter().end();
+        self.targets.waiter().end_fetch();
         self.session.lock().targets = Some(std::mem::take(&mut self.targets));
     }
 }
 
 impl FetchSessions {
-    pub(crate) fn new(slots: usize, random: Random) -> Self {
-        FetchSessions { by_id: Mutex::default(), places: Arc::default(), slots, random }
+    pub(crate) fn new(max_sessions: usize, random: Random) -> Self {
+        FetchSessions { by_id: Mutex::default(), budget: Arc::default(), max_sessions, random }
     }
 
-    /// How many sessions there are.
+    /// Returns the number of cached sessions.
     pub(crate) fn len(&self) -> usize {
         self.by_id.lock().len()
     }
 
-    /// Reads the session part of a request, and updates the session by what the request adds, changes and forgets.
+    /// Starts a fetch according to the request's session ID and epoch. For an incremental fetch, applies the added,
+    /// updated and forgotten partitions to the session.
     pub(crate) fn begin(&self, request: FetchRequest, by_topic_id: bool, now_ms: u64) -> Result<FetchKind, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         let mut kind = match epoch {
-            INITIAL | FINAL => {
+            INITIAL_EPOCH | FINAL_EPOCH => {
                 if id != 0 {
-                    self.end(id);
+                    self.close(id);
                 }
-                let targets = Targets::of(&request);
-                if epoch == FINAL { FetchKind::Sessionless(targets) } else { FetchKind::New(targets) }
+                let targets = Targets::from_request(&request);
+                if epoch == FINAL_EPOCH { FetchKind::Sessionless(targets) } else { FetchKind::New(targets) }
             }
             _ => FetchKind::Incremental(self.resume(id, epoch, &request, by_topic_id, now_ms)?),
         };
-        kind.targets().waiter().begin();
+        kind.targets().waiter().begin_fetch();
         Ok(kind)
     }
 
@@ -157,37 +162,40 @@ impl FetchSessions {
         if session.by_topic_id != by_topic_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        // A client that did not wait for the answer to its last fetch begins anew.
+        // The previous fetch of this session is still in progress, so the client must start a new session.
         let targets = session.targets.take().ok_or(ErrorCode::InvalidFetchSessionEpoch)?;
         session.epoch = next_epoch(epoch);
-        session.used_ms = now_ms;
+        session.last_used_ms = now_ms;
         drop(session);
         let mut open = OpenSession { id, session: shared, targets };
         if !open.targets.update(request) {
-            self.end(id);
-            // The client begins anew, and is served without a session unless others make room.
+            self.close(id);
+            // The session exceeded a limit. The client falls back to a full fetch, which gets a new session only if one
+            // fits.
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(open)
     }
 
-    fn end(&self, id: i32) {
-        // Freed when the lock is given back: every fetch takes it.
-        let _ended = self.by_id.lock().remove(&id);
+    fn close(&self, id: i32) {
+        // The session is dropped after the lock is released, because every fetch needs that lock.
+        let _removed = self.by_id.lock().remove(&id);
     }
 
-    /// Remembers a new session with what its client was told. Returns its id; 0 when sessions are switched off, the client wants
-    /// too many partitions or one that no topic can have, or the room is taken by sessions in use. For one that `is_privileged`, a
-    /// follower's, those of consumers make room however new they are.
+    /// Caches a new session and returns its ID.
+    ///
+    /// Returns 0 if sessions are disabled, the partition count is zero or too high, a topic name is too long, or the
+    /// cache is full of sessions that cannot be evicted. A privileged (follower) session may evict consumer sessions
+    /// regardless of their age.
     pub(crate) fn create(&self, mut targets: Targets, by_topic_id: bool, is_privileged: bool, now_ms: u64) -> i32 {
-        if self.slots == 0 || !targets.may_stay() {
+        if self.max_sessions == 0 || !targets.is_cacheable() {
             return 0;
         }
-        targets.waiter().end();
-        // What ends for it is freed when the lock is given back: every fetch takes it.
-        let mut ended = Vec::new();
+        targets.waiter().end_fetch();
+        // Evicted sessions are dropped after the lock is released, because every fetch needs that lock.
+        let mut evicted = Vec::new();
         let mut by_id = self.by_id.lock();
-        if !self.make_room(&mut by_id, &mut targets, is_privileged, now_ms, &mut ended) {
+        if !self.reserve_or_evict(&mut by_id, &mut targets, is_privileged, now_ms, &mut evicted) {
             return 0;
         }
         let id = loop {
@@ -196,44 +204,51 @@ impl FetchSessions {
                 break id;
             }
         };
-        let session =
-            Session { epoch: next_epoch(INITIAL), by_topic_id, is_privileged, targets: Some(targets), used_ms: now_ms };
+        let session = CachedSession {
+            epoch: next_epoch(INITIAL_EPOCH),
+            by_topic_id,
+            is_privileged,
+            targets: Some(targets),
+            last_used_ms: now_ms,
+        };
         by_id.insert(id, Arc::new(Mutex::new(session)));
         id
     }
 
-    /// Whether there is a slot for a new session, and places, which it has then. Sessions that neither are nor were in use of late
-    /// end for it, those unused for longest first, and none where it is seen that all of them would not do.
-    fn make_room(
+    /// Reserves a cache slot and partition budget for a new session, and returns whether that succeeded. Evicts
+    /// eligible sessions in least recently used order, but none if evicting all of them would not free enough.
+    fn reserve_or_evict(
         &self,
-        by_id: &mut ById,
+        by_id: &mut SessionsById,
         new: &mut Targets,
         is_privileged: bool,
         now_ms: u64,
-        ended: &mut Vec<Arc<Mutex<Session>>>,
+        evicted: &mut Vec<Arc<Mutex<CachedSession>>>,
     ) -> bool {
-        if by_id.len() < self.slots && new.take_places(&self.places) {
+        if by_id.len() < self.max_sessions && new.reserve_budget(&self.budget) {
             return true;
         }
-        // A session that a fetch waits with gives nothing back until that is over.
+        // Evicting a session that a fetch is using would free nothing until that fetch completes.
         let idle = by_id.iter().filter(|(_, session)| Arc::strong_count(session) == 1);
-        let may_end = idle.filter_map(|(&id, session)| {
+        let evictable = idle.filter_map(|(&id, session)| {
             let session = session.lock();
-            let is_old = now_ms.saturating_sub(session.used_ms) >= MIN_EVICTION_MS;
-            (is_old || is_privileged && !session.is_privileged).then(|| (session.used_ms, id, session.partitions()))
+            let is_old = now_ms.saturating_sub(session.last_used_ms) >= MIN_EVICTION_MS;
+            (is_old || is_privileged && !session.is_privileged)
+                .then(|| (session.last_used_ms, id, session.partitions()))
         });
-        let mut unused: Vec<_> = may_end.collect();
+        let mut unused: Vec<_> = evictable.collect();
         unused.sort_unstable();
-        let would_be_left = self.places.left() + unused.iter().map(|known| known.2).sum::<usize>();
-        if by_id.len() - unused.len() >= self.slots || would_be_left < new.len() {
+        let available_after_eviction =
+            self.budget.available() + unused.iter().map(|candidate| candidate.2).sum::<usize>();
+        if by_id.len() - unused.len() >= self.max_sessions || available_after_eviction < new.len() {
             return false;
         }
         unused.into_iter().any(|(_, id, _)| {
             if let Some(session) = by_id.remove(&id) {
-                session.lock().targets.iter_mut().for_each(Targets::give_back_places);
-                ended.push(session);
+                session.lock().targets.iter_mut().for_each(Targets::release_budget);
+                evicted.push(session);
             }
-            by_id.len() < self.slots && new.take_places(&self.places)
+            by_id.len() < self.max_sessions && new.reserve_budget(&self.budget)
         })
     }
 }

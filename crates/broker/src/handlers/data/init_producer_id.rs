@@ -1,4 +1,4 @@
-//! InitProducerId (22, KIP-98): a fresh producer id for an idempotent producer.
+//! Handler for InitProducerId (22, KIP-98), which assigns a new producer ID to an idempotent producer.
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::Context;
 
-/// A producer without an id, or without an epoch.
+/// The value that a request uses for a missing producer ID or epoch.
 const NONE: i64 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
@@ -23,17 +23,17 @@ pub(crate) async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> 
 
 async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Result<(i64, i16), ErrorCode> {
     if let Some(transactional_id) = &request.transactional_id {
-        warn!(peer = %cx.origin.peer, transactional_id = %transactional_id.0, "transactions are not supported: producer id refused");
+        warn!(peer = %cx.origin.peer, transactional_id = %transactional_id.0, "rejected InitProducerId request with a transactional ID: Chronik does not support transactions");
         return Err(ErrorCode::InvalidRequest);
     }
-    // KIP-360: a producer brings both or neither.
+    // The producer ID and epoch must be both set or both unset (KIP-360).
     if (request.producer_id.0 == NONE) != (i64::from(request.producer_epoch) == NONE) {
         return Err(ErrorCode::InvalidRequest);
     }
-    // Without a transactional id Kafka ignores the id and epoch that a producer brings along, and gives a new id.
+    // Without a transactional ID, Kafka ignores the producer's existing ID and epoch and assigns a new ID.
     cx.broker.producer_ids.next().await.map(|id| (id, 0)).map_err(|e| {
-        warn!("cannot allocate a producer id: {e}");
-        // What Kafka answers as well: retriable for clients of any age.
+        warn!("failed to allocate a producer ID: {e}");
+        // Kafka returns the same error, which clients of every version retry.
         ErrorCode::CoordinatorLoadInProgress
     })
 }

@@ -1,4 +1,5 @@
-//! ListOffsets (2): the first, the last, or the first record at or after a time, exact to the record.
+//! Handler for ListOffsets (2), which returns the earliest offset, the latest offset, or the offset of the first record
+//! at or after a timestamp. Timestamp lookups are exact to the record.
 
 use std::collections::BTreeMap;
 
@@ -18,35 +19,36 @@ const FIRST_WITH_LEADER_EPOCH: i16 = 4;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
-/// The first offset on local disk: all there is, without tiered storage (KIP-405).
+/// Requests the first offset on local disk (KIP-405). Without tiered storage, this is the log start offset.
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in tiered storage: none (KIP-1005).
+/// Requests the last offset in tiered storage (KIP-1005). The result is always -1, because there is no tiered storage.
 const LATEST_TIERED: i64 = -5;
-/// The first offset that is still to go to tiered storage: none (KIP-1023).
+/// Requests the first offset that awaits upload to tiered storage (KIP-1023). The result is always -1.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 pub(crate) fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = cx.broker.controller.image();
-    // How often each is named.
-    let mut asked = BTreeMap::<&str, BTreeMap<i32, u32>>::new();
+    // Count the occurrences of each partition to detect duplicates.
+    let mut counts = BTreeMap::<&str, BTreeMap<i32, u32>>::new();
     for topic in &request.topics {
-        let of_topic = asked.entry(&topic.name).or_default();
+        let topic_counts = counts.entry(&topic.name).or_default();
         for partition in &topic.partitions {
-            *of_topic.entry(partition.partition_index).or_default() += 1;
+            *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
     let topics = request.topics.iter().map(|topic| {
-        let asked = &asked[topic.name.as_str()];
+        let topic_counts = &counts[topic.name.as_str()];
         let partitions = topic.partitions.iter().map(|partition| {
             let index = partition.partition_index;
-            let answer = match asked.get(&index) {
-                // As Kafka: a partition named twice is answered with an error each time.
+            let response = match topic_counts.get(&index) {
+                // As in Kafka, every occurrence of a duplicated partition gets an error.
                 Some(2..) => Err(ErrorCode::InvalidRequest),
                 _ => look_up(cx, &image, &topic.name, partition),
             };
-            let answer = answer.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
-            let epoch = if cx.version() >= FIRST_WITH_LEADER_EPOCH { answer.leader_epoch } else { -1 };
-            answer.with_partition_index(index).with_leader_epoch(epoch)
+            let response =
+                response.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
+            let epoch = if cx.version() >= FIRST_WITH_LEADER_EPOCH { response.leader_epoch } else { -1 };
+            response.with_partition_index(index).with_leader_epoch(epoch)
         });
         let partitions = partitions.collect();
         ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions)
@@ -58,12 +60,15 @@ fn look_up(
     cx: &Context<'_>,
     image: &Image,
     topic: &str,
-    asked: &ListOffsetsPartition,
+    request: &ListOffsetsPartition,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
-    let partition =
-        cx.broker.partitions.readable(image, &found, asked.partition_index).map_err(|e| topics::gone(e, false))?;
-    partition.check_epoch(asked.current_leader_epoch)?;
+    let partition = cx
+        .broker
+        .partitions
+        .readable(image, &found, request.partition_index)
+        .map_err(|e| topics::deleted_topic_error(e, false))?;
+    partition.check_epoch(request.current_leader_epoch)?;
     let offsets = partition.offsets();
     let at = |offset: i64, epoch: i32| {
         ListOffsetsPartitionResponse::default().with_timestamp(-1).with_offset(offset).with_leader_epoch(epoch)
@@ -73,11 +78,11 @@ fn look_up(
         Ok(None) => Ok(at(-1, -1)),
         Err(ReadError::Removed) => Err(ErrorCode::UnknownTopicOrPartition),
         Err(e) => {
-            warn!(topic, partition = asked.partition_index, "cannot look up a timestamp: {e}");
+            warn!(topic, partition = request.partition_index, "failed to look up an offset by timestamp: {e}");
             Err(ErrorCode::KafkaStorageError)
         }
     };
-    match asked.timestamp {
+    match request.timestamp {
         special if cx.version() < first_version_of(special) => Err(ErrorCode::UnsupportedVersion),
         LATEST => Ok(at(offsets.high_watermark, offsets.leader_epoch)),
         EARLIEST | EARLIEST_LOCAL => Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start))),
@@ -88,7 +93,7 @@ fn look_up(
     }
 }
 
-/// The first version that knows a special timestamp.
+/// Returns the first ListOffsets version that supports a special timestamp value.
 fn first_version_of(timestamp: i64) -> i16 {
     match timestamp {
         MAX_TIMESTAMP => 7,

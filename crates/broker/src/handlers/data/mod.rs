@@ -1,4 +1,4 @@
-//! Records: in, out, where they are, and how far they go back.
+//! Handlers for the data path: producing, fetching and deleting records, offset lookups and producer IDs.
 
 mod current_leader;
 pub(crate) mod delete_records;
@@ -19,24 +19,24 @@ pub(crate) use self::fetch_session::FetchSessions;
 pub(crate) use self::producer_ids::ProducerIds;
 use super::RequestContext;
 use crate::backpressure::ResponseMemory;
-use crate::cluster::{Advertised, Reconciler};
+use crate::cluster::{AdvertisedEndpoints, Reconciler};
 use crate::metrics::Metrics;
-use crate::partitions::{Partitions, Throttle};
+use crate::partitions::{Partitions, ReplicationThrottle};
 use crate::settings::LiveSettings;
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
-/// What these handlers are given.
+/// The broker services that the data handlers use.
 pub(crate) struct Services {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
-    pub(crate) advertised: Arc<Advertised>,
+    pub(crate) advertised: Arc<AdvertisedEndpoints>,
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
-    /// Of what followers are sent.
-    pub(crate) throttle: Throttle,
+    /// The leader-side replication throttle, which limits the bytes sent to followers.
+    pub(crate) throttle: ReplicationThrottle,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) metrics: Arc<Metrics>,

@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (23, KIP-320): where the log of an epoch ends, by which a client finds that it was truncated.
+//! Handler for OffsetForLeaderEpoch (23, KIP-320), which returns the end offset of a leader epoch. Clients use it to
+//! detect log truncation.
 
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
@@ -12,13 +13,13 @@ use crate::topics;
 pub(crate) fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let image = cx.broker.controller.image();
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| {
-            let answer = look_up(cx, &image, &topic.topic, asked);
-            answer
+        let partitions = topic.partitions.iter().map(|requested| {
+            let result = look_up(cx, &image, &topic.topic, requested);
+            result
                 .unwrap_or_else(|e| {
                     EpochEndOffset::default().with_error_code(e.code()).with_leader_epoch(-1).with_end_offset(-1)
                 })
-                .with_partition(asked.partition)
+                .with_partition(requested.partition)
         });
         let partitions = partitions.collect();
         OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions)
@@ -30,12 +31,15 @@ fn look_up(
     cx: &Context<'_>,
     image: &Image,
     topic: &str,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEndOffset, ErrorCode> {
     let found = topics::find_by_name(image, topic)?;
-    let partition =
-        cx.broker.partitions.readable(image, &found, asked.partition).map_err(|e| topics::gone(e, false))?;
-    partition.check_epoch(asked.current_leader_epoch)?;
-    let (epoch, end_offset) = partition.end_offset_for_epoch(asked.leader_epoch);
+    let partition = cx
+        .broker
+        .partitions
+        .readable(image, &found, requested.partition)
+        .map_err(|e| topics::deleted_topic_error(e, false))?;
+    partition.check_epoch(requested.current_leader_epoch)?;
+    let (epoch, end_offset) = partition.end_offset_for_epoch(requested.leader_epoch);
     Ok(EpochEndOffset::default().with_leader_epoch(epoch).with_end_offset(end_offset))
 }

@@ -1,4 +1,5 @@
-//! Produce (0): one v2 batch per partition, appended at once, acknowledged when held as widely as was asked for.
+//! Handler for Produce (0). Appends one v2 record batch per partition immediately, and responds when the request's
+//! `acks` requirement is met.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,74 +20,78 @@ use tokio::time::{Duration, Instant, timeout_at};
 use super::{Context, current_leader};
 use crate::handlers::text;
 use crate::partitions::{ProduceError, produce_rules};
-use crate::quotas::Use;
-use crate::topics::{self, Found};
-use crate::turn::Turn;
+use crate::quotas::QuotaType;
+use crate::time_slice::TimeSlice;
+use crate::topics::{self, ResolvedTopic};
 
-/// The first version that names topics by id.
+/// The first version that identifies topics by ID (KIP-516).
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
 
-pub(crate) enum Answer {
+pub(crate) enum ProduceReply {
     Response(ProduceResponse),
-    Silence,
+    NoResponse,
     Close(String),
 }
 
-/// A partition's answer, and what still has to happen before it is given.
-struct Outcome {
+/// The response for one partition, and the conditions to wait for before it is sent.
+struct PendingPartition {
     response: PartitionProduceResponse,
     ack: Option<oneshot::Receiver<Result<(), ProduceError>>>,
-    /// Whether other replicas have to have the records.
-    waits_for_others: bool,
-    /// Set where records before these are missing here: whether they are elsewhere is to be found out before that is told.
-    led: Option<Led>,
+    /// Whether the acknowledgment depends on followers (`acks=all` on a replicated partition).
+    waits_for_followers: bool,
+    /// Set if the batch was rejected with `OUT_OF_ORDER_SEQUENCE_NUMBER`. The missing batches may be on a newer leader,
+    /// so leadership must be confirmed before the error is returned.
+    leadership: Option<AssumedLeadership>,
 }
 
-/// A partition that this broker leads, as far as it knew.
-struct Led {
+/// The partition and leader epoch that this broker believed it was leading at the time of an append.
+struct AssumedLeadership {
     key: PartitionKey,
     epoch: LeaderEpoch,
 }
 
-/// A topic's answer, and those of its partitions.
-type Appended = (TopicProduceResponse, Vec<Outcome>);
+/// The response for one topic, with the pending responses of its partitions.
+type PendingTopic = (TopicProduceResponse, Vec<PendingPartition>);
 
-pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> Answer {
+pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> ProduceReply {
     let acks = match request.acks {
-        _ if names_twice(&request) => Err(ErrorCode::InvalidRequest),
+        _ if has_duplicate_partitions(&request) => Err(ErrorCode::InvalidRequest),
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
         -1 => Ok(Acks::All),
         _ => Err(ErrorCode::InvalidRequiredAcks),
     };
-    let (is_silent, bytes) = (request.acks == 0, bytes_of(&request));
+    let (is_acks_zero, bytes) = (request.acks == 0, record_bytes(&request));
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
     let topics = append_all(cx, request.topic_data, acks).await;
-    let is_in_doubt = topics.iter().flat_map(|(_, outcomes)| outcomes).any(|outcome| outcome.led.is_some());
-    // One that is cut off does not know of a new leader.
-    let is_caught_up = is_in_doubt && cx.broker.controller.catch_up().await.is_ok();
+    let needs_leader_check =
+        topics.iter().flat_map(|(_, partitions)| partitions).any(|partition| partition.leadership.is_some());
+    // An isolated broker would not know about a new leader, so it catches up with the quorum first.
+    let is_caught_up = needs_leader_check && cx.broker.controller.catch_up().await.is_ok();
     let mut responses = Vec::with_capacity(topics.len());
-    for (mut topic, outcomes) in topics {
-        for outcome in outcomes {
-            let is_refused_elsewhere = outcome.led.as_ref().is_some_and(|led| !is_caught_up || !still_leads(cx, led));
-            topic.partition_responses.push(match is_refused_elsewhere {
-                true => refused(ErrorCode::NotLeaderOrFollower, None).response(outcome.response.index),
-                false => settle(outcome, deadline).await,
+    for (mut topic, partitions) in topics {
+        for partition in partitions {
+            let may_have_lost_leadership =
+                partition.leadership.as_ref().is_some_and(|leadership| !is_caught_up || !still_leads(cx, leadership));
+            topic.partition_responses.push(match may_have_lost_leadership {
+                true => reject(ErrorCode::NotLeaderOrFollower, None).response(partition.response.index),
+                false => wait_for_ack(partition, deadline).await,
             });
         }
         responses.push(topic);
     }
-    cx.charge(Use::Produce, bytes);
-    if is_silent {
-        return silence(&responses);
+    cx.charge(QuotaType::Produce, bytes);
+    if is_acks_zero {
+        return acks_zero_reply(&responses);
     }
     let mut response = ProduceResponse::default().with_responses(responses);
     current_leader::add_to_produce(cx, &mut response);
-    Answer::Response(response)
+    ProduceReply::Response(response)
 }
 
-/// Whether a partition is named more than once. Kafka stores only the last batch of such a one; no client names it so.
-fn names_twice(request: &ProduceRequest) -> bool {
+/// Returns whether a partition appears more than once in the request. Kafka would store only the last batch, and no
+/// client sends such requests.
+fn has_duplicate_partitions(request: &ProduceRequest) -> bool {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let mut seen = BTreeMap::<_, BTreeSet<_>>::new();
     partitions.take(2).count() > 1
@@ -96,74 +101,81 @@ fn names_twice(request: &ProduceRequest) -> bool {
         })
 }
 
-/// Bytes of records.
-fn bytes_of(request: &ProduceRequest) -> usize {
+/// Returns the total size of the request's record batches in bytes.
+fn record_bytes(request: &ProduceRequest) -> usize {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     partitions.filter_map(|partition| partition.records.as_ref()).map(Bytes::len).sum()
 }
 
-/// With acks=0 there is no response to carry an error: the connection ends instead.
-fn silence(responses: &[TopicProduceResponse]) -> Answer {
+/// Returns the reply for `acks=0`. There is no response to carry an error, so any error closes the connection.
+fn acks_zero_reply(responses: &[TopicProduceResponse]) -> ProduceReply {
     let failed = responses
         .iter()
         .flat_map(|t| t.partition_responses.iter().map(move |p| (t, p)))
         .find(|(_, p)| p.error_code != 0);
     match failed {
-        None => Answer::Silence,
+        None => ProduceReply::NoResponse,
         Some((topic, partition)) => {
-            let error = ErrorCode::from_code(partition.error_code).map_or("an error", ErrorCode::name);
-            Answer::Close(format!("produce with acks=0 to {}-{} failed: {error}", topic.name.0, partition.index))
+            let error = ErrorCode::from_code(partition.error_code).map_or("unknown error", ErrorCode::name);
+            ProduceReply::Close(format!("produce with acks=0 to {}-{} failed: {error}", topic.name.0, partition.index))
         }
     }
 }
 
-/// Appends in the order of the request, at once unless that takes long: then other connections have their turn in between, and
-/// later requests of this one wait.
-async fn append_all(cx: &Context<'_>, topics: Vec<TopicProduceData>, acks: Result<Acks, ErrorCode>) -> Vec<Appended> {
+/// Appends the batches in request order. Yields to other connections only when its time slice expires, and later
+/// requests on this connection wait until it finishes.
+async fn append_all(
+    cx: &Context<'_>,
+    topics: Vec<TopicProduceData>,
+    acks: Result<Acks, ErrorCode>,
+) -> Vec<PendingTopic> {
     let image = cx.broker.controller.image();
     let clock = &*cx.broker.env.clock;
-    let mut appended: Vec<Appended> = Vec::with_capacity(topics.len());
-    let mut turn = Turn::begin(clock);
+    let mut appended: Vec<PendingTopic> = Vec::with_capacity(topics.len());
+    let mut time_slice = TimeSlice::start(clock);
     for topic in topics {
         let found = if cx.version() >= FIRST_WITH_TOPIC_IDS {
             topics::find_by_id(&image, topic.topic_id)
         } else {
             topics::find_by_name(&image, &topic.name)
         };
-        let mut outcomes = Vec::with_capacity(topic.partition_data.len());
+        let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
-            cx.pass_on(&mut turn, clock).await;
+            cx.yield_if_expired(&mut time_slice, clock).await;
             let index = data.index;
-            let outcome = append_partition(cx, &found, data, acks);
-            outcomes.push(outcome.unwrap_or_else(|refused| refused.outcome(index)));
+            let pending = append_partition(cx, &found, data, acks);
+            partitions.push(pending.unwrap_or_else(|rejection| rejection.into_pending(index)));
         }
-        appended.push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), outcomes));
+        appended
+            .push((TopicProduceResponse::default().with_name(topic.name).with_topic_id(topic.topic_id), partitions));
     }
-    cx.took_effect();
+    cx.mark_applied();
     appended
 }
 
 fn append_partition(
     cx: &Context<'_>,
-    found: &Result<Found<'_>, ErrorCode>,
+    found: &Result<ResolvedTopic<'_>, ErrorCode>,
     data: PartitionProduceData,
     acks: Result<Acks, ErrorCode>,
-) -> Result<Outcome, Refused> {
-    let acks = acks.map_err(|error| refused(error, None))?;
+) -> Result<PendingPartition, ProduceRejection> {
+    let acks = acks.map_err(|error| reject(error, None))?;
     let topic = match found {
-        // With an authorizer only other nodes get here.
-        Ok(Found::Topic(topic)) if topic.id == AUDIT_TOPIC_ID && cx.access.is_none() => {
-            return Err(refused(ErrorCode::InvalidTopicException, Some("__audit is read-only".into())));
+        // If an authorizer is configured, it has already limited writes to the audit topic to cluster nodes.
+        Ok(ResolvedTopic::Topic(topic)) if topic.id == AUDIT_TOPIC_ID && cx.access.is_none() => {
+            return Err(reject(ErrorCode::InvalidTopicException, Some("__audit is read-only".into())));
         }
-        Ok(Found::Topic(topic)) => topic,
-        Ok(Found::Meta) => return Err(refused(ErrorCode::InvalidTopicException, Some("__meta is read-only".into()))),
-        Err(error) => return Err(refused(*error, None)),
+        Ok(ResolvedTopic::Topic(topic)) => topic,
+        Ok(ResolvedTopic::Meta) => {
+            return Err(reject(ErrorCode::InvalidTopicException, Some("__meta is read-only".into())));
+        }
+        Err(error) => return Err(reject(*error, None)),
     };
     let partition = cx
         .broker
         .partitions
-        .leader(topic, data.index)
-        .map_err(|e| refused(topics::gone(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
+        .get_leader(topic, data.index)
+        .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
     let now_ms = cx.broker.env.clock.wall_ms();
     let config = partition.config();
     let rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
@@ -171,70 +183,81 @@ fn append_partition(
     let size = records.len();
     let batch = validate::validate(&records, &rules, now_ms).map_err(|e| invalid(&e))?;
     if batch.header.is_transactional() {
-        return Err(refused(ErrorCode::InvalidTxnState, Some("no transaction is open for this producer".into())));
+        return Err(reject(ErrorCode::InvalidTxnState, Some("no transaction is open for this producer".into())));
     }
     let count = batch.header.records_count;
-    let is_replicated = topic.partition(data.index).is_some_and(|known| known.replicas().len() > 1);
+    let is_replicated = topic.partition(data.index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
     let appended = partition.append(batch, acks, now_ms).map_err(|e| {
-        let gone_by_id = e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
-        let refused = refused(if gone_by_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
-        let is_in_doubt = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
+        let is_unknown_topic_id =
+            e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
+        let rejection =
+            reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
+        let needs_leader_check = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
         let key = PartitionKey { topic_id: topic.id, index: data.index };
-        Refused { led: is_in_doubt.then_some(Led { key, epoch }), ..refused }
+        ProduceRejection { leadership: needs_leader_check.then_some(AssumedLeadership { key, epoch }), ..rejection }
     })?;
-    cx.broker.metrics.produced(count as u64, size as u64);
-    partition.traffic().produced(count as u64, size as u64);
+    cx.broker.metrics.record_produce(count as u64, size as u64);
+    partition.traffic().record_produce(count as u64, size as u64);
     let response = PartitionProduceResponse::default()
         .with_index(data.index)
         .with_base_offset(appended.base_offset)
         .with_log_append_time_ms(appended.log_append_time_ms)
         .with_log_start_offset(appended.log_start_offset);
-    let waits_for_others = acks == Acks::All && is_replicated;
-    Ok(Outcome { response: response.with_error_message(None), ack: appended.ack, waits_for_others, led: None })
+    let waits_for_followers = acks == Acks::All && is_replicated;
+    Ok(PendingPartition {
+        response: response.with_error_message(None),
+        ack: appended.ack,
+        waits_for_followers,
+        leadership: None,
+    })
 }
 
-/// Waits until the records are held as widely as was asked for, at most until `deadline`, which is for other replicas to catch up: a local
-/// sync ends or fails by itself.
-async fn settle(outcome: Outcome, deadline: Instant) -> PartitionProduceResponse {
-    let Outcome { response, ack, waits_for_others, .. } = outcome;
+/// Waits until the records are acknowledged as `acks` requires. `deadline` applies only when waiting for followers,
+/// because a local fsync always completes or fails by itself.
+async fn wait_for_ack(pending: PendingPartition, deadline: Instant) -> PartitionProduceResponse {
+    let PendingPartition { response, ack, waits_for_followers, .. } = pending;
     let Some(ack) = ack else { return response };
-    let held = async {
-        match waits_for_others {
+    let acknowledged = async {
+        match waits_for_followers {
             true => timeout_at(deadline, ack).await.map_err(|_| ()),
             false => Ok(ack.await),
         }
     };
-    let error = match held.await {
+    let error = match acknowledged.await {
         Ok(Ok(Ok(()))) => return response,
-        Ok(Ok(Err(e))) => refused(e.code(), Some(e.to_string())),
-        // The partition was dropped with the answer pending: the broker is stopping.
-        Ok(Err(_)) => refused(ErrorCode::NotLeaderOrFollower, None),
-        Err(()) => refused(ErrorCode::RequestTimedOut, Some("not all in-sync replicas have the records yet".into())),
+        Ok(Ok(Err(e))) => reject(e.code(), Some(e.to_string())),
+        // The partition was dropped while the acknowledgment was pending, because the broker is shutting down.
+        Ok(Err(_)) => reject(ErrorCode::NotLeaderOrFollower, None),
+        Err(()) => reject(
+            ErrorCode::RequestTimedOut,
+            Some("timed out waiting for all in-sync replicas to replicate the records".into()),
+        ),
     };
     error.response(response.index)
 }
 
-/// Whether no other broker has become the leader meanwhile, as far as is known here. To an idempotent producer a missing record is the end.
-fn still_leads(cx: &Context<'_>, led: &Led) -> bool {
+/// Returns whether the local metadata still shows this broker as the leader in the same epoch. This is checked because
+/// a sequence gap can be fatal for an idempotent producer.
+fn still_leads(cx: &Context<'_>, leadership: &AssumedLeadership) -> bool {
     let image = cx.broker.controller.image();
-    let known = image.topic_by_id(led.key.topic_id).and_then(|topic| topic.partition(led.key.index));
-    known.is_some_and(|known| known.leader == cx.broker.settings.node_id() && known.leader_epoch == led.epoch)
+    let state = image.topic_by_id(leadership.key.topic_id).and_then(|topic| topic.partition(leadership.key.index));
+    state.is_some_and(|state| state.leader == cx.broker.settings.node_id() && state.leader_epoch == leadership.epoch)
 }
 
-/// Why a partition's records were not taken.
-struct Refused {
+/// The reason why a partition's batch was rejected.
+struct ProduceRejection {
     error: ErrorCode,
     message: Option<String>,
     record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// See [`Outcome::led`].
-    led: Option<Led>,
+    /// See [`PendingPartition::leadership`].
+    leadership: Option<AssumedLeadership>,
 }
 
-impl Refused {
-    fn outcome(mut self, index: i32) -> Outcome {
-        let led = self.led.take();
-        Outcome { response: self.response(index), ack: None, waits_for_others: false, led }
+impl ProduceRejection {
+    fn into_pending(mut self, index: i32) -> PendingPartition {
+        let leadership = self.leadership.take();
+        PendingPartition { response: self.response(index), ack: None, waits_for_followers: false, leadership }
     }
 
     fn response(self, index: i32) -> PartitionProduceResponse {
@@ -249,15 +272,15 @@ impl Refused {
     }
 }
 
-fn refused(error: ErrorCode, message: Option<String>) -> Refused {
-    Refused { error, message, record_errors: Vec::new(), led: None }
+fn reject(error: ErrorCode, message: Option<String>) -> ProduceRejection {
+    ProduceRejection { error, message, record_errors: Vec::new(), leadership: None }
 }
 
-fn invalid(e: &validate::InvalidBatch) -> Refused {
+fn invalid(e: &validate::InvalidBatch) -> ProduceRejection {
     let errors = e.record_errors().iter().map(|r| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(r.batch_index)
             .with_batch_index_error_message(Some(text(r.message.to_string())))
     });
-    Refused { record_errors: errors.collect(), ..refused(e.error_code(), Some(e.to_string())) }
+    ProduceRejection { record_errors: errors.collect(), ..reject(e.error_code(), Some(e.to_string())) }
 }

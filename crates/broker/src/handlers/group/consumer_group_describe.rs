@@ -1,4 +1,5 @@
-//! ConsumerGroupDescribe (69): consumer groups (KIP-848) with their members and what these have and are to have.
+//! Handler for ConsumerGroupDescribe (69, KIP-848), which reports consumer groups with each member's current and target
+//! assignment.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +13,12 @@ use chronik_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDesc
 
 use super::Context;
 use super::has_consumer_protocol;
-use crate::groups::Undescribed;
+use crate::groups::DescribeGroupError;
 use crate::handlers::{operations, text, wire_name};
 
-/// The first version that says by which protocol a member is in the group (KIP-1099).
+/// The first version that reports which rebalance protocol each member uses (KIP-1099).
 const FIRST_WITH_MEMBER_TYPE: i16 = 1;
-/// A member by the classic protocol, and one by the consumer protocol.
+/// The `member_type` value for a member that uses the classic protocol.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
@@ -32,26 +33,26 @@ pub(crate) fn handle(cx: &Context<'_>, request: ConsumerGroupDescribeRequest) ->
     let image = cx.broker.controller.image();
     let operations = operations::on_group(request.include_authorized_operations);
     let mut seen = BTreeSet::new();
-    // However often a group is named, it is described once: the answer stays in proportion.
-    let named = request.group_ids.into_iter().filter(|group_id| seen.insert(group_id.clone()));
-    let groups = named.map(|group_id| {
+    // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
+    let distinct_ids = request.group_ids.into_iter().filter(|group_id| seen.insert(group_id.clone()));
+    let groups = distinct_ids.map(|group_id| {
         let group = match cx.broker.groups.describe_consumer(&group_id) {
             _ if group_id.is_empty() => {
-                refused(group_id, ErrorCode::InvalidGroupId, "the group id is empty".to_owned())
+                error_group(group_id, ErrorCode::InvalidGroupId, "the group ID must not be empty".to_owned())
             }
             Ok(summary) => described(&image, cx.version(), group_id, summary),
-            // Kafka's tools show these words.
-            Err(Undescribed::NotThere) => {
+            // These messages match Apache Kafka's, because its tools display them.
+            Err(DescribeGroupError::NotFound) => {
                 let message = format!("Group {} not found.", group_id.0);
-                refused(group_id, ErrorCode::GroupIdNotFound, message)
+                error_group(group_id, ErrorCode::GroupIdNotFound, message)
             }
-            Err(Undescribed::OtherProtocol) => {
+            Err(DescribeGroupError::WrongGroupType) => {
                 let message = format!("Group {} is not a consumer group.", group_id.0);
-                refused(group_id, ErrorCode::GroupIdNotFound, message)
+                error_group(group_id, ErrorCode::GroupIdNotFound, message)
             }
-            Err(Undescribed::Elsewhere) => {
-                let message = "another broker coordinates the group".to_owned();
-                refused(group_id, ErrorCode::NotCoordinator, message)
+            Err(DescribeGroupError::NotCoordinator) => {
+                let message = "this broker is not the coordinator for the group".to_owned();
+                error_group(group_id, ErrorCode::NotCoordinator, message)
             }
         };
         group.with_authorized_operations(operations)
@@ -59,7 +60,7 @@ pub(crate) fn handle(cx: &Context<'_>, request: ConsumerGroupDescribeRequest) ->
     ConsumerGroupDescribeResponse::default().with_groups(groups.collect())
 }
 
-fn refused(group_id: GroupId, error: ErrorCode, message: String) -> DescribedGroup {
+fn error_group(group_id: GroupId, error: ErrorCode, message: String) -> DescribedGroup {
     DescribedGroup::default()
         .with_group_id(group_id)
         .with_error_code(error.code())
@@ -87,14 +88,14 @@ fn described_member(image: &Image, version: i16, member: ConsumerMemberSummary) 
         .with_client_id(text(member.client_id))
         .with_client_host(text(member.client_host))
         .with_subscribed_topic_names(member.subscribed_names.iter().map(|name| wire_name(name)).collect())
-        // Empty where there is none, as in Kafka.
+        // As in Kafka, a missing regex is reported as an empty string.
         .with_subscribed_topic_regex(Some(text(member.subscribed_regex.unwrap_or_default())))
         .with_assignment(assignment(image, member.assignment))
         .with_target_assignment(assignment(image, member.target));
     if version < FIRST_WITH_MEMBER_TYPE { described } else { described.with_member_type(member_type) }
 }
 
-/// Topics that are gone are left out.
+/// Converts an assignment to its wire format, omitting deleted topics.
 fn assignment(image: &Image, assignment: Assignment) -> WireAssignment {
     let topics = assignment.into_iter().filter_map(|(topic_id, partitions)| {
         let topic = image.topic_by_id(topic_id)?;

@@ -1,6 +1,7 @@
-//! ConsumerGroupHeartbeat (68): members of consumer groups (KIP-848) join, stay and leave by it.
+//! Handler for ConsumerGroupHeartbeat (68, KIP-848), which members use to join a consumer group, keep their session
+//! alive, receive assignments and leave.
 
-use chronik_coordinator::{Assignment, Heartbeat, Heartbeaten, Refusal};
+use chronik_coordinator::{Assignment, ConsumerGroupError, Heartbeat, HeartbeatResult};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::consumer_group_heartbeat_response::{Assignment as WireAssignment, TopicPartitions};
 use chronik_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -9,9 +10,9 @@ use super::Context;
 use super::{has_consumer_protocol, owned};
 use crate::handlers::text;
 
-/// The first version in which members bring their ids (KIP-1082).
+/// The first version in which the client generates its member ID (KIP-1082).
 const FIRST_WITH_MEMBER_ID: i16 = 1;
-/// A timeout that has not changed.
+/// The `rebalance_timeout_ms` value that means unchanged since the last heartbeat.
 const UNCHANGED: i32 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
@@ -25,7 +26,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequ
         }
         owned
     });
-    let beat = Heartbeat {
+    let heartbeat = Heartbeat {
         member_id: request.member_id.to_string(),
         member_epoch: request.member_epoch,
         instance_id: owned(request.instance_id),
@@ -42,20 +43,20 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequ
     };
     let needs_member_id = cx.version() >= FIRST_WITH_MEMBER_ID;
     let access = cx.access.cloned();
-    let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.sees_topic(name)));
-    answer(cx.broker.groups.consumer_heartbeat(&request.group_id, beat, needs_member_id, may_describe).await)
+    let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.can_describe_topic(name)));
+    to_response(cx.broker.groups.consumer_heartbeat(&request.group_id, heartbeat, needs_member_id, may_describe).await)
 }
 
-fn answer(outcome: Result<Heartbeaten, Refusal>) -> ConsumerGroupHeartbeatResponse {
-    match outcome {
-        Err(refusal) => ConsumerGroupHeartbeatResponse::default()
-            .with_error_code(refusal.error.code())
-            .with_error_message(Some(text(refusal.message))),
-        Ok(beaten) => ConsumerGroupHeartbeatResponse::default()
-            .with_member_id(Some(text(beaten.member_id)))
-            .with_member_epoch(beaten.member_epoch)
-            .with_heartbeat_interval_ms(beaten.heartbeat_interval_ms)
-            .with_assignment(beaten.assignment.map(assignment)),
+fn to_response(result: Result<HeartbeatResult, ConsumerGroupError>) -> ConsumerGroupHeartbeatResponse {
+    match result {
+        Err(rejection) => ConsumerGroupHeartbeatResponse::default()
+            .with_error_code(rejection.error.code())
+            .with_error_message(Some(text(rejection.message))),
+        Ok(response) => ConsumerGroupHeartbeatResponse::default()
+            .with_member_id(Some(text(response.member_id)))
+            .with_member_epoch(response.member_epoch)
+            .with_heartbeat_interval_ms(response.heartbeat_interval_ms)
+            .with_assignment(response.assignment.map(assignment)),
     }
 }
 

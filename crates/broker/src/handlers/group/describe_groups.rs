@@ -1,4 +1,4 @@
-//! DescribeGroups (15).
+//! Handler for DescribeGroups (15), which describes classic groups.
 
 use std::collections::BTreeSet;
 
@@ -7,28 +7,29 @@ use chronik_protocol::messages::describe_groups_response::{DescribedGroup, Descr
 use chronik_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
 use super::Context;
-use crate::groups::{Description, Undescribed};
+use crate::groups::{DescribeGroupError, GroupDescription};
 use crate::handlers::{operations, text};
 
-/// The first version that says so when there is no such group (KIP-1043); before, it looks dead.
+/// The first version that returns `GROUP_ID_NOT_FOUND` for a missing group (KIP-1043). Earlier versions report the
+/// group as `Dead`.
 const FIRST_WITH_NOT_FOUND: i16 = 6;
 
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let operations = operations::on_group(request.include_authorized_operations);
     let mut seen = BTreeSet::new();
-    // However often a group is named, it is described once: the answer stays in proportion.
-    let named = request.groups.into_iter().filter(|group_id| seen.insert(group_id.clone()));
-    let groups = named.map(|group_id| {
+    // Duplicate group IDs are described only once, so that a small request cannot produce a huge response.
+    let distinct_ids = request.groups.into_iter().filter(|group_id| seen.insert(group_id.clone()));
+    let groups = distinct_ids.map(|group_id| {
         let group = match cx.broker.groups.describe(&group_id) {
             Ok(description) => described(group_id, description),
-            Err(why) => absent(group_id, why, cx.version()),
+            Err(error) => error_group(group_id, error, cx.version()),
         };
         group.with_authorized_operations(operations)
     });
     DescribeGroupsResponse::default().with_groups(groups.collect())
 }
 
-fn described(group_id: GroupId, description: Description) -> DescribedGroup {
+fn described(group_id: GroupId, description: GroupDescription) -> DescribedGroup {
     let members = description.members.into_iter().map(|member| {
         DescribedGroupMember::default()
             .with_member_id(text(member.member_id))
@@ -46,16 +47,16 @@ fn described(group_id: GroupId, description: Description) -> DescribedGroup {
         .with_members(members.collect())
 }
 
-fn absent(group_id: GroupId, why: Undescribed, version: i16) -> DescribedGroup {
+fn error_group(group_id: GroupId, error: DescribeGroupError, version: i16) -> DescribedGroup {
     let dead = DescribedGroup::default().with_group_state(text("Dead"));
-    // Kafka's tools show these words.
-    let message = match why {
-        Undescribed::Elsewhere => {
+    // These messages match Apache Kafka's, because its tools display them.
+    let message = match error {
+        DescribeGroupError::NotCoordinator => {
             return DescribedGroup::default().with_group_id(group_id).with_error_code(ErrorCode::NotCoordinator.code());
         }
         _ if version < FIRST_WITH_NOT_FOUND => return dead.with_group_id(group_id),
-        Undescribed::NotThere => format!("Group {} not found.", group_id.as_str()),
-        Undescribed::OtherProtocol => format!("Group {} is not a classic group.", group_id.as_str()),
+        DescribeGroupError::NotFound => format!("Group {} not found.", group_id.as_str()),
+        DescribeGroupError::WrongGroupType => format!("Group {} is not a classic group.", group_id.as_str()),
     };
     dead.with_group_id(group_id)
         .with_error_code(ErrorCode::GroupIdNotFound.code())

@@ -1,7 +1,7 @@
-//! JoinGroup (11).
+//! Handler for JoinGroup (11), the first phase of a classic rebalance.
 
 use bytes::Bytes;
-use chronik_coordinator::{Join, Joined, JoinedMember, Protocol};
+use chronik_coordinator::{JoinRequest, JoinResponse, JoinedMember, Protocol};
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -11,31 +11,32 @@ use super::Context;
 use super::owned;
 use crate::handlers::text;
 
-/// The first version with a rebalance timeout; before, it is the session timeout.
+/// The first version with a rebalance timeout. Earlier versions use the session timeout instead.
 const FIRST_WITH_REBALANCE_TIMEOUT: i16 = 1;
-/// The first version whose members get their id before they join (KIP-394).
+/// The first version in which a new member must obtain a member ID before it can join (KIP-394).
 const FIRST_WITH_MEMBER_ID: i16 = 4;
-/// The first version whose answer may leave the protocol out.
+/// The first version whose response may have a null protocol name.
 const FIRST_WITHOUT_PROTOCOL: i16 = 7;
-/// The first version that can be told not to assign (KIP-814).
-const FIRST_SKIPPING: i16 = 9;
+/// The first version whose response can instruct the leader to skip the assignment (KIP-814).
+const FIRST_WITH_SKIP_ASSIGNMENT: i16 = 9;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
     let version = cx.version();
     if request.group_id.is_empty() {
-        return answer(Joined::refused(request.member_id.to_string(), ErrorCode::InvalidGroupId), version);
+        return to_response(JoinResponse::rejected(request.member_id.to_string(), ErrorCode::InvalidGroupId), version);
     }
     let group_id = request.group_id.to_string();
-    let join = asked(cx, request);
-    answer(cx.broker.groups.join(&group_id, join).await, version)
+    let join = to_join(cx, request);
+    to_response(cx.broker.groups.join(&group_id, join).await, version)
 }
 
-/// Takes the request: a member that waits must not keep its frame.
-fn asked(cx: &Context<'_>, request: JoinGroupRequest) -> Join {
+/// Converts the request for the coordinator. Consumes it so that a waiting member does not keep the request buffer
+/// alive.
+fn to_join(cx: &Context<'_>, request: JoinGroupRequest) -> JoinRequest {
     let version = cx.version();
     let rebalance_timeout_ms =
         if version < FIRST_WITH_REBALANCE_TIMEOUT { request.session_timeout_ms } else { request.rebalance_timeout_ms };
-    Join {
+    JoinRequest {
         member_id: request.member_id.to_string(),
         instance_id: owned(request.group_instance_id),
         client_id: cx.header.client_id.as_deref().unwrap_or_default().to_owned(),
@@ -43,14 +44,14 @@ fn asked(cx: &Context<'_>, request: JoinGroupRequest) -> Join {
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: rebalance_timeout_ms.max(0),
         protocol_type: request.protocol_type.to_string(),
-        protocols: copied(request.protocols),
+        protocols: copy_protocols(request.protocols),
         requires_member_id: version >= FIRST_WITH_MEMBER_ID,
-        can_skip_assignment: version >= FIRST_SKIPPING,
+        can_skip_assignment: version >= FIRST_WITH_SKIP_ASSIGNMENT,
     }
 }
 
-/// A group must not keep the blocks that requests are read into.
-fn copied(protocols: Vec<JoinGroupRequestProtocol>) -> Vec<Protocol> {
+/// Copies the protocol metadata so that the group does not keep the request buffer alive.
+fn copy_protocols(protocols: Vec<JoinGroupRequestProtocol>) -> Vec<Protocol> {
     let copy = |protocol: JoinGroupRequestProtocol| Protocol {
         name: protocol.name.to_string(),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
@@ -58,7 +59,7 @@ fn copied(protocols: Vec<JoinGroupRequestProtocol>) -> Vec<Protocol> {
     protocols.into_iter().map(copy).collect()
 }
 
-fn answer(joined: Joined, version: i16) -> JoinGroupResponse {
+fn to_response(joined: JoinResponse, version: i16) -> JoinGroupResponse {
     let member = |member: JoinedMember| {
         JoinGroupResponseMember::default()
             .with_member_id(text(member.member_id))
@@ -86,9 +87,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_member_brings_does_not_keep_its_request() {
+    fn member_metadata_does_not_retain_request_buffer() {
         let request = Bytes::from(b"a request with metadata".to_vec());
-        let protocols = copied(vec![JoinGroupRequestProtocol::default().with_metadata(request.slice(15..))]);
+        let protocols = copy_protocols(vec![JoinGroupRequestProtocol::default().with_metadata(request.slice(15..))]);
         assert_eq!(&protocols[0].metadata[..], b"metadata");
         assert!(request.is_unique());
     }

@@ -1,6 +1,6 @@
-//! LeaveGroup (13): one member, or from version 3 on several.
+//! Handler for LeaveGroup (13), which removes one member or, from v3, several members.
 
-use chronik_coordinator::Leaver;
+use chronik_coordinator::LeavingMember;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::leave_group_response::MemberResponse;
 use chronik_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
@@ -9,7 +9,7 @@ use super::Context;
 use super::{code, owned};
 use crate::handlers::text;
 
-/// The first version that names several members.
+/// The first version that lists multiple members (KIP-345).
 const FIRST_BATCHED: i16 = 3;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {
@@ -17,21 +17,24 @@ pub(crate) async fn handle(cx: &Context<'_>, request: LeaveGroupRequest) -> Leav
         return LeaveGroupResponse::default().with_error_code(ErrorCode::InvalidGroupId.code());
     }
     if cx.version() < FIRST_BATCHED {
-        let leaver = Leaver { member_id: request.member_id.to_string(), instance_id: None };
-        let outcome = cx.broker.groups.leave(&request.group_id, &[leaver]).await.pop().unwrap_or(Ok(()));
-        return LeaveGroupResponse::default().with_error_code(code(outcome));
+        let member = LeavingMember { member_id: request.member_id.to_string(), instance_id: None };
+        let result = cx.broker.groups.leave(&request.group_id, &[member]).await.pop().unwrap_or(Ok(()));
+        return LeaveGroupResponse::default().with_error_code(code(result));
     }
-    let leavers: Vec<Leaver> = request
+    let leaving: Vec<LeavingMember> = request
         .members
         .into_iter()
-        .map(|member| Leaver { member_id: member.member_id.to_string(), instance_id: owned(member.group_instance_id) })
+        .map(|member| LeavingMember {
+            member_id: member.member_id.to_string(),
+            instance_id: owned(member.group_instance_id),
+        })
         .collect();
-    let outcomes = cx.broker.groups.leave(&request.group_id, &leavers).await;
-    let members = leavers.into_iter().zip(outcomes).map(|(leaver, outcome)| {
+    let results = cx.broker.groups.leave(&request.group_id, &leaving).await;
+    let members = leaving.into_iter().zip(results).map(|(member, result)| {
         MemberResponse::default()
-            .with_member_id(text(leaver.member_id))
-            .with_group_instance_id(leaver.instance_id.map(text))
-            .with_error_code(code(outcome))
+            .with_member_id(text(member.member_id))
+            .with_group_instance_id(member.instance_id.map(text))
+            .with_error_code(code(result))
     });
     LeaveGroupResponse::default().with_members(members.collect())
 }

@@ -1,4 +1,4 @@
-//! ListGroups (16), by state and type where asked for (KIP-518, KIP-848).
+//! Handler for ListGroups (16), with optional filters by group state (KIP-518) and group type (KIP-848).
 
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
@@ -7,13 +7,15 @@ use super::Context;
 use crate::handlers::text;
 
 pub(crate) fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
-    let wanted = |filter: &[chronik_protocol::StrBytes], value: &str| {
-        filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(value))
+    let matches_filter = |filter: &[chronik_protocol::StrBytes], value: &str| {
+        filter.is_empty() || filter.iter().any(|entry| entry.eq_ignore_ascii_case(value))
     };
     let mut groups = Vec::new();
     for group_id in cx.broker.groups.ids() {
-        let Some(listed) = cx.broker.groups.listed(&group_id) else { continue };
-        if wanted(&request.types_filter, listed.group_type) && wanted(&request.states_filter, listed.state) {
+        let Some(listed) = cx.broker.groups.listing(&group_id) else { continue };
+        if matches_filter(&request.types_filter, listed.group_type)
+            && matches_filter(&request.states_filter, listed.state)
+        {
             groups.push(
                 ListedGroup::default()
                     .with_group_id(GroupId(text(group_id)))

@@ -1,4 +1,4 @@
-//! Consumer groups and their offsets.
+//! Handlers for group membership, group administration and committed offsets.
 
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;
@@ -26,7 +26,7 @@ use crate::settings::LiveSettings;
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
-/// What these handlers are given.
+/// The broker services that the group handlers use.
 pub(crate) struct Services {
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
@@ -37,11 +37,12 @@ fn owned(text: Option<StrBytes>) -> Option<String> {
     text.map(|text| text.to_string())
 }
 
-/// Whether the groups of KIP-848 are on. As in Kafka, those that are there when they go off keep what they have.
+/// Returns whether the consumer protocol (KIP-848) is enabled by the `group.version` feature. As in Kafka, disabling it
+/// does not remove the state of existing consumer groups.
 fn has_consumer_protocol(cx: &Context<'_>) -> bool {
     cx.broker.controller.image().finalized_level(GROUP_VERSION) > 0
 }
 
-fn code(outcome: Result<(), ErrorCode>) -> i16 {
-    outcome.err().unwrap_or(ErrorCode::None).code()
+fn code(result: Result<(), ErrorCode>) -> i16 {
+    result.err().unwrap_or(ErrorCode::None).code()
 }

@@ -1,4 +1,5 @@
-//! OffsetFetch (9): the offsets of one group, or from version 8 on of several. What was never committed is -1.
+//! Handler for OffsetFetch (9), which returns the committed offsets of one group or, from v8, several groups. A
+//! partition without a committed offset is reported as -1.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,49 +20,51 @@ use chronik_protocol::types::TopicId;
 use super::Context;
 use crate::handlers::{text, wire_name};
 
-/// The first version with an error for all.
+/// The first version with a top-level error code.
 const FIRST_WITH_ERROR: i16 = 2;
-/// The first version that asks for several groups at once.
+/// The first version that fetches offsets for multiple groups in one request (KIP-709).
 const FIRST_BATCHED: i16 = 8;
-/// The first version that names topics by id.
+/// The first version that identifies topics by ID.
 const FIRST_WITH_TOPIC_IDS: i16 = 10;
 
-/// A topic as a request names it: by name, or by id, which else is nil.
-type Named = (TopicName, TopicId);
+/// A topic as the request identifies it. The ID is nil if the topic is identified by name.
+type RequestedTopic = (TopicName, TopicId);
 
-/// One partition's answer: index, and the offset if there is one.
-type Answered<'a> = (i32, Option<&'a CommittedOffset>);
+/// A partition index and its committed offset, if any.
+type FetchedOffset<'a> = (i32, Option<&'a CommittedOffset>);
 
 pub(crate) fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let image = cx.broker.controller.image();
     if cx.version() >= FIRST_BATCHED {
         let mut seen = BTreeSet::new();
-        // However often a group or a partition is named, it is answered once: the answer stays in proportion.
-        let named = request.groups.into_iter().filter(|asked| seen.insert(asked.group_id.clone()));
-        let groups = named.map(|asked| of_group(cx, &image, asked));
+        // Duplicate groups and partitions are reported only once, so that a small request cannot produce a huge
+        // response.
+        let named = request.groups.into_iter().filter(|requested| seen.insert(requested.group_id.clone()));
+        let groups = named.map(|requested| fetch_group(cx, &image, requested));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
     if let Err(error) = cx.broker.groups.check_fetch(&request.group_id, None, -1) {
-        return refused(request, cx.version(), error);
+        return error_response(request, cx.version(), error);
     }
     let group = image.group(&request.group_id);
     let named = |topic: OffsetFetchRequestTopic| ((topic.name, TopicId::nil()), topic.partition_indexes);
-    let asked = request.topics.map(|topics| topics.into_iter().map(named));
-    let topics = find(&image, group, asked).into_iter().map(|((name, _), offsets)| {
-        let partitions = offsets.into_iter().map(|(index, known)| {
+    let requested = request.topics.map(|topics| topics.into_iter().map(named));
+    let topics = find(&image, group, requested).into_iter().map(|((name, _), offsets)| {
+        let partitions = offsets.into_iter().map(|(index, committed)| {
             OffsetFetchResponsePartition::default()
                 .with_partition_index(index)
-                .with_committed_offset(known.map_or(-1, |known| known.offset))
-                .with_committed_leader_epoch(known.map_or(-1, |known| known.leader_epoch))
-                .with_metadata(Some(words(known)))
+                .with_committed_offset(committed.map_or(-1, |committed| committed.offset))
+                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch))
+                .with_metadata(Some(offset_metadata(committed)))
         });
         OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
     });
     OffsetFetchResponse::default().with_topics(topics.collect())
 }
 
-/// In the first versions an error has no place but with the partitions.
-fn refused(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> OffsetFetchResponse {
+/// Returns the response for a failed request. Versions without a top-level error code report the error on each
+/// partition.
+fn error_response(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> OffsetFetchResponse {
     if version >= FIRST_WITH_ERROR {
         return OffsetFetchResponse::default().with_error_code(error.code());
     }
@@ -78,23 +81,23 @@ fn refused(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> Offse
     OffsetFetchResponse::default().with_topics(topics.collect())
 }
 
-fn of_group(cx: &Context<'_>, image: &Image, asked: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
-    let member_id = asked.member_id.as_deref();
-    if let Err(error) = cx.broker.groups.check_fetch(&asked.group_id, member_id, asked.member_epoch) {
-        return OffsetFetchResponseGroup::default().with_group_id(asked.group_id).with_error_code(error.code());
+fn fetch_group(cx: &Context<'_>, image: &Image, requested: OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+    let member_id = requested.member_id.as_deref();
+    if let Err(error) = cx.broker.groups.check_fetch(&requested.group_id, member_id, requested.member_epoch) {
+        return OffsetFetchResponseGroup::default().with_group_id(requested.group_id).with_error_code(error.code());
     }
-    let group = image.group(&asked.group_id);
+    let group = image.group(&requested.group_id);
     let named = |topic: OffsetFetchRequestTopics| ((topic.name, topic.topic_id), topic.partition_indexes);
-    let topics = asked.topics.map(|topics| topics.into_iter().map(named));
+    let topics = requested.topics.map(|topics| topics.into_iter().map(named));
     let topics = find(image, group, topics).into_iter().map(|((name, topic_id), offsets)| {
         let is_unknown = cx.version() >= FIRST_WITH_TOPIC_IDS && image.topic_by_id(topic_id).is_none();
         let error = if is_unknown { ErrorCode::UnknownTopicId } else { ErrorCode::None };
-        let partitions = offsets.into_iter().map(|(index, known)| {
+        let partitions = offsets.into_iter().map(|(index, committed)| {
             OffsetFetchResponsePartitions::default()
                 .with_partition_index(index)
-                .with_committed_offset(known.map_or(-1, |known| known.offset))
-                .with_committed_leader_epoch(known.map_or(-1, |known| known.leader_epoch))
-                .with_metadata(Some(words(known)))
+                .with_committed_offset(committed.map_or(-1, |committed| committed.offset))
+                .with_committed_leader_epoch(committed.map_or(-1, |committed| committed.leader_epoch))
+                .with_metadata(Some(offset_metadata(committed)))
                 .with_error_code(error.code())
         });
         OffsetFetchResponseTopics::default()
@@ -102,25 +105,25 @@ fn of_group(cx: &Context<'_>, image: &Image, asked: OffsetFetchRequestGroup) -> 
             .with_topic_id(topic_id)
             .with_partitions(partitions.collect())
     });
-    OffsetFetchResponseGroup::default().with_group_id(asked.group_id).with_topics(topics.collect())
+    OffsetFetchResponseGroup::default().with_group_id(requested.group_id).with_topics(topics.collect())
 }
 
-/// The offsets asked for, or all of them.
+/// Returns the committed offsets of the requested partitions, or all of the group's offsets if `requested` is `None`.
 fn find<'a>(
     image: &Image,
     group: Option<&'a Group>,
-    asked: Option<impl Iterator<Item = (Named, Vec<i32>)>>,
-) -> Vec<(Named, Vec<Answered<'a>>)> {
+    requested: Option<impl Iterator<Item = (RequestedTopic, Vec<i32>)>>,
+) -> Vec<(RequestedTopic, Vec<FetchedOffset<'a>>)> {
     let mut seen = BTreeMap::<_, BTreeSet<_>>::new();
-    match asked {
-        Some(asked) => asked
+    match requested {
+        Some(requested) => requested
             .map(|(topic, indexes)| {
                 let (name, id) = &topic;
-                let known = if id.is_nil() { image.topic(name) } else { image.topic_by_id(*id) };
-                let of = |index| group.and_then(|group| group.offset(known?.id, index));
+                let metadata = if id.is_nil() { image.topic(name) } else { image.topic_by_id(*id) };
+                let offset_of = |index| group.and_then(|group| group.offset(metadata?.id, index));
                 let seen = seen.entry(topic.clone()).or_default();
                 let named = indexes.into_iter().filter(|index| seen.insert(*index));
-                let offsets = named.map(|index| (index, of(index))).collect();
+                let offsets = named.map(|index| (index, offset_of(index))).collect();
                 (topic, offsets)
             })
             .collect(),
@@ -129,17 +132,17 @@ fn find<'a>(
             .flat_map(|group| group.offsets().iter())
             .collect::<Vec<_>>()
             .chunk_by(|a, b| a.topic_id == b.topic_id)
-            .filter_map(|of_topic| {
-                let topic = image.topic_by_id(of_topic[0].topic_id)?;
+            .filter_map(|topic_offsets| {
+                let topic = image.topic_by_id(topic_offsets[0].topic_id)?;
                 Some((
                     (wire_name(topic.name()), topic.id),
-                    of_topic.iter().map(|known| (known.partition, Some(*known))).collect(),
+                    topic_offsets.iter().map(|committed| (committed.partition, Some(*committed))).collect(),
                 ))
             })
             .collect(),
     }
 }
 
-fn words(known: Option<&CommittedOffset>) -> StrBytes {
-    text(known.map_or("", CommittedOffset::metadata))
+fn offset_metadata(committed: Option<&CommittedOffset>) -> StrBytes {
+    text(committed.map_or("", CommittedOffset::metadata))
 }

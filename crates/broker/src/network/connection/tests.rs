@@ -1,65 +1,67 @@
-//! Clients that do not read, on a broker with a simulated disk.
+//! Tests of clients that do not read their responses, run against a broker with a simulated disk.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use chronik_env::sim_disk::Call;
+use chronik_env::sim_disk::DiskCall;
 use chronik_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest, ProducerId};
 use chronik_protocol::request::{self, Request};
 use tokio::io::AsyncWriteExt;
 use tokio::runtime::Builder;
 
-use super::super::connections::Arrival;
-use super::super::output::MAX_UNREAD_BYTES;
+use super::super::connections::ConnectionAttempt;
+use super::super::output::MAX_UNSENT_BYTES;
 use super::*;
 use crate::testing::TestBroker;
 
-/// How long what must happen may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time limit for each expected event.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn origin() -> Origin {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     Origin::new(address, address, 0, 1)
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
+async fn wait_until(description: &str, condition: impl Fn() -> bool) {
     let happened = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, happened).await.expect(what);
+    tokio::time::timeout(TEST_TIMEOUT, happened).await.expect(description);
 }
 
 async fn send<R: Request>(client: &mut (impl AsyncWriteExt + Unpin), request: &R, version: i16) {
-    let frame = request::encode(request, version, 1, "deaf").expect("a request");
-    client.write_all(&frame).await.expect("a connection");
+    let frame = request::encode(request, version, 1, "deaf").expect("request should encode");
+    client.write_all(&frame).await.expect("request should be written");
 }
 
 #[test]
-fn a_request_goes_on_though_its_client_does_not_read() {
-    /// Less than any answer.
-    const HELD_BY_THE_NETWORK: usize = 16;
+fn started_request_completes_even_if_client_does_not_read() {
+    /// The capacity of the in-memory socket in bytes, which is smaller than any response.
+    const SOCKET_BUFFER_BYTES: usize = 16;
     let running = TestBroker::start();
     let (network, disk) = (running.broker.network.clone(), running.disk.clone());
-    Builder::new_current_thread().enable_all().build().expect("a thread to run on").block_on(async {
-        let (ours, mut deaf) = tokio::io::duplex(HELD_BY_THE_NETWORK);
-        let arrival = Arrival { ip: origin().peer.ip(), listener: 0, is_of_nodes: false, is_stranger: false };
-        let guard = network.connections.admit(arrival, &network.settings.config()).expect("room");
+    Builder::new_current_thread().enable_all().build().expect("runtime should start").block_on(async {
+        let (ours, mut client) = tokio::io::duplex(SOCKET_BUFFER_BYTES);
+        let arrival =
+            ConnectionAttempt { ip: origin().peer.ip(), listener: 0, is_inter_node: false, is_unauthenticated: false };
+        let guard =
+            network.connections.admit(arrival, &network.settings.config()).expect("connection should be admitted");
         let connection = Connection::new(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard);
         let serving = tokio::spawn(connection.serve(ClientChain::default()));
-        send(&mut deaf, &ApiVersionsRequest::default(), 0).await;
-        until("an answer waits for the client", || network.responses.bytes() > 0).await;
-        let commit = disk.hold_up(Call::SyncData, "/data/__meta-0/");
+        send(&mut client, &ApiVersionsRequest::default(), 0).await;
+        wait_until("a response should be buffered for the client", || network.responses.bytes() > 0).await;
+        let commit = disk.block_calls(DiskCall::SyncData, "/data/__meta-0/");
         let request = InitProducerIdRequest::default().with_transactional_id(None).with_producer_id(ProducerId(-1));
-        send(&mut deaf, &request.with_producer_epoch(-1), 3).await;
-        until("ids are being allocated", || commit.held_up() > 0).await;
-        // From now on nobody is served who has not read all.
-        while !network.responses.is_much() {
-            network.responses.add(MAX_UNREAD_BYTES);
+        send(&mut client, &request.with_producer_epoch(-1), 3).await;
+        wait_until("producer ID allocation should block on the metadata fsync", || commit.blocked_calls() > 0).await;
+        // Above the soft limit, a connection with unsent responses cannot start new requests.
+        while !network.responses.exceeds_soft_limit() {
+            network.responses.add(MAX_UNSENT_BYTES);
         }
         drop(commit);
-        let next = tokio::time::timeout(PATIENCE, running.broker.api.data.producer_ids.next()).await;
-        assert!(next.expect("others get theirs").is_ok());
+        let next = tokio::time::timeout(TEST_TIMEOUT, running.broker.api.data.producer_ids.next()).await;
+        assert!(next.expect("other clients should still get producer IDs").is_ok());
         serving.abort();
     });
     running.stop();

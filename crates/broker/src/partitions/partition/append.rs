@@ -1,46 +1,47 @@
-//! What producers bring: one batch after the other into the log, and an answer once it is held as widely as was asked for.
+//! The leader's append path: writes produced batches to the log and acknowledges them when their `acks` requirement is
+//! met.
 
 use std::sync::Arc;
 
 use chronik_config::FlushMode;
-use chronik_env::fs::is_shortage;
+use chronik_env::fs::is_resource_exhausted;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
-use chronik_protocol::validate::Validated;
+use chronik_protocol::validate::ValidatedBatch;
 use chronik_replication::{Acks, NotEnoughReplicas};
-use chronik_storage::{AppendError, SequenceError, Verdict};
+use chronik_storage::{AppendError, SequenceCheck, SequenceError};
 use tokio::sync::oneshot;
 use tracing::{debug, error};
 
-use super::delayed_produces::Outcome;
+use super::delayed_produces::AckResult;
 use super::role::Role;
 use super::{Partition, State};
 use crate::directory::Unwritable;
-use crate::planted::{Fault, planted};
+use crate::fault_injection::{Fault, is_injected};
 
-/// Why records were not appended, or not acknowledged.
+/// The reason why records were not appended or not acknowledged.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ProduceError {
     #[error("the topic was deleted")]
     Deleted,
-    #[error("the broker is stopping")]
+    #[error("the broker is shutting down")]
     Closed,
-    #[error("this broker leads the partition no more")]
+    #[error("this broker is no longer the leader of the partition")]
     NotLeader,
-    #[error("the data directory has failed; see the log")]
+    #[error("the broker's data directory has failed; see the broker log")]
     DirectoryFailed,
     #[error("free disk space is below log.dirs.min.free.bytes")]
     LowSpace,
-    #[error("the disk is full, or too many files are open")]
-    NoRoom,
+    #[error("the broker has run out of disk space or file descriptors")]
+    OutOfResources,
     #[error("the batch is larger than segment.bytes")]
     LargerThanSegment,
     #[error("{0}")]
     Sequence(SequenceError),
     #[error("{0}")]
     NotEnoughReplicas(NotEnoughReplicas),
-    #[error("{0}, since the records were appended")]
+    #[error("the records were appended, but the ISR shrank before they were acknowledged: {0}")]
     NotEnoughReplicasAfterAppend(NotEnoughReplicas),
 }
 
@@ -49,7 +50,7 @@ impl ProduceError {
         match self {
             ProduceError::Deleted => ErrorCode::UnknownTopicOrPartition,
             ProduceError::Closed | ProduceError::NotLeader => ErrorCode::NotLeaderOrFollower,
-            ProduceError::DirectoryFailed | ProduceError::LowSpace | ProduceError::NoRoom => {
+            ProduceError::DirectoryFailed | ProduceError::LowSpace | ProduceError::OutOfResources => {
                 ErrorCode::KafkaStorageError
             }
             ProduceError::LargerThanSegment => ErrorCode::RecordListTooLarge,
@@ -62,87 +63,90 @@ impl ProduceError {
 }
 
 impl From<Unwritable> for ProduceError {
-    fn from(why: Unwritable) -> Self {
-        match why {
+    fn from(reason: Unwritable) -> Self {
+        match reason {
             Unwritable::Failed => ProduceError::DirectoryFailed,
             Unwritable::LowSpace => ProduceError::LowSpace,
         }
     }
 }
 
-/// Records that are in the log.
+/// The result of a successful append.
 pub(crate) struct Appended {
     pub(crate) base_offset: Offset,
-    /// -1 under CreateTime.
+    /// The append time in milliseconds, or -1 if the topic uses `CreateTime`.
     pub(crate) log_append_time_ms: i64,
     pub(crate) log_start_offset: Offset,
-    /// Resolves when the records are held as widely as was asked for; `None` when they already are.
-    pub(crate) ack: Option<oneshot::Receiver<Outcome>>,
+    /// Receiver that completes when the records meet the requested `acks` or the produce fails. `None` if they already
+    /// meet it.
+    pub(crate) ack: Option<oneshot::Receiver<AckResult>>,
 }
 
 impl State {
-    /// Whether records that end at `end` may be acknowledged. Where an acknowledgement means the disk, what was only in the page
-    /// cache when the mode changed counts as little as what came since.
-    fn acknowledges(&self, acks: Acks, end: Offset) -> bool {
+    /// Returns whether the records below `end` can be acknowledged. With `flush.mode=sync` they must be fsynced, even
+    /// if they were appended while the mode was `async`.
+    fn can_acknowledge(&self, acks: Acks, end: Offset) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let durable =
             acks == Acks::None || self.config.flush_mode == FlushMode::Async || self.log.synced_offset() >= end;
-        durable && leader.acknowledges(acks, end)
+        durable && leader.can_acknowledge(acks, end)
     }
 
-    /// Answers the producers whose records may be acknowledged by now.
-    pub(super) fn acknowledge(&mut self) {
+    /// Completes the delayed produce requests whose records can be acknowledged.
+    pub(super) fn complete_delayed_produces(&mut self) {
         let mut produces = std::mem::take(&mut self.produces);
         let check = |acks| match &self.role {
             Role::Leader(leader) => leader.check_in_sync(acks).map_err(ProduceError::NotEnoughReplicasAfterAppend),
             Role::Follower(_) => Err(ProduceError::NotLeader),
         };
-        produces.complete(|acks, end| self.acknowledges(acks, end), check);
+        produces.complete(|acks, end| self.can_acknowledge(acks, end), check);
         self.produces = produces;
     }
 }
 
 impl Partition {
-    /// Appends one validated batch. Returns at once; durability is awaited through [`Appended::ack`].
+    /// Appends one validated batch without waiting for a flush or for replication. Await [`Appended::ack`] for the
+    /// acknowledgment.
     pub(crate) fn append(
         self: &Arc<Self>,
-        batch: Validated,
+        batch: ValidatedBatch,
         acks: Acks,
         now_ms: i64,
     ) -> Result<Appended, ProduceError> {
         self.dir.check_writable()?;
         let mut state = self.state.lock();
-        if let Some(refusal) = &state.refusal {
-            return Err(refusal.clone());
+        if let Some(rejection) = &state.rejection {
+            return Err(rejection.clone());
         }
         let Role::Leader(leader) = &state.role else { return Err(ProduceError::NotLeader) };
         leader.check_in_sync(acks).map_err(ProduceError::NotEnoughReplicas)?;
         let leader_epoch = leader.epoch();
-        let knows_producers = !planted(Fault::ProducersUnknownToNewLeader) || state.log.latest_epoch() == leader_epoch;
-        if knows_producers
-            && let Verdict::Duplicate { base_offset, timestamp } =
+        let check_duplicates =
+            !is_injected(Fault::ProducersUnknownToNewLeader) || state.log.latest_epoch() == leader_epoch;
+        if check_duplicates
+            && let SequenceCheck::Duplicate { base_offset, timestamp } =
                 state.log.producers().check(&batch.header, now_ms).map_err(ProduceError::Sequence)?
         {
-            return Ok(self.duplicate(&mut state, base_offset, timestamp, &batch, acks));
+            return Ok(self.handle_duplicate(&mut state, base_offset, timestamp, &batch, acks));
         }
         self.mark_unclean(&mut state)?;
         let mut header = batch.header;
         header.base_offset = state.log.log_end_offset();
         header.partition_leader_epoch = leader_epoch;
         if let Err(e) = state.log.append(&header, &batch.body, now_ms) {
-            return Err(self.append_failed(&mut state, e));
+            return Err(self.handle_append_error(&mut state, e));
         }
-        state.append_times.note(header.base_offset, now_ms);
+        state.append_times.record(header.base_offset, now_ms);
         let end = state.log.log_end_offset();
         if let Role::Leader(leader) = &mut state.role {
-            leader.appended(end);
+            leader.on_append(end);
         }
-        self.count_appended(&mut state, end, HEADER_LEN + batch.body.len());
+        self.record_append(&mut state, end, HEADER_LEN + batch.body.len());
         if matches!(&state.role, Role::Leader(leader) if leader.followers().next().is_some()) {
-            // They fetch while this broker syncs.
-            self.watches.tell();
+            // Followers are woken immediately, so that replication overlaps with the leader's fsync.
+            self.watches.notify();
         }
-        let ack = self.acknowledge_later(&mut state, end, acks);
+        let ack = self.schedule_ack(&mut state, end, acks);
         Ok(Appended {
             base_offset: header.base_offset,
             log_append_time_ms: batch.log_append_time_ms,
@@ -151,57 +155,59 @@ impl Partition {
         })
     }
 
-    /// A retry of a batch that is already in the log is answered as the first try would have been, once that is as durable.
-    fn duplicate(
+    /// Handles a retry of a batch that is already in the log. Returns the original offsets, and acknowledges the retry
+    /// only when the original records meet the requested `acks`.
+    fn handle_duplicate(
         self: &Arc<Self>,
         state: &mut State,
         base_offset: Offset,
         timestamp: i64,
-        batch: &Validated,
+        batch: &ValidatedBatch,
         acks: Acks,
     ) -> Appended {
         let end = base_offset + i64::from(batch.header.last_offset_delta) + 1;
         let log_append_time_ms = if batch.log_append_time_ms < 0 { -1 } else { timestamp };
-        let ack = self.acknowledge_later(state, end, acks);
+        let ack = self.schedule_ack(state, end, acks);
         Appended { base_offset, log_append_time_ms, log_start_offset: state.log.log_start_offset(), ack }
     }
 
-    fn acknowledge_later(
+    fn schedule_ack(
         self: &Arc<Self>,
         state: &mut State,
         end: Offset,
         acks: Acks,
-    ) -> Option<oneshot::Receiver<Outcome>> {
+    ) -> Option<oneshot::Receiver<AckResult>> {
         if state.config.flush_mode == FlushMode::Async {
-            self.held(state, end);
+            self.on_flushed(state, end);
             if state.log.should_sync() {
-                self.sync_soon(state);
+                self.schedule_sync(state);
             }
         }
-        let ack = (!state.acknowledges(acks, end)).then(|| state.produces.wait(acks, end));
-        if state.awaits_sync() {
-            self.sync_soon(state);
+        let ack = (!state.can_acknowledge(acks, end)).then(|| state.produces.wait(acks, end));
+        if state.needs_sync() {
+            self.schedule_sync(state);
         }
         ack
     }
 
-    /// Before the log is written to: a crash from now on leaves it in need of recovery.
+    /// Adds the partition to the unclean partition list, so that a crash triggers recovery of its log. Call this before
+    /// any write to the log.
     pub(super) fn mark_unclean(&self, state: &mut State) -> Result<(), ProduceError> {
-        if state.marked {
+        if state.is_marked_unclean {
             return Ok(());
         }
         if !self.dir.check_in_place() {
-            state.produces.refuse(&ProduceError::DirectoryFailed);
+            state.produces.fail_all(&ProduceError::DirectoryFailed);
             return Err(ProduceError::DirectoryFailed);
         }
         match self.dir.unclean().mark(self.key) {
-            Ok(()) => state.marked = true,
-            Err(e) if is_shortage(&e) => {
-                self.dir.refused(&e);
-                return Err(ProduceError::NoRoom);
+            Ok(()) => state.is_marked_unclean = true,
+            Err(e) if is_resource_exhausted(&e) => {
+                self.dir.record_write_error(&e);
+                return Err(ProduceError::OutOfResources);
             }
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index, "cannot mark the partition as written to: {e}");
+                error!(topic = %self.topic, partition = self.key.index, "cannot add the partition to the unclean partition list before writing to it: {e}");
                 self.fail(state, &e.to_string());
                 return Err(ProduceError::DirectoryFailed);
             }
@@ -209,17 +215,18 @@ impl Partition {
         Ok(())
     }
 
-    pub(super) fn append_failed(&self, state: &mut State, e: AppendError) -> ProduceError {
+    pub(super) fn handle_append_error(&self, state: &mut State, e: AppendError) -> ProduceError {
         match e {
             AppendError::LargerThanSegment { .. } => ProduceError::LargerThanSegment,
-            AppendError::NoRoom(e) => {
-                self.dir.refused(&e);
-                // Every produce may meet it until there is room.
-                debug!(topic = %self.topic, partition = self.key.index, "refused: {e}");
-                ProduceError::NoRoom
+            AppendError::ResourceExhausted(e) => {
+                self.dir.record_write_error(&e);
+                // This is logged at debug level because every produce request can hit the error until the resource is
+                // available again.
+                debug!(topic = %self.topic, partition = self.key.index, "append rejected for lack of disk space or file descriptors: {e}");
+                ProduceError::OutOfResources
             }
             e => {
-                error!(topic = %self.topic, partition = self.key.index, "append failed: {e}");
+                error!(topic = %self.topic, partition = self.key.index, "cannot append to the log: {e}");
                 self.fail(state, &e.to_string());
                 ProduceError::DirectoryFailed
             }

@@ -1,16 +1,17 @@
-//! When the records of a partition were appended, so that a lag in records is also one in seconds.
+//! Estimates when each offset of a partition was appended, so that consumer lag can be reported in seconds as well as
+//! in records.
 //!
-//! Samples, not every append: a second apart when new, a quarter of their age apart when old, with what lies between drawn
-//! straight. A week takes about 100 of them.
+//! Appends are sampled, and times between samples are interpolated linearly. Recent samples are one second apart, and
+//! older samples are up to a quarter of their age apart. One week needs about 100 samples.
 
 use std::collections::VecDeque;
 
 use chronik_protocol::types::Offset;
 
-const APART_MS: i64 = 1_000;
-const MOST: usize = 128;
-/// What part of its age a sample may lie from the next.
-const PART: i64 = 4;
+const SAMPLE_INTERVAL_MS: i64 = 1_000;
+const MAX_SAMPLES: usize = 128;
+/// Resolution of old samples: thinning keeps the gap between two samples within their age divided by this value.
+const AGE_DIVISOR: i64 = 4;
 
 #[derive(Clone, Copy)]
 struct Sample {
@@ -20,18 +21,18 @@ struct Sample {
 
 #[derive(Default)]
 pub(crate) struct AppendTimes {
-    /// Ascending in both.
+    /// Samples in ascending order of both offset and time.
     samples: VecDeque<Sample>,
-    /// The newest append, where it was too soon after the last sample to be one.
+    /// The latest append, if it came too soon after the last sample to be sampled itself.
     skipped: Option<Sample>,
 }
 
 impl AppendTimes {
-    /// A batch with this base offset is appended now.
-    pub(crate) fn note(&mut self, offset: Offset, now_ms: i64) {
+    /// Records that a batch with base offset `offset` was appended at `now_ms`.
+    pub(crate) fn record(&mut self, offset: Offset, now_ms: i64) {
         let sample = Sample { offset, time_ms: now_ms };
-        if self.samples.back().is_some_and(|last| now_ms < last.time_ms - APART_MS) {
-            // The clock was put back: what it said before is no use any more.
+        if self.samples.back().is_some_and(|last| now_ms < last.time_ms - SAMPLE_INTERVAL_MS) {
+            // The wall clock jumped backward, so samples that are later than the current time are discarded.
             self.samples.retain(|sample| sample.time_ms <= now_ms);
             self.skipped = None;
         }
@@ -39,26 +40,28 @@ impl AppendTimes {
         if offset <= last.offset {
             return;
         }
-        if now_ms - last.time_ms < APART_MS {
+        if now_ms - last.time_ms < SAMPLE_INTERVAL_MS {
             self.skipped = Some(sample);
             return;
         }
-        // What came before a pause did not come in the course of it.
-        if let Some(skipped) = self.skipped.take().filter(|skipped| now_ms - skipped.time_ms >= APART_MS) {
+        // The last append before an idle period becomes a sample, so that earlier appends are not interpolated across
+        // that period.
+        if let Some(skipped) = self.skipped.take().filter(|skipped| now_ms - skipped.time_ms >= SAMPLE_INTERVAL_MS) {
             self.push(skipped);
         }
         self.push(sample);
     }
 
     fn push(&mut self, sample: Sample) {
-        if self.samples.len() >= MOST {
+        if self.samples.len() >= MAX_SAMPLES {
             self.thin(sample.time_ms);
         }
         self.samples.push_back(sample);
     }
 
-    /// About when the record at `offset` was appended, in milliseconds; `None` when that was before all that is known.
-    pub(crate) fn at(&self, offset: Offset) -> Option<i64> {
+    /// Returns the estimated append time of `offset` in milliseconds, or `None` if the offset precedes the first
+    /// sample.
+    pub(crate) fn estimate_ms(&self, offset: Offset) -> Option<i64> {
         let after = self.samples.partition_point(|sample| sample.offset <= offset);
         let before = self.samples.get(after.checked_sub(1)?)?;
         let Some(next) = self.samples.get(after).or(self.skipped.as_ref()) else { return Some(before.time_ms) };
@@ -66,22 +69,22 @@ impl AppendTimes {
             return Some(next.time_ms);
         }
         let (offsets, time) = (next.offset - before.offset, next.time_ms - before.time_ms);
-        let part = (offset - before.offset) as f64 / offsets as f64;
-        Some(before.time_ms + (time as f64 * part) as i64)
+        let fraction = (offset - before.offset) as f64 / offsets as f64;
+        Some(before.time_ms + (time as f64 * fraction) as i64)
     }
 
     fn thin(&mut self, now_ms: i64) {
-        let mut kept: VecDeque<Sample> = VecDeque::with_capacity(MOST);
+        let mut kept: VecDeque<Sample> = VecDeque::with_capacity(MAX_SAMPLES);
         for (i, sample) in self.samples.iter().enumerate() {
             let needed = match (kept.back(), self.samples.get(i + 1)) {
-                (Some(last), Some(next)) => next.time_ms - last.time_ms > (now_ms - next.time_ms) / PART,
+                (Some(last), Some(next)) => next.time_ms - last.time_ms > (now_ms - next.time_ms) / AGE_DIVISOR,
                 _ => true,
             };
             if needed {
                 kept.push_back(*sample);
             }
         }
-        while kept.len() >= MOST {
+        while kept.len() >= MAX_SAMPLES {
             kept.pop_front();
         }
         self.samples = kept;
@@ -93,51 +96,58 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_week_of_appends_is_told_within_a_quarter_of_its_age() {
+    fn estimates_over_a_week_are_within_a_quarter_of_their_age() {
         let mut times = AppendTimes::default();
         let week_s = 7 * 24 * 3600;
         for second in 0..=week_s {
-            times.note(second * 10, second * 1_000);
-            assert!(times.samples.len() <= MOST);
+            times.record(second * 10, second * 1_000);
+            assert!(times.samples.len() <= MAX_SAMPLES);
         }
         for second in (0..=week_s).step_by(997) {
-            let (known, age_ms) = (times.at(second * 10).expect("since the start"), (week_s - second) * 1_000);
-            assert!((known - second * 1_000).abs() <= age_ms / PART + APART_MS, "{second}: {known}");
+            let (estimate, age_ms) =
+                (times.estimate_ms(second * 10).expect("the offset is covered by a sample"), (week_s - second) * 1_000);
+            assert!(
+                (estimate - second * 1_000).abs() <= age_ms / AGE_DIVISOR + SAMPLE_INTERVAL_MS,
+                "{second}: {estimate}"
+            );
         }
     }
 
     #[test]
-    fn a_burst_between_two_samples_is_spread_over_their_time() {
+    fn times_between_samples_are_interpolated() {
         let mut times = AppendTimes::default();
-        times.note(100, 5_000);
-        times.note(150, 5_400);
-        times.note(300, 6_300);
-        assert_eq!(times.at(99), None);
-        assert_eq!(times.at(100), Some(5_000));
-        assert_eq!(times.at(200), Some(5_650));
-        assert_eq!(times.at(900), Some(6_300));
+        times.record(100, 5_000);
+        times.record(150, 5_400);
+        times.record(300, 6_300);
+        assert_eq!(times.estimate_ms(99), None);
+        assert_eq!(times.estimate_ms(100), Some(5_000));
+        assert_eq!(times.estimate_ms(200), Some(5_650));
+        assert_eq!(times.estimate_ms(900), Some(6_300));
     }
 
     #[test]
-    fn a_burst_before_a_pause_is_not_spread_over_the_pause() {
+    fn burst_is_not_interpolated_across_idle_period() {
         const DAY_MS: i64 = 24 * 3600 * 1_000;
         let mut times = AppendTimes::default();
-        (0..50).for_each(|n| times.note(100 + n, 5_000 + 10 * n));
-        assert_eq!(times.at(149), Some(5_490), "nothing has come since");
-        times.note(150, DAY_MS);
-        assert_eq!(times.at(149), Some(5_490));
-        assert_eq!(times.at(125).map(|ms| ms / 100), Some(52));
-        assert_eq!(times.at(150), Some(DAY_MS));
+        (0..50).for_each(|n| times.record(100 + n, 5_000 + 10 * n));
+        assert_eq!(times.estimate_ms(149), Some(5_490), "the latest append has its exact time");
+        times.record(150, DAY_MS);
+        assert_eq!(times.estimate_ms(149), Some(5_490));
+        assert_eq!(times.estimate_ms(125).map(|ms| ms / 100), Some(52));
+        assert_eq!(times.estimate_ms(150), Some(DAY_MS));
     }
 
     #[test]
-    fn a_clock_that_is_put_back_is_followed() {
+    fn sampling_continues_after_clock_jumps_backward() {
         let mut times = AppendTimes::default();
-        times.note(1, 1_000);
-        times.note(2, 9_000);
-        times.note(3, 3_000);
-        assert_eq!((times.at(1), times.at(2), times.at(3)), (Some(1_000), Some(2_000), Some(3_000)));
-        times.note(4, 5_000);
-        assert_eq!(times.at(4), Some(5_000), "it is sampled again");
+        times.record(1, 1_000);
+        times.record(2, 9_000);
+        times.record(3, 3_000);
+        assert_eq!(
+            (times.estimate_ms(1), times.estimate_ms(2), times.estimate_ms(3)),
+            (Some(1_000), Some(2_000), Some(3_000))
+        );
+        times.record(4, 5_000);
+        assert_eq!(times.estimate_ms(4), Some(5_000), "sampling must resume after the clock jump");
     }
 }

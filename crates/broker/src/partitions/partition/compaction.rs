@@ -1,65 +1,71 @@
-//! Compaction of one partition's log, beside its writers and readers.
+//! Compacts one partition's log concurrently with appends and reads.
 
 use chronik_protocol::types::Offset;
-use chronik_storage::compaction::{Compacted, Compaction, CompactionError, CompactionOptions};
+use chronik_storage::compaction::{Compaction, CompactionError, CompactionOptions, CompactionResult};
 use tracing::{error, info, warn};
 
 use super::Partition;
 
 impl Partition {
-    /// Compacts what is worth it, as long as `goes_on`. Returns where the next compaction begins, if there was one. Blocks.
+    /// Compacts the log if compaction is due, and stops early if `should_continue` returns false. Returns the new first
+    /// dirty offset, or `None` if no compaction completed. Blocks.
     pub(crate) fn compact(
         &self,
         first_dirty_offset: Offset,
         options: CompactionOptions,
         now_ms: i64,
-        goes_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Option<Offset> {
-        let due = self.due(first_dirty_offset, options, now_ms)?;
+        let compaction = self.plan_compaction(first_dirty_offset, options, now_ms)?;
         let replace = |rewritten| {
             let mut state = self.state.lock();
-            // Once this log is closed, another may have been opened in its place.
-            if state.refusal.is_some() { Ok(false) } else { state.log.replace(rewritten) }
+            // A closed log must not replace segments, because another instance may have opened the same directory.
+            if state.rejection.is_some() { Ok(false) } else { state.log.replace_segments(rewritten) }
         };
-        match due.run(goes_on, replace) {
-            Ok(Compacted { first_dirty_offset, bytes_before, bytes_after }) => {
+        match compaction.run(should_continue, replace) {
+            Ok(CompactionResult { first_dirty_offset, bytes_before, bytes_after }) => {
                 let (topic, partition) = (&self.topic, self.key.index);
                 info!(%topic, partition, bytes_before, bytes_after, first_dirty_offset, "compacted the log");
                 Some(first_dirty_offset)
             }
             Err(e) => {
-                self.compaction_failed(&e);
+                self.handle_compaction_error(&e);
                 None
             }
         }
     }
 
-    /// Whether closed segments wait for nothing but their time.
-    pub(crate) fn awaits_compaction(&self, first_dirty_offset: Offset, options: CompactionOptions) -> bool {
+    /// Returns whether the closed segments need compaction now, or will once the compaction lag has elapsed.
+    pub(crate) fn needs_compaction(&self, first_dirty_offset: Offset, options: CompactionOptions) -> bool {
         let max_compaction_lag_ms = if options.max_compaction_lag_ms == i64::MAX { i64::MAX } else { 0 };
-        let in_time = CompactionOptions { min_compaction_lag_ms: 0, max_compaction_lag_ms, ..options };
-        self.due(first_dirty_offset, in_time, i64::MAX).is_some()
+        let without_lag = CompactionOptions { min_compaction_lag_ms: 0, max_compaction_lag_ms, ..options };
+        self.plan_compaction(first_dirty_offset, without_lag, i64::MAX).is_some()
     }
 
-    fn due(&self, first_dirty_offset: Offset, options: CompactionOptions, now_ms: i64) -> Option<Compaction> {
+    fn plan_compaction(
+        &self,
+        first_dirty_offset: Offset,
+        options: CompactionOptions,
+        now_ms: i64,
+    ) -> Option<Compaction> {
         let state = self.state.lock();
-        if state.refusal.is_some() || !state.config.cleanup_policy.compact {
+        if state.rejection.is_some() || !state.config.cleanup_policy.compact {
             return None;
         }
         let high_watermark = state.role.high_watermark();
-        state.log.compaction(first_dirty_offset, high_watermark, options, now_ms).unwrap_or_else(|e| {
-            warn!(topic = %self.topic, partition = self.key.index, "cannot tell what to compact: {e}");
+        state.log.plan_compaction(first_dirty_offset, high_watermark, options, now_ms).unwrap_or_else(|e| {
+            warn!(topic = %self.topic, partition = self.key.index, "skipping compaction: cannot determine which segments to compact: {e}");
             None
         })
     }
 
-    fn compaction_failed(&self, e: &CompactionError) {
+    fn handle_compaction_error(&self, e: &CompactionError) {
         let (topic, partition) = (&self.topic, self.key.index);
         let mut state = self.state.lock();
         match e {
-            CompactionError::Stopped => {}
-            // Deleted, or closed for good, meanwhile.
-            _ if state.refusal.is_some() => {}
+            CompactionError::Aborted => {}
+            // The partition was deleted or closed during compaction, so the error is irrelevant.
+            _ if state.rejection.is_some() => {}
             CompactionError::Sync(_) => {
                 error!(%topic, partition, "compaction failed: {e}");
                 self.fail(&mut state, &e.to_string());
@@ -68,8 +74,12 @@ impl Partition {
                 error!(%topic, partition, "compaction failed: {e}");
                 self.fail(&mut state, &e.to_string());
             }
-            CompactionError::Damaged { .. } => error!(%topic, partition, "not compacted any more: {e}"),
-            CompactionError::Io(_) | CompactionError::Replace(_) => warn!(%topic, partition, "cannot compact now: {e}"),
+            CompactionError::Corrupt { .. } => {
+                error!(%topic, partition, "the log cannot be compacted while it contains corrupt records: {e}")
+            }
+            CompactionError::Io(_) | CompactionError::Replace(_) => {
+                warn!(%topic, partition, "compaction failed and will be retried: {e}")
+            }
         }
     }
 }

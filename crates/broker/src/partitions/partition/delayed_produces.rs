@@ -1,5 +1,5 @@
-//! Producers whose records are in the log, and who wait until these are held as widely as was asked for: Kafka's purgatory of
-//! delayed produces.
+//! Produce requests whose records are appended and that wait for their `acks` requirement, like Kafka's
+//! `DelayedProduce` purgatory.
 
 use std::collections::VecDeque;
 
@@ -9,44 +9,46 @@ use tokio::sync::oneshot;
 
 use super::ProduceError;
 
-pub(super) type Outcome = Result<(), ProduceError>;
+pub(super) type AckResult = Result<(), ProduceError>;
 
-/// In one queue for each kind: whoever waits for the leader alone is not held up by who waits for all in-sync replicas.
+/// The waiting produce requests of one partition. `acks=1` and `acks=all` have separate queues, so that `acks=1`
+/// requests do not wait for replication.
 #[derive(Default)]
 pub(super) struct DelayedProduces {
-    for_leader: VecDeque<Delayed>,
-    for_all: VecDeque<Delayed>,
+    for_leader: VecDeque<DelayedProduce>,
+    for_all: VecDeque<DelayedProduce>,
 }
 
-struct Delayed {
-    /// One past the last record. Ascending within a queue.
+struct DelayedProduce {
+    /// The offset after the request's last record. Each queue is sorted by this offset.
     end: Offset,
-    done: oneshot::Sender<Outcome>,
+    done: oneshot::Sender<AckResult>,
 }
 
 impl DelayedProduces {
-    /// Has somebody wait until all below `end` is acknowledged.
-    pub(super) fn wait(&mut self, acks: Acks, end: Offset) -> oneshot::Receiver<Outcome> {
-        let (done, outcome) = oneshot::channel();
+    /// Adds a waiting request. The returned receiver completes when all records below `end` are acknowledged or the
+    /// request fails.
+    pub(super) fn wait(&mut self, acks: Acks, end: Offset) -> oneshot::Receiver<AckResult> {
+        let (done, receiver) = oneshot::channel();
         let queue = if acks == Acks::All { &mut self.for_all } else { &mut self.for_leader };
         let at = queue.partition_point(|delayed| delayed.end <= end);
-        queue.insert(at, Delayed { end, done });
-        outcome
+        queue.insert(at, DelayedProduce { end, done });
+        receiver
     }
 
-    /// Answers those whose wait is over, with what `check` says of their kind by now.
-    pub(super) fn complete(&mut self, is_over: impl Fn(Acks, Offset) -> bool, check: impl Fn(Acks) -> Outcome) {
+    /// Completes the requests for which `is_ready` returns true, each with the result of `check` for its `acks` level.
+    pub(super) fn complete(&mut self, is_ready: impl Fn(Acks, Offset) -> bool, check: impl Fn(Acks) -> AckResult) {
         for (acks, queue) in [(Acks::Leader, &mut self.for_leader), (Acks::All, &mut self.for_all)] {
-            let over = queue.partition_point(|delayed| is_over(acks, delayed.end));
-            for delayed in queue.drain(..over) {
-                // A client that went away no longer waits.
+            let ready_count = queue.partition_point(|delayed| is_ready(acks, delayed.end));
+            for delayed in queue.drain(..ready_count) {
+                // The receiver is dropped if the client has disconnected.
                 let _ = delayed.done.send(check(acks));
             }
         }
     }
 
-    /// Answers all with an error.
-    pub(super) fn refuse(&mut self, error: &ProduceError) {
+    /// Fails all waiting requests with `error`.
+    pub(super) fn fail_all(&mut self, error: &ProduceError) {
         for delayed in self.for_leader.drain(..).chain(self.for_all.drain(..)) {
             let _ = delayed.done.send(Err(error.clone()));
         }
@@ -58,17 +60,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leaders_word_is_enough_for_who_asked_for_no_more() {
+    fn acks_1_completes_without_waiting_for_replication() {
         let mut produces = DelayedProduces::default();
         let mut waiting = [(Acks::All, 2), (Acks::Leader, 3), (Acks::Leader, 1), (Acks::All, 1)]
             .map(|(acks, end)| produces.wait(acks, end));
-        let mut over = |produces: &mut DelayedProduces, held: Offset, high_watermark: Offset| {
-            produces.complete(|acks, end| end <= if acks == Acks::All { high_watermark } else { held }, |_| Ok(()));
-            waiting.each_mut().map(|waits| waits.try_recv().is_ok())
+        let mut completed = |produces: &mut DelayedProduces, flushed: Offset, high_watermark: Offset| {
+            produces.complete(|acks, end| end <= if acks == Acks::All { high_watermark } else { flushed }, |_| Ok(()));
+            waiting.each_mut().map(|receiver| receiver.try_recv().is_ok())
         };
-        assert_eq!(over(&mut produces, 0, 0), [false; 4]);
-        assert_eq!(over(&mut produces, 3, 0), [false, true, true, false]);
-        assert_eq!(over(&mut produces, 3, 1), [false, false, false, true]);
-        assert_eq!(over(&mut produces, 3, 2), [true, false, false, false]);
+        assert_eq!(completed(&mut produces, 0, 0), [false; 4]);
+        assert_eq!(completed(&mut produces, 3, 0), [false, true, true, false]);
+        assert_eq!(completed(&mut produces, 3, 1), [false, false, false, true]);
+        assert_eq!(completed(&mut produces, 3, 2), [true, false, false, false]);
     }
 }

@@ -1,12 +1,14 @@
-//! One partition that this broker holds: its log, what the broker is to it, and who waits for either.
+//! One partition replica on this broker: its log, its role as leader or follower, and the produce and fetch requests
+//! that wait on it.
 //!
-//! Writers take the state's lock, which no await crosses; readers use the log's snapshot and the published offsets without it.
+//! Writers take the state lock, which is never held across an await. Readers use the log's snapshot and the published
+//! atomic offsets without the lock.
 
 mod append;
 mod append_times;
 mod compaction;
 mod delayed_produces;
-mod mending;
+mod repair;
 mod replication;
 mod retention;
 mod role;
@@ -21,22 +23,22 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use chronik_config::{FlushMode, TopicConfig};
 use chronik_protocol::batch::BatchHeader;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionKey, TopicName};
-use chronik_storage::{DamagedRange, Log, LogOptions, LogReader, ProducerStates};
+use chronik_storage::{CorruptRange, Log, LogOptions, LogReader, ProducerStates};
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
 use self::append_times::AppendTimes;
 use self::delayed_produces::DelayedProduces;
 use self::role::Role;
-use self::sync::Sync;
+use self::sync::SyncState;
 use crate::directory::{Checkpoints, DataDir};
 use crate::metrics::{LogMetrics, TopicTraffic};
 use crate::partitions::purgatory::Watches;
 
 pub(crate) use self::append::ProduceError;
-pub(crate) use self::replication::{Followed, FromLeader};
+pub(crate) use self::replication::{LeaderResponse, NextFetch};
 
-/// What a reader is told beside the records.
+/// The offsets and leader epoch of a partition, as reported to readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Offsets {
     pub(crate) high_watermark: Offset,
@@ -45,6 +47,7 @@ pub(crate) struct Offsets {
     pub(crate) leader_epoch: LeaderEpoch,
 }
 
+/// An open partition replica.
 pub(crate) struct Partition {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
@@ -55,22 +58,23 @@ pub(crate) struct Partition {
     high_watermark: AtomicI64,
     log_start: AtomicI64,
     log_end: AtomicI64,
-    /// Bytes appended since the partition was opened that are below the high watermark.
+    /// Number of bytes appended since the partition was opened that are below the high watermark.
     readable_bytes: AtomicU64,
-    /// As many as followers may read.
+    /// Number of bytes appended since the partition was opened. Followers can read all of them.
     appended_bytes: AtomicU64,
     is_leader: AtomicBool,
     leader_epoch: AtomicI32,
     partition_epoch: AtomicI32,
-    /// The fetches to tell when there is more to read, the log start moves, or the partition goes away.
+    /// The fetches to notify when new records are readable, the log start offset moves, or the partition closes.
     watches: Arc<Watches>,
-    /// Signalled when a sync ends.
-    sync_ended: Condvar,
+    /// Condition variable that is signaled when an fsync completes.
+    sync_finished: Condvar,
     metrics: Arc<LogMetrics>,
     traffic: Arc<TopicTraffic>,
-    /// Whether a request asked for this partition since [`Partition::was_used`] was last called.
+    /// Whether a request has used this partition since the last call to [`Partition::was_used`].
     used: AtomicBool,
-    /// Where files are gone with which the log began: where it started then. -1 = none are.
+    /// The offset below which records were lost because the log's first segment files went missing, or -1 if none were
+    /// lost.
     lost_before: AtomicI64,
 }
 
@@ -79,53 +83,59 @@ struct State {
     role: Role,
     config: Arc<TopicConfig>,
     produces: DelayedProduces,
-    /// Whether the partition is marked as one whose log is being written to.
-    marked: bool,
-    sync: Sync,
-    /// Set when the partition is deleted or closed: what every later append is refused with.
-    refusal: Option<ProduceError>,
+    /// Whether the partition is in the unclean partition list, so that a crash triggers recovery of its log.
+    is_marked_unclean: bool,
+    sync: SyncState,
+    /// The error that all further appends fail with. It is set when the partition is deleted or closed, or its log
+    /// fails.
+    rejection: Option<ProduceError>,
     append_times: AppendTimes,
-    /// How many there were at the end of each append that is not below the high watermark yet.
-    unheld: VecDeque<(Offset, u64)>,
-    /// What is damaged here, and was not to be had from the others then.
-    accepted: Vec<(DamagedRange, Instant)>,
-    /// When a leader was asked for more the last time, which may count on this replica since.
-    fetched_at: Option<Instant>,
-    /// Why a leader's answer was not carried out, as it was logged last. It is asked again many times a second.
-    cannot_follow: Option<String>,
+    /// For each append that is not yet below the high watermark, its end offset and the value of `appended_bytes` after
+    /// it.
+    uncommitted_appends: VecDeque<(Offset, u64)>,
+    /// Corrupt ranges that no other in-sync replica could supply, with the time of the last attempt.
+    unrepairable: Vec<(CorruptRange, Instant)>,
+    /// When this replica last prepared a fetch. After a recent fetch, the leader may be about to add the replica to the
+    /// ISR.
+    last_fetch_at: Option<Instant>,
+    /// The last logged error from applying a Fetch response. It suppresses duplicate warnings, because the fetch is
+    /// retried many times per second.
+    last_follower_error: Option<String>,
 }
 
-/// Appends that the high watermark is told of one by one. More of them wait only while it stands still.
-const MAX_UNHELD: usize = 16_384;
+/// Maximum number of entries in `State::uncommitted_appends`. The limit is reached only if the high watermark stalls.
+const MAX_UNCOMMITTED_APPENDS: usize = 16_384;
 
-/// What a partition is opened with.
-pub(crate) struct Opened<'a> {
+/// The opened log and the metadata from which a [`Partition`] is created.
+pub(crate) struct PartitionParams<'a> {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
     pub(crate) log: Log,
     pub(crate) config: Arc<TopicConfig>,
-    pub(crate) known: &'a chronik_metadata::Partition,
-    /// The high watermark that was written down.
+    pub(crate) metadata: &'a chronik_metadata::Partition,
+    /// The checkpointed high watermark.
     pub(crate) high_watermark: Offset,
-    /// Where the log started when files were gone with which it began, -1 = none were.
+    /// The offset below which records were lost because the log's first segment files went missing, or -1 if none were
+    /// lost.
     pub(crate) lost_before: Offset,
 }
 
 impl Partition {
-    /// `now_ms` is of the monotonic clock, by which a leader counts how long a follower lags.
+    /// Creates a partition in the role that the metadata assigns to `node_id`. `now_ms` is monotonic time, which a
+    /// leader uses to measure follower lag.
     pub(crate) fn new(
-        opened: Opened<'_>,
+        params: PartitionParams<'_>,
         node_id: BrokerId,
         now_ms: i64,
         checkpoints: Arc<Checkpoints>,
         dir: Arc<DataDir>,
         metrics: Arc<LogMetrics>,
     ) -> Self {
-        let Opened { key, topic, mut log, config, known, high_watermark, lost_before } = opened;
-        let role = Role::new(node_id, known, &mut log, high_watermark, &config, now_ms);
+        let PartitionParams { key, topic, mut log, config, metadata, high_watermark, lost_before } = params;
+        let role = Role::new(node_id, metadata, &mut log, high_watermark, &config, now_ms);
         Partition {
             key,
-            traffic: metrics.of(key.topic_id),
+            traffic: metrics.get_or_create(key.topic_id),
             metrics,
             topic,
             dir,
@@ -138,23 +148,23 @@ impl Partition {
             appended_bytes: AtomicU64::new(0),
             is_leader: AtomicBool::new(role.is_leader()),
             leader_epoch: AtomicI32::new(role.epoch()),
-            partition_epoch: AtomicI32::new(known.partition_epoch),
+            partition_epoch: AtomicI32::new(metadata.partition_epoch),
             state: Mutex::new(State {
                 log,
                 role,
                 config,
                 produces: DelayedProduces::default(),
-                marked: false,
-                sync: Sync::default(),
-                refusal: None,
+                is_marked_unclean: false,
+                sync: SyncState::default(),
+                rejection: None,
                 append_times: AppendTimes::default(),
-                unheld: VecDeque::new(),
-                accepted: Vec::new(),
-                fetched_at: None,
-                cannot_follow: None,
+                uncommitted_appends: VecDeque::new(),
+                unrepairable: Vec::new(),
+                last_fetch_at: None,
+                last_follower_error: None,
             }),
             watches: Arc::default(),
-            sync_ended: Condvar::new(),
+            sync_finished: Condvar::new(),
             used: AtomicBool::new(true),
             lost_before: AtomicI64::new(lost_before),
         }
@@ -164,7 +174,7 @@ impl Partition {
         self.state.lock().config.clone()
     }
 
-    /// Goes by other settings from now on.
+    /// Applies a new topic configuration and log options.
     pub(crate) fn set_config(self: &Arc<Self>, config: Arc<TopicConfig>, options: LogOptions) {
         let mut state = self.state.lock();
         if *state.log.options() != options {
@@ -173,25 +183,26 @@ impl Partition {
         if *state.config == *config {
             return;
         }
-        let moved = match &mut state.role {
+        let hwm_advanced = match &mut state.role {
             Role::Leader(leader) => leader.set_min_insync_replicas(config.min_insync_replicas),
             Role::Follower(_) => false,
         };
         state.config = config;
         if self.dir.has_failed() {
-            // Nothing more is held, whatever the mode.
-            state.produces.refuse(&ProduceError::DirectoryFailed);
+            // A failed directory acknowledges nothing, regardless of the flush mode.
+            state.produces.fail_all(&ProduceError::DirectoryFailed);
         } else if state.config.flush_mode == FlushMode::Async {
-            // Nobody waits any more for what is in the page cache.
+            // With `flush.mode=async`, records in the page cache count as flushed, so waiting producers can be
+            // acknowledged.
             let end = state.log.log_end_offset();
-            self.held(&mut state, end);
+            self.on_flushed(&mut state, end);
         } else {
-            // Nobody waited for what is in the page cache, and whoever reads this setting counts on the disk. A sync that
-            // runs now may not cover it all: it looks again when it ends.
-            self.sync_soon(&mut state);
+            // Records appended with `flush.mode=async` may be only in the page cache, but `flush.mode=sync` guarantees
+            // that they are on disk. If an fsync is running and does not cover them all, another one follows it.
+            self.schedule_sync(&mut state);
         }
-        if moved {
-            self.advanced(&mut state, true);
+        if hwm_advanced {
+            self.on_progress(&mut state, true);
         }
     }
 
@@ -199,18 +210,19 @@ impl Partition {
         &self.traffic
     }
 
-    /// About when the record at `offset` was appended, in milliseconds: as seen by this broker since its start, else as its
-    /// batch says. `None` when there is no such record.
+    /// Returns the approximate wall-clock time in milliseconds at which the record at `offset` was appended. Uses this
+    /// broker's samples if they cover the offset, and otherwise the batch's maximum timestamp. Returns `None` if the
+    /// record cannot be read.
     pub(crate) fn appended_ms(&self, offset: Offset) -> Option<i64> {
-        if let Some(seen) = self.state.lock().append_times.at(offset) {
-            return Some(seen);
+        if let Some(sampled_ms) = self.state.lock().append_times.estimate_ms(offset) {
+            return Some(sampled_ms);
         }
         let batch = self.reader.read(offset, 1, true, self.offsets().high_watermark).ok()?;
         BatchHeader::parse(&batch).map(|header| header.max_timestamp)
     }
 
     pub(crate) fn offsets(&self) -> Offsets {
-        // The high watermark is read first: it never passes a log end read later.
+        // The high watermark is read first, so that it never exceeds the log end offset that is read afterward.
         let high_watermark = self.high_watermark.load(Ordering::Acquire);
         Offsets {
             high_watermark,
@@ -220,48 +232,50 @@ impl Partition {
         }
     }
 
-    /// Counts up by the bytes that come below the high watermark; from 0 when the partition is opened. Read before
-    /// [`Partition::offsets`], it covers no more than those.
+    /// Returns the number of bytes that have become readable by consumers since the partition was opened. If it is read
+    /// before [`Partition::offsets`], it counts only bytes below the high watermark returned there.
     pub(crate) fn readable_bytes(&self) -> u64 {
         self.readable_bytes.load(Ordering::Acquire)
     }
 
-    /// As [`Partition::readable_bytes`], for followers, who read all that is in the log.
+    /// Returns the number of bytes appended since the partition was opened. This is the equivalent of
+    /// [`Partition::readable_bytes`] for followers, which read up to the log end offset.
     pub(crate) fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Acquire)
     }
 
-    /// Bytes were appended, and the log ends at `end` now.
-    fn count_appended(&self, state: &mut State, end: Offset, bytes: usize) {
+    /// Publishes the new log end offset `end` and counts the appended bytes.
+    fn record_append(&self, state: &mut State, end: Offset, bytes: usize) {
         self.log_end.store(end, Ordering::Release);
         let appended = self.appended_bytes.fetch_add(bytes as u64, Ordering::AcqRel) + bytes as u64;
-        if state.unheld.len() >= MAX_UNHELD {
-            // The high watermark stands still. Whoever waits for it is told by larger steps.
+        if state.uncommitted_appends.len() >= MAX_UNCOMMITTED_APPENDS {
+            // The high watermark has stalled. Dropping every second entry bounds memory, and only makes
+            // `readable_bytes` advance in larger steps.
             let mut is_kept = false;
-            state.unheld.retain(|_| {
+            state.uncommitted_appends.retain(|_| {
                 is_kept = !is_kept;
                 is_kept
             });
         }
-        state.unheld.push_back((end, appended));
+        state.uncommitted_appends.push_back((end, appended));
     }
 
     pub(crate) fn reader(&self) -> &LogReader {
         &self.reader
     }
 
-    /// Who is told of what changes here.
+    /// Returns the watches that are notified when this partition changes.
     pub(crate) fn watches(&self) -> &Arc<Watches> {
         &self.watches
     }
 
-    /// The newest leader epoch of any record in the log, -1 = none.
+    /// Returns the latest leader epoch of any record in the log, or -1 if there is none.
     pub(crate) fn log_epoch(&self) -> LeaderEpoch {
         self.state.lock().log.latest_epoch()
     }
 
-    /// The largest epoch not above `epoch` and its end offset (KIP-320); (-1, -1) when unknown. The current epoch is known before
-    /// its first record.
+    /// Returns the largest leader epoch that is at most `epoch`, and its end offset (KIP-320), or (-1, -1) if there is
+    /// none. The current epoch is found even if it has no records yet.
     pub(crate) fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let state = self.state.lock();
         match &state.role {
@@ -270,47 +284,48 @@ impl Partition {
         }
     }
 
-    /// Notes that a request asked for this partition.
-    pub(crate) fn set_used(&self) {
-        // Mostly it is set already, and then the line stays shared between cores.
+    /// Marks the partition as recently used, which postpones its eviction.
+    pub(crate) fn mark_used(&self) {
+        // The flag is usually set already, and skipping the store keeps its cache line shared between cores.
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether a request asked for this partition since this was last called.
+    /// Returns whether a request has used this partition since the previous call, and clears the flag.
     pub(crate) fn was_used(&self) -> bool {
-        // A session's fetches do not come here where nothing has changed.
+        // The watches are checked too, because incremental fetches do not access a partition that has not changed.
         self.watches.were_used() | self.used.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether a fetch waits for this partition.
+    /// Returns whether an in-progress fetch is watching this partition.
     pub(crate) fn has_waiters(&self) -> bool {
         self.watches.has_fetches()
     }
 
-    /// Shows what is known of idempotent producers.
-    pub(crate) fn with_producers<R>(&self, show: impl FnOnce(&ProducerStates) -> R) -> R {
-        show(self.state.lock().log.producers())
+    /// Calls `inspect` with the state of the partition's idempotent producers, under the state lock.
+    pub(crate) fn with_producers<R>(&self, inspect: impl FnOnce(&ProducerStates) -> R) -> R {
+        inspect(self.state.lock().log.producers())
     }
 
-    /// Bytes on disk.
+    /// Returns the size of the log on disk in bytes.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.state.lock().log.size_bytes()
     }
 
-    /// Whether there are files that a checkpoint could speak of.
+    /// Returns whether the log has files on disk. Only such a log gets checkpoint entries.
     pub(crate) fn has_files(&self) -> bool {
         self.state.lock().log.has_files()
     }
 
-    /// The topic is gone: refuses everything from now on, and touches no file of the directory's any more. Blocks.
+    /// Marks the partition as deleted: waiting and future appends fail, and the log no longer accesses its files. The
+    /// caller removes the files. Blocks.
     pub(crate) fn delete(&self) {
         let mut state = self.state.lock();
-        state.refusal = Some(ProduceError::Deleted);
+        state.rejection = Some(ProduceError::Deleted);
         state.log.abandon();
-        state.produces.refuse(&ProduceError::Deleted);
+        state.produces.fail_all(&ProduceError::Deleted);
         drop(state);
-        self.watches.tell();
+        self.watches.notify();
     }
 }

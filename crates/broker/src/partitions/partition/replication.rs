@@ -1,5 +1,5 @@
-//! Replication of one partition. Where this broker leads: what followers hold, which their fetches tell, and who is in sync. Where it
-//! follows: what a leader's answer changes in the log.
+//! Replication of one partition. A leader tracks its followers' fetch positions and maintains the ISR. A follower
+//! applies the leader's Fetch responses to its log.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, Offset};
 use chronik_replication::{
-    AlterPartition, Answer, EpochEnd, Fetch, FetchPosition, FetchRefused, LeaderOffsets, Registration, Step,
+    AlterPartition, EpochEnd, FetchPosition, FetchReply, FollowerAction, LeaderOffsets, Registration, ReplicaFetch,
+    ReplicaFetchError,
 };
 use chronik_storage::{AppendError, ChangeError};
 use parking_lot::MutexGuard;
@@ -19,56 +20,63 @@ use tracing::{error, info, warn};
 use super::append_times::AppendTimes;
 use super::role::{Role, log_state};
 use super::{Partition, State};
-use crate::partitions::headers;
+use crate::partitions::batch_headers;
 
-/// What a leader answered to a fetch of one partition.
-pub(crate) struct FromLeader<'a> {
-    pub(crate) answer: Answer,
-    /// Whole batches, with their offsets and leader epochs.
+/// The leader's Fetch response for one partition.
+pub(crate) struct LeaderResponse<'a> {
+    pub(crate) result: FetchReply,
+    /// Complete record batches, with their offsets and leader epochs already assigned.
     pub(crate) records: &'a [u8],
     pub(crate) offsets: LeaderOffsets,
-    /// -1 where it does not say.
+    /// The leader's log end offset, or -1 if the response does not include it.
     pub(crate) log_end: Offset,
-    /// Whether the metadata count on this replica to have all that is committed.
+    /// Whether this replica is in the ISR or the ELR, and so is expected to have all committed records.
     pub(crate) is_complete: bool,
 }
 
-/// When a follower may ask for more.
+/// When and how a follower sends its next fetch for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Followed {
-    /// As soon as it holds what it has.
-    GoesOn,
-    /// Not before some time has passed, or the metadata has changed.
-    BacksOff,
-    /// At once, and as if it had never asked: the answer came too late to count, or had the log cut off, and the leader would not repeat the
-    /// high watermark in it.
-    AsksAnew,
+pub(crate) enum NextFetch {
+    /// The follower fetches again as soon as the appended records are flushed.
+    Continue,
+    /// The follower fetches again after a backoff or a metadata change.
+    BackOff,
+    /// The follower fetches again immediately in a new fetch session. The response was stale or caused a truncation, so
+    /// its high watermark was not applied, and the leader would not resend it in the same session.
+    ResetSession,
 }
 
 impl Partition {
-    /// A follower asks for records, and so holds all before them.
-    pub(crate) fn fetched(&self, fetch: &Fetch, registered: Registration, now_ms: i64) -> Result<(), ErrorCode> {
+    /// Records a follower's fetch on the leader. The fetch offset acknowledges all earlier records and may advance the
+    /// high watermark.
+    pub(crate) fn record_follower_fetch(
+        &self,
+        fetch: &ReplicaFetch,
+        registered: Registration,
+        now_ms: i64,
+    ) -> Result<(), ErrorCode> {
         let mut state = self.state.lock();
         let State { role, log, .. } = &mut *state;
         let Role::Leader(leader) = role else { return Err(ErrorCode::NotLeaderOrFollower) };
         let (epoch, end_offset) = (leader.epoch(), leader.log_end_offset());
-        // The current epoch is known before its first record.
-        let epoch_end = |asked| match asked == epoch {
+        // The current epoch is not in the log's epoch cache until it has a record.
+        let epoch_end = |requested_epoch| match requested_epoch == epoch {
             true => EpochEnd { epoch, end_offset },
-            false => epoch_end(log, asked),
+            false => epoch_end(log, requested_epoch),
         };
-        match leader.fetched(fetch, registered, log.log_start_offset(), epoch_end, now_ms) {
-            Ok(chronik_replication::Fetched::Follows { moved }) => {
-                self.advanced(&mut state, moved);
+        match leader.on_fetch(fetch, registered, log.log_start_offset(), epoch_end, now_ms) {
+            Ok(chronik_replication::ReplicaFetchResult::Accepted { advanced }) => {
+                self.on_progress(&mut state, advanced);
                 Ok(())
             }
-            // Whoever reads for it finds out where.
-            Ok(chronik_replication::Fetched::Diverges(_)) | Err(FetchRefused::OutOfRange(_)) => Ok(()),
-            Err(refused) => Err(refused.code()),
+            // The fetch handler detects and reports the divergence or out-of-range offset when it reads the log.
+            Ok(chronik_replication::ReplicaFetchResult::Diverges(_)) | Err(ReplicaFetchError::OutOfRange(_)) => Ok(()),
+            Err(error) => Err(error.code()),
         }
     }
 
-    /// As [`chronik_replication::Leader::read_replica`]; `None` where this broker does not lead, or has no such offset.
+    /// Returns the preferred read replica for a consumer in `rack` (KIP-392), or `None` if this broker is not the
+    /// leader or `offset` is below the log start offset.
     pub(crate) fn read_replica<'a>(
         &self,
         rack: &str,
@@ -77,11 +85,12 @@ impl Partition {
     ) -> Option<BrokerId> {
         let state = self.state.lock();
         let Role::Leader(leader) = &state.role else { return None };
-        (offset >= state.log.log_start_offset()).then(|| leader.read_replica(rack, rack_of, offset))
+        (offset >= state.log.log_start_offset()).then(|| leader.preferred_read_replica(rack, rack_of, offset))
     }
 
-    /// The ISR to ask the controller for, if it should be another one. `is_fenced` says who cannot join it now.
-    pub(crate) fn isr_to_ask_for(
+    /// Returns the ISR change to request from the controller, or `None` if none is needed. Brokers for which
+    /// `is_fenced` returns true cannot join the ISR.
+    pub(crate) fn propose_isr_change(
         &self,
         is_fenced: impl Fn(BrokerId) -> bool,
         now_ms: i64,
@@ -90,84 +99,97 @@ impl Partition {
         let mut state = self.state.lock();
         let Role::Leader(leader) = &mut state.role else { return None };
         let fenced: Vec<_> = leader.followers().filter(|id| is_fenced(*id)).collect();
-        let moved = fenced.into_iter().fold(false, |moved, id| leader.deactivated(id) | moved);
-        let moved = leader.stop_waiting(now_ms, max_lag_ms) | moved;
-        let asked = leader.alter_isr(now_ms, max_lag_ms);
-        if moved {
-            self.advanced(&mut state, true);
+        let advanced = fenced.into_iter().fold(false, |advanced, id| leader.on_broker_inactive(id) | advanced);
+        let advanced = leader.expire_idle_followers(now_ms, max_lag_ms) | advanced;
+        let change = leader.maybe_alter_isr(now_ms, max_lag_ms);
+        if advanced {
+            self.on_progress(&mut state, true);
         }
-        asked
+        change
     }
 
-    /// What the controller said to an ISR that it was asked for.
-    pub(crate) fn isr_answered(&self, asked: &AlterPartition, outcome: ErrorCode) {
+    /// Handles the controller's response to an AlterPartition request.
+    pub(crate) fn handle_alter_isr_response(&self, change: &AlterPartition, error_code: ErrorCode) {
         let mut state = self.state.lock();
         let Role::Leader(leader) = &mut state.role else { return };
-        if leader.altered(asked, outcome) {
-            self.advanced(&mut state, true);
+        if leader.on_alter_isr_response(change, error_code) {
+            self.on_progress(&mut state, true);
         }
     }
 
-    /// From where to ask the leader for records; `None` while there is nothing to ask. Nor is anything asked for while files are gone with
-    /// which the log began: who does not fetch is not taken in among those in sync. As a leader it would have the others delete what it lacks.
+    /// Returns the position for the follower's next fetch, or `None` if it must not fetch now.
+    ///
+    /// A replica that has lost its first segments does not fetch, which keeps it out of the ISR. If it became the
+    /// leader, the other replicas would delete the records that it has lost.
     pub(crate) fn next_fetch(&self) -> Option<FetchPosition> {
         let mut state = self.state.lock();
         let Role::Follower(follower) = &state.role else { return None };
         let next = follower.next_fetch(&log_state(&state.log, &state.config));
-        let next = next.filter(|_| state.refusal.is_none() && !self.lacks_start());
+        let next = next.filter(|_| state.rejection.is_none() && !self.has_lost_start());
         if next.is_some() {
-            state.fetched_at = Some(Instant::now());
+            state.last_fetch_at = Some(Instant::now());
         }
         next
     }
 
-    /// Whether its directory is below `log.dirs.min.free.bytes`.
+    /// Returns whether the data directory's free space is below `log.dirs.min.free.bytes`.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.dir.is_low_on_space()
     }
 
-    /// Carries out what a leader answered to `asked`. Blocks.
-    pub(crate) fn follow_leader(&self, asked: &FetchPosition, from: &FromLeader<'_>, now_ms: i64) -> Followed {
+    /// Applies the leader's response to the fetch that was sent at `position`, by appending to or truncating the log.
+    /// Blocks.
+    pub(crate) fn apply_leader_response(
+        &self,
+        position: &FetchPosition,
+        response: &LeaderResponse<'_>,
+        now_ms: i64,
+    ) -> NextFetch {
         let mut state = self.state.lock();
-        if state.refusal.is_some() {
-            return Followed::BacksOff;
+        if state.rejection.is_some() {
+            return NextFetch::BackOff;
         }
-        let known = log_state(&state.log, &state.config);
+        let local_log = log_state(&state.log, &state.config);
         let State { role, log, .. } = &mut *state;
-        let Role::Follower(follower) = role else { return Followed::BacksOff };
-        let mut step = follower.answered(asked, from.answer, &known, |epoch| epoch_end(log, epoch));
-        if step == Step::AskForOffsets && from.log_end >= 0 {
-            step = follower.out_of_range(asked, from.offsets.log_start, from.log_end, &known);
+        let Role::Follower(follower) = role else { return NextFetch::BackOff };
+        let mut step = follower.on_fetch_reply(position, response.result, &local_log, |epoch| epoch_end(log, epoch));
+        if step == FollowerAction::ListOffsets && response.log_end >= 0 {
+            step = follower.on_out_of_range(position, response.offsets.log_start, response.log_end, &local_log);
         }
-        let is_cut = matches!(step, Step::Truncate { .. } | Step::StartAnew { .. });
-        let outcome = match step {
-            Step::Append { begin_at } => self.append_from_leader(&mut state, begin_at, from, now_ms),
-            Step::Truncate { to, lost } => {
-                let end = state.log.end_before(to).map_err(|e| e.to_string());
-                let cut = end.and_then(|end| self.cut(&mut state, end, |log| log.truncate_to(to)));
-                cut.map(|()| self.report_cut(to..known.end, lost))
+        let is_truncation = matches!(step, FollowerAction::Truncate { .. } | FollowerAction::Reset { .. });
+        let result = match step {
+            FollowerAction::Append { start_at: begin_at } => {
+                self.append_from_leader(&mut state, begin_at, response, now_ms)
             }
-            Step::StartAnew { at, lost } => {
-                let cut = self.cut(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms));
-                cut.map(|()| self.report_cut(at.max(known.start)..known.end, lost))
+            FollowerAction::Truncate { to, lost } => {
+                let end = state.log.end_after_truncation(to).map_err(|e| e.to_string());
+                let truncated = end.and_then(|end| self.truncate(&mut state, end, |log| log.truncate_to(to)));
+                truncated.map(|()| self.report_truncation(to..local_log.end, lost))
             }
-            Step::Ignore => return Followed::AsksAnew,
-            Step::Overlap { first } => {
+            FollowerAction::Reset { at, lost } => {
+                let truncated = self.truncate(&mut state, at, |log| log.truncate_fully_and_start_at(at, now_ms));
+                truncated.map(|()| self.report_truncation(at.max(local_log.start)..local_log.end, lost))
+            }
+            FollowerAction::Ignore => return NextFetch::ResetSession,
+            FollowerAction::Overlap { first } => {
                 let (topic, partition) = (&self.topic, self.key.index);
-                error!(%topic, partition, first, end = known.end, "the leader sent records that overlap those that are here");
-                return Followed::BacksOff;
+                error!(%topic, partition, first, end = local_log.end, "the leader sent a batch that starts before this replica's log end offset; discarding the \
+                     response and retrying after a backoff");
+                return NextFetch::BackOff;
             }
-            Step::AskForOffsets | Step::BackOff | Step::AwaitImage => return Followed::BacksOff,
+            FollowerAction::ListOffsets | FollowerAction::BackOff | FollowerAction::AwaitNewEpoch => {
+                return NextFetch::BackOff;
+            }
         };
-        let logged = std::mem::replace(&mut state.cannot_follow, outcome.clone().err());
-        match outcome {
-            Ok(()) if is_cut => Followed::AsksAnew,
-            Ok(()) => Followed::GoesOn,
+        let logged = std::mem::replace(&mut state.last_follower_error, result.clone().err());
+        match result {
+            Ok(()) if is_truncation => NextFetch::ResetSession,
+            Ok(()) => NextFetch::Continue,
             Err(reason) => {
                 if logged.as_ref() != Some(&reason) {
-                    warn!(topic = %self.topic, partition = self.key.index, "cannot follow the leader now: {reason}");
+                    warn!(topic = %self.topic, partition = self.key.index, "cannot apply the leader's fetch response; retrying after a backoff: {reason}");
                 }
-                Followed::BacksOff
+                NextFetch::BackOff
             }
         }
     }
@@ -176,28 +198,34 @@ impl Partition {
         &self,
         state: &mut MutexGuard<'_, State>,
         begin_at: Option<Offset>,
-        from: &FromLeader<'_>,
+        response: &LeaderResponse<'_>,
         now_ms: i64,
     ) -> Result<(), String> {
-        // With such a batch this replica would wait for ever to hear of its epoch.
-        if let Some(late) = headers(from.records).find(|batch| batch.partition_leader_epoch > state.role.epoch()) {
-            return Err(format!("the batch at {} is of a later epoch than its leader", late.base_offset));
+        // After appending such a batch, this replica would wait forever for the metadata to reach the batch's epoch.
+        if let Some(batch_ahead) =
+            batch_headers(response.records).find(|batch| batch.partition_leader_epoch > state.role.epoch())
+        {
+            return Err(format!(
+                "the batch at offset {} has a leader epoch newer than the partition's current leader epoch",
+                batch_ahead.base_offset
+            ));
         }
         if let Some(at) = begin_at {
-            self.cut(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
+            self.truncate(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
         }
-        if !from.records.is_empty() {
+        if !response.records.is_empty() {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
             let before = state.log.log_end_offset();
-            let appended = state.log.append_as_follower(from.records, now_ms);
-            // Also where not all of them were.
+            let appended = state.log.append_as_follower(response.records, now_ms);
+            // The log end offset is published even if the append failed partway.
             let end = state.log.log_end_offset();
             if end > before {
-                self.count_appended(state, end, from.records.len());
+                self.record_append(state, end, response.records.len());
             }
             match appended {
                 Ok(()) => {}
-                // They are not as the leader has them, or not for this log. Nothing is wrong with the disk.
+                // The batches were corrupted in transit or do not continue this log. The local disk is fine, so the
+                // directory is not marked as failed.
                 Err(
                     e @ (AppendError::Corrupt { .. }
                     | AppendError::Incomplete { .. }
@@ -205,52 +233,54 @@ impl Partition {
                     | AppendError::Overlap { .. }),
                 ) => return Err(e.to_string()),
                 Err(e @ AppendError::StaleLeaderEpoch { epoch, .. }) => {
-                    if !from.is_complete {
-                        self.cut_lone_batch_after(state, epoch)?;
+                    if !response.is_complete {
+                        self.truncate_batch_with_bad_epoch(state, epoch)?;
                     }
                     return Err(e.to_string());
                 }
-                Err(e) => return Err(self.append_failed(state, e).to_string()),
+                Err(e) => return Err(self.handle_append_error(state, e).to_string()),
             }
         }
-        let known = log_state(&state.log, &state.config);
+        let local_log = log_state(&state.log, &state.config);
         let Role::Follower(follower) = &mut state.role else { return Ok(()) };
-        let moved = follower.appended(from.offsets, &known);
-        if let Some(log_start) = moved.log_start {
+        let advanced = follower.on_append(response.offsets, &local_log);
+        if let Some(log_start) = advanced.log_start {
             state.log.advance_log_start(log_start);
             self.publish_log_start(state);
         }
-        self.advanced(state, moved.high_watermark);
+        self.on_progress(state, advanced.high_watermark);
         Ok(())
     }
 
-    /// The leader goes on in `epoch`. Where nothing here is later but the last batch, the epoch of that is damaged, which no checksum
-    /// covers: it is fetched again.
-    fn cut_lone_batch_after(&self, state: &mut MutexGuard<'_, State>, epoch: i32) -> Result<(), String> {
-        let last = state.log.end_before(state.log.log_end_offset() - 1).map_err(|e| e.to_string())?;
+    /// Truncates the last batch if it is the only one with a leader epoch above `epoch`, the epoch of the leader's next
+    /// batch. Its epoch field, which the CRC does not cover, must be corrupt, so the batch is fetched again.
+    fn truncate_batch_with_bad_epoch(&self, state: &mut MutexGuard<'_, State>, epoch: i32) -> Result<(), String> {
+        let last = state.log.end_after_truncation(state.log.log_end_offset() - 1).map_err(|e| e.to_string())?;
         if state.log.latest_epoch() > epoch && state.log.epoch_at(last - 1) <= epoch {
-            self.cut(state, last, |log| log.truncate_to(last))?;
+            self.truncate(state, last, |log| log.truncate_to(last))?;
         }
         Ok(())
     }
 
-    /// Changes a follower's log, which then ends at `end`.
-    pub(super) fn cut(
+    /// Runs `change`, which truncates or resets a follower's log so that it ends at `end`, and updates the checkpoints
+    /// and published offsets to match.
+    pub(super) fn truncate(
         &self,
         state: &mut MutexGuard<'_, State>,
         end: Offset,
         change: impl FnOnce(&mut chronik_storage::Log) -> Result<(), ChangeError>,
     ) -> Result<(), String> {
-        // One that runs speaks of the log as it was.
+        // Any pending fsync must finish first, because its result refers to the log before the truncation.
         let epoch = state.role.epoch();
-        self.end_syncs(state);
-        // Others had the lock while this waited.
-        if state.refusal.is_some() || state.role.is_leader() || state.role.epoch() != epoch {
-            return Err("it was closed, or has another leader".into());
+        self.finish_syncs(state);
+        // The lock was released while waiting for the fsync, so the state may have changed.
+        if state.rejection.is_some() || state.role.is_leader() || state.role.epoch() != epoch {
+            return Err("the partition was closed or its leader changed before the log could be truncated".into());
         }
         self.mark_unclean(state).map_err(|e| e.to_string())?;
-        // First: a start that finds less than was once durable takes it for damage.
-        self.checkpoints.cut(self.topic.as_str(), self.key.index, end).map_err(|e| e.to_string())?;
+        // The checkpoints are lowered first, because startup treats a log that ends below its recovery point as
+        // corrupt.
+        self.checkpoints.truncate(self.topic.as_str(), self.key.index, end).map_err(|e| e.to_string())?;
         if let Err(e) = change(&mut state.log) {
             if state.log.is_failed() {
                 self.fail(state, &e.to_string());
@@ -260,46 +290,54 @@ impl Partition {
         if self.lost_before.load(Ordering::Acquire) > end {
             self.lost_before.store(-1, Ordering::Release);
         }
-        let known = log_state(&state.log, &state.config);
-        (state.append_times, state.unheld) = (AppendTimes::default(), VecDeque::new());
+        let local_log = log_state(&state.log, &state.config);
+        (state.append_times, state.uncommitted_appends) = (AppendTimes::default(), VecDeque::new());
         if let Role::Follower(follower) = &mut state.role {
-            follower.truncated(&known);
+            follower.on_truncate(&local_log);
         }
-        // In this order: the high watermark never passes the log end.
+        // The high watermark is stored first, so that it never exceeds the published log end offset.
         self.high_watermark.store(state.role.high_watermark(), Ordering::Release);
-        self.log_end.store(known.end, Ordering::Release);
+        self.log_end.store(local_log.end, Ordering::Release);
         self.publish_log_start(state);
         Ok(())
     }
 
-    /// `lost`: what of it is known to have been committed. After a crash that is as far as the last checkpoint says.
-    fn report_cut(&self, cut: Range<Offset>, lost: Option<Range<Offset>>) {
+    /// Logs a truncation and updates its metrics. `lost` is the part that was known to be committed. After a crash,
+    /// that knowledge comes from the last high watermark checkpoint.
+    fn report_truncation(&self, truncated: Range<Offset>, lost: Option<Range<Offset>>) {
         let (topic, partition) = (&self.topic, self.key.index);
-        if !cut.is_empty() {
-            self.metrics.truncated_records.inc_by(cut.end.abs_diff(cut.start));
-            info!(%topic, partition, from = cut.start, to = cut.end, "records that the leader does not have are cut off");
+        if !truncated.is_empty() {
+            self.metrics.truncated_records.inc_by(truncated.end.abs_diff(truncated.start));
+            info!(
+                %topic, partition, from_offset = truncated.start, to_offset = truncated.end,
+                "truncated records that the leader does not have"
+            );
         }
         if let Some(lost) = lost {
             self.metrics.lost_records.inc_by(lost.end.abs_diff(lost.start));
-            error!(%topic, partition, from = lost.start, to = lost.end, "committed records are lost: the leader was elected without them");
+            error!(
+                %topic, partition, from_offset = lost.start, to_offset = lost.end,
+                "committed records are lost: the elected leader does not have them, so this replica truncated them"
+            );
         }
     }
 
-    /// Begins to sync what was appended, as far as somebody waits for that.
-    pub(crate) fn begin_to_hold(self: &Arc<Self>) {
+    /// Starts an fsync of the appended records if the flush settings require one. Does not wait for it.
+    pub(crate) fn start_flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if state.awaits_sync() || state.log.should_sync() {
-            self.sync_soon(&mut state);
+        if state.needs_sync() || state.log.should_sync() {
+            self.schedule_sync(&mut state);
         }
     }
 
-    /// Waits until all that is appended is held, which a follower does before it asks for more. Blocks.
-    pub(crate) fn hold_all(self: &Arc<Self>) {
+    /// Waits until all appended records are fsynced if `flush.mode` is `sync`. A follower calls this before its next
+    /// fetch. Blocks.
+    pub(crate) fn wait_for_flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        while state.awaits_sync() && !self.dir.has_failed() && state.refusal.is_none() {
-            self.end_syncs(&mut state);
+        while state.needs_sync() && !self.dir.has_failed() && state.rejection.is_none() {
+            self.finish_syncs(&mut state);
             if self.queue_sync(&mut state) {
-                self.end_syncs(&mut state);
+                self.finish_syncs(&mut state);
             }
         }
     }

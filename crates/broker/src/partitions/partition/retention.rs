@@ -1,22 +1,23 @@
-//! What goes from the front of a partition's log: by age and size, or because somebody said so.
+//! Deletes records from the start of a partition's log, by time and size retention or for a DeleteRecords request.
 
 use std::sync::atomic::Ordering;
 
 use chronik_protocol::types::Offset;
-use chronik_storage::Retained;
+use chronik_storage::RetentionResult;
 use tracing::{error, warn};
 
 use super::{Partition, State};
 
 impl Partition {
-    /// Raises the log start (DeleteRecords). The metadata has made the new start durable. Blocks.
+    /// Advances the log start offset for DeleteRecords. The new offset is already durable in the metadata log. Blocks.
     pub(crate) fn advance_log_start(&self, offset: Offset, now_ms: i64) {
         let mut state = self.state.lock();
         if offset > state.log.log_end_offset() && !state.role.is_leader() {
-            // It lacks what was deleted. Were it to lead one day, what it gave those offsets to would be deleted as well.
-            let start_anew = self.cut(&mut state, offset, |log| log.truncate_fully_and_start_at(offset, now_ms));
-            if let Err(reason) = start_anew {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot go on behind deleted records now: {reason}");
+            // This follower's log ends before the new start offset, so the log restarts there. Otherwise, as a future
+            // leader, it would assign offsets that count as deleted to new records.
+            let reset = self.truncate(&mut state, offset, |log| log.truncate_fully_and_start_at(offset, now_ms));
+            if let Err(reason) = reset {
+                warn!(topic = %self.topic, partition = self.key.index, "cannot reset the follower's log to the new log start offset: {reason}");
             }
         }
         state.log.advance_log_start(offset);
@@ -26,33 +27,34 @@ impl Partition {
     pub(super) fn publish_log_start(&self, state: &State) {
         let log_start = state.log.log_start_offset();
         if self.log_start.swap(log_start, Ordering::AcqRel) != log_start {
-            self.watches.tell();
+            self.watches.notify();
         }
     }
 
-    /// Removes segments that are due. Returns bytes freed.
+    /// Deletes the segments that exceed the retention limits and returns the number of bytes freed.
     pub(crate) fn apply_retention(&self, now_ms: i64) -> u64 {
         let mut freed_bytes = 0;
-        // Whoever writes has a turn in between, and what is written then is for the next time.
+        // The lock is released between steps so that appends can proceed. The end offset is fixed first, which leaves
+        // those appends for the next run.
         let end = self.offsets().high_watermark;
-        while let Some(retained) = self.retain_some(now_ms, end) {
+        while let Some(retained) = self.retention_step(now_ms, end) {
             freed_bytes += retained.removed_bytes;
         }
         freed_bytes
     }
 
-    /// `None` when nothing (more) below `end` is due, or can go.
-    pub(super) fn retain_some(&self, now_ms: i64, end: Offset) -> Option<Retained> {
+    /// Runs one retention step on the segments below `end`. Returns `None` if no segment was deleted.
+    pub(super) fn retention_step(&self, now_ms: i64, end: Offset) -> Option<RetentionResult> {
         let mut state = self.state.lock();
-        if state.refusal.is_some() {
+        if state.rejection.is_some() {
             return None;
         }
-        let retained = self.retain(&mut state, now_ms, end);
+        let retained = self.delete_expired_segments(&mut state, now_ms, end);
         self.publish_log_start(&state);
         match retained {
             Ok(retained) => Some(retained).filter(|retained| retained.removed_segments > 0),
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index, "retention failed: {e}");
+                error!(topic = %self.topic, partition = self.key.index, "cannot apply retention to the log: {e}");
                 if state.log.is_failed() {
                     self.fail(&mut state, &e);
                 }
@@ -61,7 +63,7 @@ impl Partition {
         }
     }
 
-    fn retain(&self, state: &mut State, now_ms: i64, end: Offset) -> Result<Retained, String> {
+    fn delete_expired_segments(&self, state: &mut State, now_ms: i64, end: Offset) -> Result<RetentionResult, String> {
         if state.log.is_retention_due(now_ms, end).map_err(|e| e.to_string())? {
             self.mark_unclean(state).map_err(|e| e.to_string())?;
         }
@@ -69,9 +71,10 @@ impl Partition {
         state.log.apply_retention(now_ms, end).map_err(|e| e.to_string())
     }
 
-    /// When the oldest segment expires, as `Log::oldest_expires_ms` has it.
+    /// Returns the wall-clock time in milliseconds at which the oldest segment expires, or `None` if its age is tracked
+    /// only while the log is open.
     pub(crate) fn oldest_expires_ms(&self) -> Option<i64> {
-        // A log that cannot tell is looked at each time.
+        // After an error, `i64::MIN` makes every retention run check the log.
         self.state.lock().log.oldest_expires_ms().unwrap_or(Some(i64::MIN))
     }
 }

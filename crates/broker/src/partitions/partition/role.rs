@@ -1,4 +1,4 @@
-//! What this broker is to a partition: its leader or a follower, each for one leader epoch.
+//! This broker's role for a partition: leader or follower. A role lasts for one leader epoch.
 
 use std::sync::atomic::Ordering;
 
@@ -11,27 +11,29 @@ use super::{Partition, ProduceError, State};
 
 pub(super) enum Role {
     Leader(Leader),
-    /// Also where the broker holds no replica any more: then it follows nobody, and the log is closed once it is not used.
+    /// The follower role. It also applies if the replica is no longer assigned to this broker, in which case it does
+    /// not fetch and its log is eventually closed.
     Follower(Follower),
 }
 
 impl Role {
-    /// What the metadata has a broker be. `high_watermark` is the one that it last knew.
+    /// Creates the role that `metadata` assigns to `node_id`. `high_watermark` is the last high watermark that this
+    /// replica knew.
     pub(super) fn new(
         node_id: BrokerId,
-        known: &chronik_metadata::Partition,
+        metadata: &chronik_metadata::Partition,
         log: &mut Log,
         high_watermark: Offset,
         config: &TopicConfig,
         now_ms: i64,
     ) -> Self {
         let state = log_state(log, config);
-        if known.leader != node_id {
-            return Role::Follower(Follower::new(known.leader_epoch, &state, high_watermark));
+        if metadata.leader != node_id {
+            return Role::Follower(Follower::new(metadata.leader_epoch, &state, high_watermark));
         }
-        log.assign_epoch(known.leader_epoch);
+        log.assign_epoch(metadata.leader_epoch);
         let min_insync_replicas = config.min_insync_replicas;
-        Role::Leader(Leader::new(node_id, &assignment(known), &state, high_watermark, min_insync_replicas, now_ms))
+        Role::Leader(Leader::new(node_id, &assignment(metadata), &state, high_watermark, min_insync_replicas, now_ms))
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
@@ -53,59 +55,60 @@ impl Role {
     }
 }
 
-pub(super) fn assignment(known: &chronik_metadata::Partition) -> Assignment<'_> {
+pub(super) fn assignment(metadata: &chronik_metadata::Partition) -> Assignment<'_> {
     Assignment {
-        leader_epoch: known.leader_epoch,
-        partition_epoch: known.partition_epoch,
-        replicas: known.replicas(),
-        replication_factor: known.replication_factor(),
-        isr: known.isr(),
+        leader_epoch: metadata.leader_epoch,
+        partition_epoch: metadata.partition_epoch,
+        replicas: metadata.replicas(),
+        replication_factor: metadata.replication_factor(),
+        isr: metadata.isr(),
     }
 }
 
 pub(super) fn log_state(log: &Log, config: &TopicConfig) -> LogState {
     let end = log.log_end_offset();
-    let held = if config.flush_mode == FlushMode::Async { end } else { log.synced_offset() };
-    LogState { start: log.log_start_offset().min(end), end, held, last_epoch: log.latest_epoch() }
+    let flushed = if config.flush_mode == FlushMode::Async { end } else { log.synced_offset() };
+    LogState { start: log.log_start_offset().min(end), end, flushed, last_epoch: log.latest_epoch() }
 }
 
 impl Partition {
-    /// Whether this broker leads the partition, as far as it has acted upon the metadata.
+    /// Returns whether this broker leads the partition according to the last applied metadata.
     pub(crate) fn is_leader(&self) -> bool {
         self.is_leader.load(Ordering::Acquire)
     }
 
-    /// The partition epoch of the newest image that [`Partition::apply`] was given.
+    /// Returns the highest partition epoch that has been applied to this replica.
     pub(crate) fn partition_epoch(&self) -> i32 {
         self.partition_epoch.load(Ordering::Acquire)
     }
 
-    /// Goes by a newer image: who leads, under which epoch, and who the replicas are. Nothing happens where it is an older one.
-    pub(crate) fn apply(&self, node_id: BrokerId, known: &chronik_metadata::Partition, now_ms: i64) {
+    /// Applies the partition's leader, leader epoch, replicas and ISR from the metadata. State with an older epoch is
+    /// ignored.
+    pub(crate) fn apply_metadata(&self, node_id: BrokerId, metadata: &chronik_metadata::Partition, now_ms: i64) {
         let mut state = self.state.lock();
-        self.partition_epoch.fetch_max(known.partition_epoch, Ordering::AcqRel);
-        if known.leader_epoch > state.role.epoch() {
-            self.change_role(&mut state, node_id, known, now_ms);
+        self.partition_epoch.fetch_max(metadata.partition_epoch, Ordering::AcqRel);
+        if metadata.leader_epoch > state.role.epoch() {
+            self.change_role(&mut state, node_id, metadata, now_ms);
         } else if let Role::Leader(leader) = &mut state.role {
             let members_before = leader.in_sync().len();
-            let moved = leader.apply(&assignment(known), now_ms);
-            self.metrics.isr_changed(members_before, leader.in_sync().len());
-            self.advanced(&mut state, moved);
+            let hwm_advanced = leader.apply(&assignment(metadata), now_ms);
+            self.metrics.record_isr_change(members_before, leader.in_sync().len());
+            self.on_progress(&mut state, hwm_advanced);
         }
     }
 
-    fn change_role(&self, state: &mut State, node_id: BrokerId, known: &chronik_metadata::Partition, now_ms: i64) {
+    fn change_role(&self, state: &mut State, node_id: BrokerId, metadata: &chronik_metadata::Partition, now_ms: i64) {
         let high_watermark = state.role.high_watermark();
-        state.role = Role::new(node_id, known, &mut state.log, high_watermark, &state.config, now_ms);
+        state.role = Role::new(node_id, metadata, &mut state.log, high_watermark, &state.config, now_ms);
         self.is_leader.store(state.role.is_leader(), Ordering::Release);
         self.leader_epoch.store(state.role.epoch(), Ordering::Release);
         if !state.role.is_leader() {
-            // Whether their records stay is the next leader's to say.
-            state.produces.refuse(&ProduceError::NotLeader);
+            // Waiting produce requests fail, because the new leader may not have their records.
+            state.produces.fail_all(&ProduceError::NotLeader);
         }
-        let moved = state.role.high_watermark() > high_watermark;
-        self.advanced(state, moved);
-        // Whoever waits for records looks for the leader again, or learns of the new epoch.
-        self.watches.tell();
+        let hwm_advanced = state.role.high_watermark() > high_watermark;
+        self.on_progress(state, hwm_advanced);
+        // Waiting fetches are woken so that they report the new leader or leader epoch.
+        self.watches.notify();
     }
 }

@@ -1,5 +1,5 @@
-//! How a partition's records come to the disk: an append asks for a sync once, and what is appended while it runs shares the next
-//! one (group commit).
+//! Flushes a partition's log with group commit: an append requests an fsync, and all appends that arrive while it runs
+//! share the next one.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,21 +16,23 @@ use tracing::{error, warn};
 use super::role::Role;
 use super::{Partition, ProduceError, State};
 
-/// At most one sync at a time: a failed one is reported to one of two callers only.
+/// The state of a partition's fsync. Only one runs at a time, because the kernel may report a write error to only one
+/// of two concurrent callers.
 #[derive(Default)]
-pub(super) enum Sync {
+pub(super) enum SyncState {
     #[default]
     Idle,
-    /// A thread is to run it. Who cannot wait for that, perhaps because it would have to be its own thread, takes it over.
+    /// The fsync is waiting for an fsync thread. A caller that needs it finished runs it directly, because waiting
+    /// could deadlock if the caller occupies that thread.
     Queued(SyncTicket),
     Running,
 }
 
-impl Sync {
-    /// The sync that nobody runs yet; it counts as running from now on.
+impl SyncState {
+    /// Takes the queued fsync, if there is one, and changes the state to `Running`.
     fn take_queued(&mut self) -> Option<SyncTicket> {
-        match std::mem::replace(self, Sync::Running) {
-            Sync::Queued(ticket) => Some(ticket),
+        match std::mem::replace(self, SyncState::Running) {
+            SyncState::Queued(ticket) => Some(ticket),
             other => {
                 *self = other;
                 None
@@ -40,163 +42,171 @@ impl Sync {
 }
 
 impl State {
-    /// Whether records wait for the disk that no sync covers yet, unless one is running.
-    pub(super) fn awaits_sync(&self) -> bool {
+    /// Returns whether `flush.mode` is `sync` and the log has records that no completed fsync covers.
+    pub(super) fn needs_sync(&self) -> bool {
         self.config.flush_mode == FlushMode::Sync && self.log.synced_offset() < self.log.log_end_offset()
     }
 }
 
 impl Partition {
-    /// Starts a sync of what is appended unless one is running, which will look again when it ends. In a directory that has failed
-    /// there is no sync to wait for.
-    pub(super) fn sync_soon(self: &Arc<Self>, state: &mut State) {
+    /// Schedules an fsync unless one is already queued or running, in which case that one schedules the next when it
+    /// finishes. If the directory has failed, fails the waiting produce requests instead.
+    pub(super) fn schedule_sync(self: &Arc<Self>, state: &mut State) {
         if self.queue_sync(state) {
             let partition = self.clone();
             self.dir.run_sync(Box::new(move || partition.run_queued_sync()));
         } else if self.dir.has_failed() {
-            // Asked after, since it may fail at any time: who finds no sync is refused.
-            state.produces.refuse(&ProduceError::DirectoryFailed);
+            // The directory can fail at any time, so this is checked after queueing. Otherwise a request could wait for
+            // an fsync that never runs.
+            state.produces.fail_all(&ProduceError::DirectoryFailed);
         }
     }
 
-    /// Whether there is a new sync to be run.
+    /// Queues an fsync if none is queued or running and the log has unflushed data. Returns whether it queued one.
     pub(super) fn queue_sync(&self, state: &mut State) -> bool {
-        let deleted = matches!(state.refusal, Some(ProduceError::Deleted));
-        if !matches!(state.sync, Sync::Idle) || deleted || self.dir.has_failed() {
+        let deleted = matches!(state.rejection, Some(ProduceError::Deleted));
+        if !matches!(state.sync, SyncState::Idle) || deleted || self.dir.has_failed() {
             return false;
         }
-        match state.log.unsynced() {
-            Some(ticket) => state.sync = Sync::Queued(ticket),
+        match state.log.sync_ticket() {
+            Some(ticket) => state.sync = SyncState::Queued(ticket),
             None => return false,
         }
         true
     }
 
-    /// Runs the sync that is queued, unless somebody has taken it over, and begins the next one if there is more to sync by then.
+    /// Runs the queued fsync unless another thread has taken it, and schedules the next one if more records were
+    /// appended meanwhile.
     fn run_queued_sync(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if let Some(ticket) = state.sync.take_queued() {
             self.run_sync(&mut state, &ticket);
-            if state.awaits_sync() {
-                self.sync_soon(&mut state);
+            if state.needs_sync() {
+                self.schedule_sync(&mut state);
             }
         }
     }
 
-    /// Runs a sync, with the state unlocked meanwhile.
+    /// Runs an fsync with the state lock released, and then applies its result.
     fn run_sync(&self, state: &mut MutexGuard<'_, State>, ticket: &SyncTicket) {
-        let began = Instant::now();
-        // Even a panic must not leave the partition waiting for ever.
+        let started_at = Instant::now();
+        // A panic is caught so that the partition does not stay in the `Running` state forever.
         let run = || catch_unwind(AssertUnwindSafe(|| ticket.run()));
-        let result = MutexGuard::unlocked(state, run).unwrap_or_else(|_| Err(io::Error::other("the sync panicked")));
-        self.metrics.synced(began.elapsed());
-        state.sync = Sync::Idle;
-        self.sync_ended.notify_all();
+        let result = MutexGuard::unlocked(state, run).unwrap_or_else(|_| Err(io::Error::other("the fsync panicked")));
+        self.metrics.record_sync(started_at.elapsed());
+        state.sync = SyncState::Idle;
+        self.sync_finished.notify_all();
         match result {
-            // Another log's failure is this directory's: nothing more is acknowledged.
-            Ok(()) if self.dir.has_failed() => state.produces.refuse(&ProduceError::DirectoryFailed),
+            // Another log in the same directory has failed, so nothing more may be acknowledged.
+            Ok(()) if self.dir.has_failed() => state.produces.fail_all(&ProduceError::DirectoryFailed),
             Ok(()) => {
-                state.log.synced(ticket);
-                self.held(state, ticket.end_offset());
+                state.log.complete_sync(ticket);
+                self.on_flushed(state, ticket.end_offset());
             }
-            // The files of a deleted topic may be gone already.
-            Err(_) if matches!(state.refusal, Some(ProduceError::Deleted)) => {}
+            // The error is ignored because the files of a deleted topic may already be removed.
+            Err(_) if matches!(state.rejection, Some(ProduceError::Deleted)) => {}
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index, "sync failed: {e}");
+                error!(topic = %self.topic, partition = self.key.index, "fsync of the log failed: {e}");
                 self.fail(state, &e.to_string());
             }
         }
     }
 
-    /// This replica holds all below `end`.
-    pub(super) fn held(&self, state: &mut State, end: Offset) {
+    /// Records on a leader that the local log is flushed up to `end`, which may advance the high watermark. With
+    /// `flush.mode=async`, appended records count as flushed.
+    pub(super) fn on_flushed(&self, state: &mut State, end: Offset) {
         if let Role::Leader(leader) = &mut state.role {
-            let moved = leader.held(end.min(leader.log_end_offset()));
-            self.advanced(state, moved);
+            let hwm_advanced = leader.on_flush(end.min(leader.log_end_offset()));
+            self.on_progress(state, hwm_advanced);
         }
     }
 
-    /// More is held than was before, and the high watermark may have moved: answers who waited, wakes the fetches.
-    pub(super) fn advanced(&self, state: &mut State, moved: bool) {
-        if moved {
-            // Before the answers: who is told that its record is there must find it.
+    /// Completes the produce requests that can be acknowledged. If `hwm_advanced` is set, also publishes the high
+    /// watermark and wakes waiting fetches.
+    pub(super) fn on_progress(&self, state: &mut State, hwm_advanced: bool) {
+        if hwm_advanced {
+            // The high watermark is published before producers are acknowledged, so that a client can read a record as
+            // soon as it is acknowledged.
             let high_watermark = state.role.high_watermark();
             self.high_watermark.store(high_watermark, Ordering::Release);
-            while let Some((_, bytes)) = state.unheld.front().filter(|(end, _)| *end <= high_watermark) {
+            while let Some((_, bytes)) = state.uncommitted_appends.front().filter(|(end, _)| *end <= high_watermark) {
                 self.readable_bytes.store(*bytes, Ordering::Release);
-                state.unheld.pop_front();
+                state.uncommitted_appends.pop_front();
             }
         }
-        state.acknowledge();
-        if moved {
-            self.watches.tell();
+        state.complete_delayed_produces();
+        if hwm_advanced {
+            self.watches.notify();
         }
     }
 
-    /// A write or a sync failed: neither this partition nor any other of the directory acknowledges anything from now on.
+    /// Marks the log and its data directory as failed after a write or fsync error. No partition in the directory
+    /// acknowledges writes afterward.
     pub(super) fn fail(&self, state: &mut State, reason: &str) {
-        state.log.fail();
-        state.refusal = Some(ProduceError::DirectoryFailed);
+        state.log.mark_failed();
+        state.rejection = Some(ProduceError::DirectoryFailed);
         self.dir.fail(reason);
-        state.produces.refuse(&ProduceError::DirectoryFailed);
+        state.produces.fail_all(&ProduceError::DirectoryFailed);
     }
 
-    /// Notes how far the log is durable; on disk when the checkpoints are written next.
+    /// Copies the recovery point, log start offset and high watermark to the in-memory checkpoints. The next checkpoint
+    /// write persists them.
     pub(crate) fn checkpoint(&self) {
-        // Under the lock, so that it is not cut off below what is noted.
+        // The lock prevents a concurrent truncation from leaving the checkpoint above the log end offset.
         let state = self.state.lock();
         let (topic, index, offsets) = (self.topic.as_str(), self.key.index, self.offsets());
-        self.checkpoints.note(topic, index, state.log.synced_offset(), offsets.log_start);
-        self.checkpoints.note_high_watermark(topic, index, offsets.high_watermark);
+        self.checkpoints.set_offsets(topic, index, state.log.synced_offset(), offsets.log_start);
+        self.checkpoints.set_high_watermark(topic, index, offsets.high_watermark);
     }
 
-    /// Syncs what was appended, on this thread, unless a sync is running already.
+    /// Fsyncs the appended records on the calling thread, unless an fsync is already running.
     pub(crate) fn flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if state.log.checkpoint_epochs() {
-            // One that has begun does not write them.
-            self.end_syncs(&mut state);
+            // An fsync that was queued earlier does not write the leader epoch checkpoint, so it is finished and a new
+            // one is queued.
+            self.finish_syncs(&mut state);
         }
         self.queue_sync(&mut state);
         drop(state);
         self.run_queued_sync();
     }
 
-    /// Refuses everything from now on and writes everything out. Whether all of it is durable; a log for which there is no
-    /// room now goes on, and may be closed later. Blocks.
+    /// Rejects further appends, flushes the log and closes it. Returns whether all data is durable. If closing fails
+    /// for lack of disk space or file descriptors, the partition accepts appends again and can be closed later. Blocks.
     pub(crate) fn close(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
-        state.refusal.get_or_insert(ProduceError::Closed);
-        let is_durable = self.write_out_all(&mut state);
+        state.rejection.get_or_insert(ProduceError::Closed);
+        let is_durable = self.flush_for_close(&mut state);
         if !is_durable {
-            state.refusal = self.dir.has_failed().then_some(ProduceError::DirectoryFailed);
+            state.rejection = self.dir.has_failed().then_some(ProduceError::DirectoryFailed);
         }
         drop(state);
         if is_durable {
-            self.watches.tell();
+            self.watches.notify();
         }
         is_durable
     }
 
-    /// Does what closing the log would, so that closing it has nothing left to do unless more is appended. Whether all is
-    /// durable. Blocks.
-    pub(crate) fn write_out(self: &Arc<Self>) -> bool {
-        self.write_out_all(&mut self.state.lock())
+    /// Writes and flushes everything that closing the log would, but keeps the partition open, so that a following
+    /// close is fast. Returns whether all data is durable. Blocks.
+    pub(crate) fn prepare_close(self: &Arc<Self>) -> bool {
+        self.flush_for_close(&mut self.state.lock())
     }
 
-    /// Waits until no sync is queued or running; runs a queued one itself.
-    pub(super) fn end_syncs(&self, state: &mut MutexGuard<'_, State>) {
-        while !matches!(state.sync, Sync::Idle) {
+    /// Waits until no fsync is queued or running. A queued fsync is run on the calling thread.
+    pub(super) fn finish_syncs(&self, state: &mut MutexGuard<'_, State>) {
+        while !matches!(state.sync, SyncState::Idle) {
             match state.sync.take_queued() {
                 Some(ticket) => self.run_sync(state, &ticket),
-                None => self.sync_ended.wait(state),
+                None => self.sync_finished.wait(state),
             }
         }
     }
 
-    fn write_out_all(self: &Arc<Self>, state: &mut MutexGuard<'_, State>) -> bool {
-        self.end_syncs(state);
-        if matches!(state.refusal, Some(ProduceError::Deleted)) {
+    fn flush_for_close(self: &Arc<Self>, state: &mut MutexGuard<'_, State>) -> bool {
+        self.finish_syncs(state);
+        if matches!(state.rejection, Some(ProduceError::Deleted)) {
             return true;
         }
         if self.dir.has_failed() {
@@ -205,19 +215,19 @@ impl Partition {
         match state.log.close() {
             Ok(()) => {
                 let end = state.log.log_end_offset();
-                self.held(state, end);
+                self.on_flushed(state, end);
                 true
             }
             Err(e) if state.log.is_failed() => {
-                error!(topic = %self.topic, partition = self.key.index, "cannot close the log: {e}");
+                error!(topic = %self.topic, partition = self.key.index, "cannot flush and close the log: {e}");
                 self.fail(state, &e.to_string());
                 false
             }
             Err(e) => {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot close the log now: {e}");
-                // It goes on, and somebody may wait for what no sync covers yet.
-                if state.awaits_sync() {
-                    self.sync_soon(state);
+                warn!(topic = %self.topic, partition = self.key.index, "cannot close the log yet, so it stays open: {e}");
+                // The log stays open, and produce requests may still be waiting for an fsync.
+                if state.needs_sync() {
+                    self.schedule_sync(state);
                 }
                 false
             }

@@ -1,4 +1,5 @@
-//! What a partition acknowledges while its flush mode changes, and whom it wakes. Syncs run when the test says so.
+//! Unit tests of a single partition: acknowledgments across flush mode changes, fetch notifications, role changes,
+//! truncation and repair. Each test controls when fsyncs run.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,16 +10,16 @@ use chronik_env::fs::Disk;
 use chronik_env::net::BoxFuture;
 use chronik_env::random::Random;
 use chronik_env::real;
-use chronik_env::sim_disk::{Call, Failure, Rule, SimDisk};
+use chronik_env::sim_disk::{DiskCall, Failure, FaultRule, SimDisk};
 use chronik_env::task::{Job, Tasks};
 use chronik_metadata::record::{PartitionRecord, TopicRecord};
 use chronik_metadata::{Image, Record};
 use chronik_protocol::Uuid;
 use chronik_protocol::batch::HEADER_LEN;
 use chronik_protocol::builder::BatchBuilder;
-use chronik_protocol::validate::Validated;
-use chronik_replication::{Acks, Answer, EpochEnd, FetchPosition, LeaderOffsets};
-use chronik_storage::{Checkpointed, Files, Start};
+use chronik_protocol::validate::ValidatedBatch;
+use chronik_replication::{Acks, EpochEnd, FetchPosition, FetchReply, LeaderOffsets};
+use chronik_storage::{CheckpointedOffsets, FileCache, LastShutdown};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::append::Appended;
@@ -28,21 +29,21 @@ use crate::partitions::purgatory::Waiter;
 
 const DIR: &str = "/data";
 
-/// Syncs that wait until they are told to run.
+/// A task runner that queues fsync jobs until the test runs them.
 #[derive(Default)]
-struct Held(Mutex<VecDeque<Job>>);
+struct ManualSyncs(Mutex<VecDeque<Job>>);
 
-impl Tasks for Held {
+impl Tasks for ManualSyncs {
     fn workers(&self) -> usize {
         1
     }
 
     fn spawn_on(&self, _worker: usize, _future: BoxFuture<'static, ()>) {
-        unreachable!("a partition spawns nothing");
+        unreachable!("a partition does not spawn tasks");
     }
 
     fn spawn_control(&self, _future: BoxFuture<'static, ()>) {
-        unreachable!("a partition spawns nothing");
+        unreachable!("a partition does not spawn tasks");
     }
 
     fn run_blocking(&self, job: Job) {
@@ -50,9 +51,9 @@ impl Tasks for Held {
     }
 }
 
-impl Held {
+impl ManualSyncs {
     fn run_one(&self) {
-        let job = self.0.lock().pop_front().expect("a sync was asked for");
+        let job = self.0.lock().pop_front().expect("an fsync is queued");
         job();
     }
 
@@ -61,56 +62,64 @@ impl Held {
     }
 }
 
-struct Bench {
+struct Fixture {
     partition: Arc<Partition>,
-    syncs: Arc<Held>,
+    syncs: Arc<ManualSyncs>,
     disk: SimDisk,
 }
 
-impl Bench {
+impl Fixture {
     fn new(mode: &str) -> Self {
         let disk = SimDisk::new(1);
-        let syncs = Arc::new(Held::default());
-        let (mut env, _) =
-            real::env(&real::Options { workers: 1, blocking_threads: 1, sync_threads: 1 }).expect("starts");
+        let syncs = Arc::new(ManualSyncs::default());
+        let (mut env, _) = real::env(&real::Options { workers: 1, blocking_threads: 1, sync_threads: 1 })
+            .expect("the environment starts");
         (env.random, env.disk, env.tasks) = (Random::from_seed(1), Arc::new(disk.clone()), syncs.clone());
-        let dir = Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("a new directory"));
-        dir.unclean().settle(BTreeSet::new()).expect("nothing to recover");
+        let dir = Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"));
+        dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
         let key = PartitionKey { topic_id: Uuid::from_u128(7), index: 0 };
-        let known = Checkpointed { log_start_offset: 0, recovery_point: 0 };
-        let files = Files::new(Arc::new(disk.clone()), BlockPool::default());
+        let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 0 };
+        let files = FileCache::new(Arc::new(disk.clone()), BlockPool::default());
         let path = Path::new(DIR).join("t-0");
-        let (log, _) = Log::open_in(&files, path, key.topic_id, LogOptions::default(), known, Start::Clean, 0)
-            .expect("an empty log");
-        let topic = TopicName::new("t").expect("a name");
-        let known = led_by(1, 0);
-        let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("there are none"));
-        let opened =
-            Opened { key, topic, log, config: config(mode), known: &known, high_watermark: 0, lost_before: -1 };
-        let partition = Partition::new(opened, 1, 0, checkpoints, dir, Arc::default());
-        Bench { partition: Arc::new(partition), syncs, disk }
+        let (log, _) =
+            Log::open_in(&files, path, key.topic_id, LogOptions::default(), checkpointed, LastShutdown::Clean, 0)
+                .expect("an empty log opens");
+        let topic = TopicName::new("t").expect("the topic name is valid");
+        let metadata = led_by(1, 0);
+        let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("the checkpoints load"));
+        let params = PartitionParams {
+            key,
+            topic,
+            log,
+            config: config(mode),
+            metadata: &metadata,
+            high_watermark: 0,
+            lost_before: -1,
+        };
+        let partition = Partition::new(params, 1, 0, checkpoints, dir, Arc::default());
+        Fixture { partition: Arc::new(partition), syncs, disk }
     }
 
-    fn set(&self, mode: &str) {
+    fn set_flush_mode(&self, mode: &str) {
         self.partition.set_config(config(mode), LogOptions::default());
     }
 
-    /// Appends one record of an idempotent producer.
+    /// Appends one record from an idempotent producer.
     fn append(&self, sequence: i32) -> Appended {
-        self.try_append(sequence).expect("appends")
+        self.try_append(sequence).expect("the append succeeds")
     }
 
     fn try_append(&self, sequence: i32) -> Result<Appended, ProduceError> {
         let mut builder = BatchBuilder::new().producer(5, 0, sequence);
         builder.push(0, None, Some(b"v"), &[]);
-        let bytes = builder.build().expect("small");
-        let header = BatchHeader::parse(&bytes).expect("a header");
-        let batch = Validated { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
+        let bytes = builder.build().expect("the batch builds");
+        let header = BatchHeader::parse(&bytes).expect("the batch header parses");
+        let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
         self.partition.append(batch, Acks::All, 0)
     }
 }
 
-/// The partition as the metadata has it after so many changes of the leader: brokers 1 and 2 hold it.
+/// Returns the metadata of a partition with replicas on brokers 1 and 2 and the given leader and leader epoch.
 fn led_by(leader: i32, leader_epoch: i32) -> chronik_metadata::Partition {
     let topic_id = Uuid::from_u128(7);
     let topic = TopicRecord { topic_id: topic_id.into(), name: "t".to_owned(), created_ms: 0 };
@@ -126,7 +135,7 @@ fn led_by(leader: i32, leader_epoch: i32) -> chronik_metadata::Partition {
     };
     let mut image = Image::default();
     image.apply(0, 0, &[Record::Topic(topic), Record::Partition(partition)]);
-    image.partition(topic_id, 0).expect("it was just made").clone()
+    image.partition(topic_id, 0).expect("the partition exists").clone()
 }
 
 fn config(mode: &str) -> Arc<TopicConfig> {
@@ -134,294 +143,332 @@ fn config(mode: &str) -> Arc<TopicConfig> {
 }
 
 #[test]
-fn a_follower_that_has_lost_all_files_is_not_taken_in_before_it_begins_anew() {
-    let bench = Bench::new("async");
-    bench.partition.state.lock().log.truncate_fully_and_start_at(5, 0).expect("begins there");
-    bench.partition.publish_log_start(&bench.partition.state.lock());
-    bench.partition.lost_before.store(5, Ordering::Release);
-    let begin_anew = |known: &chronik_metadata::Partition| bench.partition.begin_anew(1, known, 1_000, 0);
-    begin_anew(&led_by(1, 0));
-    assert!(bench.partition.lacks_start(), "it leads");
-    bench.partition.apply(1, &led_by(2, 1), 0);
-    assert_eq!(bench.partition.next_fetch(), None);
-    begin_anew(&led_by(2, 1));
-    assert!(!bench.partition.may_lack());
-    assert_eq!(bench.partition.next_fetch().map(|next| next.offset), Some(0));
+fn follower_that_lost_all_segments_fetches_only_after_reset() {
+    let fixture = Fixture::new("async");
+    fixture.partition.state.lock().log.truncate_fully_and_start_at(5, 0).expect("the log restarts at offset 5");
+    fixture.partition.publish_log_start(&fixture.partition.state.lock());
+    fixture.partition.lost_before.store(5, Ordering::Release);
+    let try_reset = |metadata: &chronik_metadata::Partition| fixture.partition.maybe_reset_log(1, metadata, 1_000, 0);
+    try_reset(&led_by(1, 0));
+    assert!(fixture.partition.has_lost_start(), "a leader must not reset its log");
+    fixture.partition.apply_metadata(1, &led_by(2, 1), 0);
+    assert_eq!(fixture.partition.next_fetch(), None);
+    try_reset(&led_by(2, 1));
+    assert!(!fixture.partition.has_corruption());
+    assert_eq!(fixture.partition.next_fetch().map(|next| next.offset), Some(0));
 }
 
 #[test]
-fn who_has_lost_only_some_files_cuts_nothing_and_follows_nobody() {
-    let bench = Bench::new("async");
-    bench.append(0);
-    bench.partition.lost_before.store(0, Ordering::Release);
-    bench.partition.apply(1, &led_by(2, 1), 0);
-    bench.partition.begin_anew(1, &led_by(2, 1), 1_000, 0);
-    assert_eq!(bench.partition.offsets().log_end, 1);
-    assert_eq!(bench.partition.next_fetch(), None);
-    bench.partition.advance_log_start(1, 0);
-    assert!(bench.partition.next_fetch().is_some(), "what was lost would be deleted by now");
+fn follower_that_lost_first_segments_neither_resets_nor_fetches() {
+    let fixture = Fixture::new("async");
+    fixture.append(0);
+    fixture.partition.lost_before.store(0, Ordering::Release);
+    fixture.partition.apply_metadata(1, &led_by(2, 1), 0);
+    fixture.partition.maybe_reset_log(1, &led_by(2, 1), 1_000, 0);
+    assert_eq!(fixture.partition.offsets().log_end, 1);
+    assert_eq!(fixture.partition.next_fetch(), None);
+    fixture.partition.advance_log_start(1, 0);
+    assert!(
+        fixture.partition.next_fetch().is_some(),
+        "fetching resumes once the log start offset passes the lost records"
+    );
 }
 
 #[test]
-fn a_leader_that_has_lost_its_beginning_gives_nothing_to_who_has_it() {
-    let bench = Bench::new("async");
-    bench.partition.state.lock().log.truncate_fully_and_start_at(5, 0).expect("begins there");
-    bench.partition.publish_log_start(&bench.partition.state.lock());
-    let lacks = |log_start, offset| {
+fn leader_detects_follower_that_has_its_lost_records() {
+    let fixture = Fixture::new("async");
+    fixture.partition.state.lock().log.truncate_fully_and_start_at(5, 0).expect("the log restarts at offset 5");
+    fixture.partition.publish_log_start(&fixture.partition.state.lock());
+    let has_lost_records = |log_start, offset| {
         let position = FetchPosition { leader_epoch: 0, offset, last_fetched_epoch: 0, log_start };
-        bench.partition.has_lost_what_is_held(&position)
+        fixture.partition.follower_has_lost_records(&position)
     };
-    assert!(!lacks(0, 5), "retention deleted what was before");
-    bench.partition.lost_before.store(5, Ordering::Release);
-    assert!(lacks(0, 5) && lacks(0, 4) && lacks(4, 7));
-    assert!(!lacks(0, 0) && !lacks(5, 5) && !lacks(5, 9), "these lose nothing");
+    assert!(!has_lost_records(0, 5), "records deleted by retention do not count as lost");
+    fixture.partition.lost_before.store(5, Ordering::Release);
+    assert!(has_lost_records(0, 5) && has_lost_records(0, 4) && has_lost_records(4, 7));
+    assert!(
+        !has_lost_records(0, 0) && !has_lost_records(5, 5) && !has_lost_records(5, 9),
+        "these followers have no records below the leader's log start offset"
+    );
 }
 
 #[test]
-fn a_sync_that_ran_when_the_mode_became_sync_is_followed_by_one_for_the_rest() {
-    let bench = Bench::new("sync");
-    let first = bench.append(0).ack;
-    bench.set("async");
-    assert!(first.expect("it waited").try_recv().is_ok(), "nobody waits in async mode");
-    assert!(bench.append(1).ack.is_none(), "the page cache is enough");
-    bench.set("sync");
-    bench.syncs.run_one();
-    assert_eq!(bench.partition.state.lock().log.synced_offset(), 1);
-    bench.syncs.run_one();
-    assert_eq!(bench.partition.state.lock().log.synced_offset(), 2, "what came after the first sync began");
-    assert!(bench.syncs.is_idle());
+fn switch_to_sync_mode_flushes_records_after_pending_fsync() {
+    let fixture = Fixture::new("sync");
+    let first = fixture.append(0).ack;
+    fixture.set_flush_mode("async");
+    assert!(
+        first.expect("the first append waits for an fsync").try_recv().is_ok(),
+        "switching to async mode must acknowledge waiting appends"
+    );
+    assert!(fixture.append(1).ack.is_none(), "async mode acknowledges without an fsync");
+    fixture.set_flush_mode("sync");
+    fixture.syncs.run_one();
+    assert_eq!(fixture.partition.state.lock().log.synced_offset(), 1);
+    fixture.syncs.run_one();
+    assert_eq!(
+        fixture.partition.state.lock().log.synced_offset(),
+        2,
+        "the second fsync covers the record appended after the first was queued"
+    );
+    assert!(fixture.syncs.is_idle());
 }
 
 #[test]
-fn a_duplicate_of_what_is_only_in_the_page_cache_waits_for_the_disk() {
-    let bench = Bench::new("async");
-    assert!(bench.append(0).ack.is_none());
-    bench.set("sync");
-    let again = bench.append(0);
-    assert_eq!(again.base_offset, 0, "the first try's");
-    let mut ack = again.ack.expect("not on the disk");
+fn duplicate_of_unflushed_batch_waits_for_fsync() {
+    let fixture = Fixture::new("async");
+    assert!(fixture.append(0).ack.is_none());
+    fixture.set_flush_mode("sync");
+    let retry = fixture.append(0);
+    assert_eq!(retry.base_offset, 0, "the retry returns the original offset");
+    let mut ack = retry.ack.expect("the retry waits for an fsync");
     assert_eq!(ack.try_recv().err(), Some(TryRecvError::Empty));
-    bench.syncs.run_one();
+    fixture.syncs.run_one();
     assert!(matches!(ack.try_recv(), Ok(Ok(()))));
-    assert!(bench.append(0).ack.is_none(), "it is on the disk");
-    assert!(bench.syncs.is_idle());
+    assert!(fixture.append(0).ack.is_none(), "a duplicate of a flushed batch is acknowledged immediately");
+    assert!(fixture.syncs.is_idle());
 }
 
 #[test]
-fn bytes_count_as_readable_once_they_are_below_the_high_watermark() {
-    let bench = Bench::new("sync");
-    let readable = || (bench.partition.readable_bytes(), bench.partition.offsets().high_watermark);
-    bench.append(0);
-    // While the first one is synced.
-    bench.append(1);
+fn bytes_are_readable_once_below_high_watermark() {
+    let fixture = Fixture::new("sync");
+    let readable = || (fixture.partition.readable_bytes(), fixture.partition.offsets().high_watermark);
+    fixture.append(0);
+    // The second record is appended while the fsync of the first is pending.
+    fixture.append(1);
     assert_eq!(readable(), (0, 0));
-    bench.syncs.run_one();
+    fixture.syncs.run_one();
     let (first, _) = readable();
-    assert_eq!(readable(), (bench.partition.size_bytes() / 2, 1));
-    bench.syncs.run_one();
+    assert_eq!(readable(), (fixture.partition.size_bytes() / 2, 1));
+    fixture.syncs.run_one();
     assert_eq!(readable(), (2 * first, 2));
-    bench.set("async");
-    bench.append(2);
-    assert_eq!(readable(), (bench.partition.size_bytes(), 3));
+    fixture.set_flush_mode("async");
+    fixture.append(2);
+    assert_eq!(readable(), (fixture.partition.size_bytes(), 3));
 }
 
 #[test]
-fn whoever_watches_a_partition_is_told_of_all_that_a_fetch_is_answered_with() {
-    let bench = Bench::new("sync");
-    let (waiter, partition) = (Arc::new(Waiter::default()), &bench.partition);
+fn watchers_are_notified_of_every_fetch_visible_change() {
+    let fixture = Fixture::new("sync");
+    let (waiter, partition) = (Arc::new(Waiter::default()), &fixture.partition);
     let watch = partition.watches().add(&waiter, 7);
-    let changes = |what: &str, change: &dyn Fn(), told: &[u64]| {
-        assert!(watch.renew(partition.watches()));
+    let assert_notifies = |case: &str, change: &dyn Fn(), expected: &[u64]| {
+        assert!(watch.rearm(partition.watches()));
         change();
-        assert_eq!(waiter.take_changed(), told, "{what}");
+        assert_eq!(waiter.take_changed(), expected, "{case}");
     };
-    changes("followers read it", &|| drop(bench.append(0)), &[7]);
-    changes("the high watermark", &|| bench.syncs.run_one(), &[7]);
-    changes("the log start", &|| partition.advance_log_start(1, 0), &[7]);
-    changes("where it is already", &|| partition.advance_log_start(1, 0), &[]);
-    changes("the end", &|| partition.delete(), &[7]);
+    assert_notifies("an append, which followers can read", &|| drop(fixture.append(0)), &[7]);
+    assert_notifies("the high watermark advances", &|| fixture.syncs.run_one(), &[7]);
+    assert_notifies("the log start offset advances", &|| partition.advance_log_start(1, 0), &[7]);
+    assert_notifies("the log start offset is unchanged", &|| partition.advance_log_start(1, 0), &[]);
+    assert_notifies("the partition is deleted", &|| partition.delete(), &[7]);
 }
 
 #[test]
-fn what_is_written_while_retention_runs_is_for_the_next_time() {
-    let bench = Bench::new("async");
+fn retention_leaves_concurrent_appends_for_the_next_run() {
+    let fixture = Fixture::new("async");
     let now_ms = LogOptions::default().retention_ms + 1;
-    bench.append(0);
-    let end = bench.partition.offsets().high_watermark;
-    let removed = bench.partition.retain_some(now_ms, end).expect("a segment");
+    fixture.append(0);
+    let end = fixture.partition.offsets().high_watermark;
+    let removed = fixture.partition.retention_step(now_ms, end).expect("a segment is deleted");
     assert_eq!((removed.removed_segments, removed.log_start_offset), (1, 1));
-    bench.append(1);
-    assert_eq!(bench.partition.retain_some(now_ms, end), None);
-    assert!(bench.partition.apply_retention(now_ms) > 0);
+    fixture.append(1);
+    assert_eq!(fixture.partition.retention_step(now_ms, end), None);
+    assert!(fixture.partition.apply_retention(now_ms) > 0);
 }
 
 #[test]
-fn a_failed_directory_acknowledges_nothing_in_any_mode() {
-    let bench = Bench::new("sync");
-    let mut ack = bench.append(0).ack.expect("not on the disk");
-    bench.partition.dir.fail("a test");
-    bench.set("async");
+fn failed_directory_acknowledges_nothing_in_any_flush_mode() {
+    let fixture = Fixture::new("sync");
+    let mut ack = fixture.append(0).ack.expect("the append waits for an fsync");
+    fixture.partition.dir.fail("failure injected by a test");
+    fixture.set_flush_mode("async");
     assert!(matches!(ack.try_recv(), Ok(Err(ProduceError::DirectoryFailed))));
-    assert_eq!(bench.partition.offsets().high_watermark, 0);
+    assert_eq!(fixture.partition.offsets().high_watermark, 0);
 }
 
 #[test]
-fn settings_of_the_log_that_are_not_the_topics_take_effect() {
-    let bench = Bench::new("sync");
+fn log_options_apply_when_topic_config_is_unchanged() {
+    let fixture = Fixture::new("sync");
     let options = LogOptions { producer_id_expiration_ms: 7, ..LogOptions::default() };
-    bench.partition.set_config(config("sync"), options);
-    assert_eq!(bench.partition.state.lock().log.options().producer_id_expiration_ms, 7);
+    fixture.partition.set_config(config("sync"), options);
+    assert_eq!(fixture.partition.state.lock().log.options().producer_id_expiration_ms, 7);
 }
 
 #[test]
-fn what_is_in_the_log_can_be_synced_though_no_more_files_can_be_opened() {
-    let bench = Bench::new("sync");
-    let mut ack = bench.append(0).ack.expect("not on the disk");
-    for call in [Call::Open, Call::OpenDir] {
+fn fsync_succeeds_when_no_more_files_can_be_opened() {
+    let fixture = Fixture::new("sync");
+    let mut ack = fixture.append(0).ack.expect("the append waits for an fsync");
+    for call in [DiskCall::Open, DiskCall::OpenDir] {
         let path_contains = String::new();
-        bench.disk.fail(Rule { call, path_contains, after: 0, times: u64::MAX, failure: Failure::NoSpace });
+        fixture.disk.inject_fault(FaultRule {
+            call,
+            path_contains,
+            after: 0,
+            times: u64::MAX,
+            failure: Failure::NoSpace,
+        });
     }
-    bench.syncs.run_one();
+    fixture.syncs.run_one();
     assert!(matches!(ack.try_recv(), Ok(Ok(()))));
-    assert!(!bench.partition.dir.has_failed());
+    assert!(!fixture.partition.dir.has_failed());
 }
 
 #[test]
-fn a_partition_is_led_and_followed_in_turn_and_its_log_stays_open() {
-    let bench = Bench::new("sync");
-    let partition = &bench.partition;
-    let (waiter, mut ack) = (Arc::new(Waiter::default()), bench.append(0).ack.expect("not on the disk"));
+fn role_changes_keep_the_log_open() {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
+    let (waiter, mut ack) =
+        (Arc::new(Waiter::default()), fixture.append(0).ack.expect("the append waits for an fsync"));
     let _watch = partition.watches().add(&waiter, 7);
 
-    partition.apply(1, &led_by(2, 1), 0);
-    assert!(matches!(ack.try_recv(), Ok(Err(ProduceError::NotLeader))), "the next leader may not have it");
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    assert!(
+        matches!(ack.try_recv(), Ok(Err(ProduceError::NotLeader))),
+        "a waiting produce must fail because the new leader may not have its records"
+    );
     assert_eq!(waiter.take_changed(), [7]);
     assert!(!partition.is_leader());
-    assert!(matches!(bench.try_append(1), Err(ProduceError::NotLeader)));
-    bench.syncs.run_one();
-    assert_eq!(partition.offsets().high_watermark, 0, "a follower is told by its leader");
+    assert!(matches!(fixture.try_append(1), Err(ProduceError::NotLeader)));
+    fixture.syncs.run_one();
+    assert_eq!(
+        partition.offsets().high_watermark,
+        0,
+        "only the leader's response advances a follower's high watermark"
+    );
 
-    partition.apply(1, &led_by(1, 2), 0);
-    partition.apply(1, &led_by(2, 1), 0);
-    assert!(partition.is_leader(), "the image that came last is an older one");
+    partition.apply_metadata(1, &led_by(1, 2), 0);
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    assert!(partition.is_leader(), "metadata with an older leader epoch must be ignored");
     assert_eq!(partition.offsets(), Offsets { high_watermark: 1, log_start: 0, log_end: 1, leader_epoch: 2 });
-    let mut ack = bench.append(1).ack.expect("not on the disk");
-    bench.syncs.run_one();
+    let mut ack = fixture.append(1).ack.expect("the append waits for an fsync");
+    fixture.syncs.run_one();
     assert!(matches!(ack.try_recv(), Ok(Ok(()))));
     assert_eq!(partition.end_offset_for_epoch(0), (0, 1));
     assert_eq!(partition.log_epoch(), 2);
 }
 
-/// Else a start after a crash would find fewer records than were durable once, and take those that lack for damage: the log would
-/// end behind records that it does not have, and the leader count them as held here. Nor where the first tries find no room.
+/// If the recovery point stayed above the truncation point, a restart after a crash would treat the truncated records
+/// as corrupt. The log would then end after records that it does not have, and the leader would count them as
+/// replicated. The order must also hold if the first attempt fails because the disk is full.
 #[test]
-fn a_log_that_is_cut_is_not_missed_at_the_next_start() {
-    let bench = Bench::new("sync");
-    let partition = &bench.partition;
+fn truncation_lowers_the_recovery_point_first() {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
     for sequence in 0..3 {
-        bench.append(sequence);
-        bench.syncs.run_one();
+        fixture.append(sequence);
+        fixture.syncs.run_one();
     }
     partition.checkpoint();
-    partition.checkpoints.write().expect("there is room");
-    let recovery_point = || Checkpoints::open(partition.dir.clone()).expect("readable").get("t", 0).recovery_point;
+    partition.checkpoints.write().expect("the checkpoints are written");
+    let recovery_point =
+        || Checkpoints::open(partition.dir.clone()).expect("the checkpoints load").get("t", 0).recovery_point;
     assert_eq!(recovery_point(), 3);
 
-    partition.apply(1, &led_by(2, 1), 0);
-    let asked = partition.next_fetch().expect("all is on the disk");
-    let answer = Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
+    partition.apply_metadata(1, &led_by(2, 1), 0);
+    let position = partition.next_fetch().expect("the follower can fetch");
+    let result = FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 1 });
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let from = FromLeader { answer, records: &[], offsets, log_end: -1, is_complete: true };
-    bench.disk.set_capacity(0);
-    assert_eq!(partition.follow_leader(&asked, &from, 0), Followed::BacksOff);
+    let response = LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true };
+    fixture.disk.set_capacity(0);
+    assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::BackOff);
     assert_eq!((partition.offsets().log_end, recovery_point()), (3, 3));
-    bench.disk.set_capacity(1 << 30);
-    assert_eq!(partition.follow_leader(&asked, &from, 0), Followed::AsksAnew);
+    fixture.disk.set_capacity(1 << 30);
+    assert_eq!(partition.apply_leader_response(&position, &response, 0), NextFetch::ResetSession);
     assert_eq!((partition.offsets().log_end, recovery_point()), (1, 1));
-    assert_eq!(partition.metrics.truncated_records.get(), 2, "they are cut off once");
+    assert_eq!(partition.metrics.truncated_records.get(), 2, "the records must be counted as truncated only once");
 }
 
-/// A leader tells of the high watermark once. In the answer that has the log cut off it does not count yet, and where nothing more is written
-/// consumers of this replica saw no record.
+/// A leader sends each high watermark only once per session, and a follower does not apply the one in a response that
+/// causes a truncation. Without a session reset, consumers of this replica would see no records until the next write.
 #[test]
-fn a_follower_that_cut_its_log_off_is_told_again_of_the_high_watermark() {
-    let bench = Bench::new("sync");
-    let partition = &bench.partition;
+fn follower_resets_session_after_truncation_to_get_high_watermark() {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
     for sequence in 0..2 {
-        bench.append(sequence);
-        bench.syncs.run_one();
+        fixture.append(sequence);
+        fixture.syncs.run_one();
     }
-    partition.apply(1, &led_by(2, 1), 0);
+    partition.apply_metadata(1, &led_by(2, 1), 0);
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let answered = |answer| {
-        let asked = partition.next_fetch().expect("all is on the disk");
-        partition.follow_leader(
-            &asked,
-            &FromLeader { answer, records: &[], offsets, log_end: -1, is_complete: true },
+    let apply_response = |result| {
+        let position = partition.next_fetch().expect("the follower can fetch");
+        partition.apply_leader_response(
+            &position,
+            &LeaderResponse { result, records: &[], offsets, log_end: -1, is_complete: true },
             0,
         )
     };
-    assert_eq!(answered(Answer::Diverges(EpochEnd { epoch: 0, end_offset: 1 })), Followed::AsksAnew);
-    assert_eq!(answered(Answer::Records { first: None }), Followed::GoesOn);
+    assert_eq!(apply_response(FetchReply::Diverges(EpochEnd { epoch: 0, end_offset: 1 })), NextFetch::ResetSession);
+    assert_eq!(apply_response(FetchReply::Records { first: None }), NextFetch::Continue);
     assert_eq!(partition.offsets().high_watermark, 1);
 }
 
-/// No checksum covers it. With it a follower would take itself for ahead of its metadata, and never ask again.
+/// The CRC does not cover the leader epoch. A follower that appended such a batch would consider its log ahead of the
+/// metadata and never fetch again.
 #[test]
-fn a_follower_takes_no_batch_of_a_later_epoch_than_its_leader() {
-    let bench = Bench::new("sync");
-    let partition = &bench.partition;
-    bench.append(0);
-    bench.syncs.run_one();
-    let mut next = partition.reader.read(0, 1, true, 1).expect("readable").to_vec();
-    // The last bytes of its offset and of its epoch.
+fn follower_rejects_batch_with_epoch_newer_than_leader() {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
+    fixture.append(0);
+    fixture.syncs.run_one();
+    let mut next = partition.reader.read(0, 1, true, 1).expect("the batch is readable").to_vec();
+    // Bytes 7 and 15 are the least significant bytes of the base offset and the leader epoch.
     (next[7], next[15]) = (1, 65);
-    partition.apply(1, &led_by(2, 1), 0);
+    partition.apply_metadata(1, &led_by(2, 1), 0);
     let offsets = LeaderOffsets { log_start: 0, high_watermark: 1 };
-    let answered = |records: &[u8]| {
-        let (asked, answer) = (partition.next_fetch().expect("it asks"), Answer::Records { first: Some(1) });
-        partition.follow_leader(&asked, &FromLeader { answer, records, offsets, log_end: -1, is_complete: true }, 0)
+    let apply_response = |records: &[u8]| {
+        let (position, result) =
+            (partition.next_fetch().expect("the follower can fetch"), FetchReply::Records { first: Some(1) });
+        partition.apply_leader_response(
+            &position,
+            &LeaderResponse { result, records, offsets, log_end: -1, is_complete: true },
+            0,
+        )
     };
-    assert_eq!((answered(&next), partition.offsets().log_end), (Followed::BacksOff, 1));
+    assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::BackOff, 1));
     next[15] = 1;
-    assert_eq!((answered(&next), partition.offsets().log_end), (Followed::GoesOn, 2));
+    assert_eq!((apply_response(&next), partition.offsets().log_end), (NextFetch::Continue, 2));
 }
 
-/// Who had them may all be lost before it leads. What it then gives their offsets to must stay.
+/// The follower may become the leader without ever receiving the deleted records. It must then assign offsets above
+/// them, or the new records would count as deleted.
 #[test]
-fn a_follower_that_lacks_deleted_records_goes_on_behind_them() {
-    let bench = Bench::new("sync");
-    let partition = &bench.partition;
-    bench.append(0);
-    bench.syncs.run_one();
-    partition.apply(1, &led_by(2, 1), 0);
+fn follower_behind_deleted_records_restarts_at_new_log_start() {
+    let fixture = Fixture::new("sync");
+    let partition = &fixture.partition;
+    fixture.append(0);
+    fixture.syncs.run_one();
+    partition.apply_metadata(1, &led_by(2, 1), 0);
     partition.advance_log_start(5, 0);
-    partition.apply(1, &led_by(1, 2), 0);
+    partition.apply_metadata(1, &led_by(1, 2), 0);
     assert_eq!(partition.offsets(), Offsets { high_watermark: 5, log_start: 5, log_end: 5, leader_epoch: 2 });
-    assert_eq!(bench.append(1).base_offset, 5);
+    assert_eq!(fixture.append(1).base_offset, 5);
 }
 
-/// Replicas are compacted each at its own time: another one may still have the file as it was, and its tombstones are gone here.
+/// Replicas compact independently, so another replica may still have records whose tombstones this replica has already
+/// removed.
 #[test]
-fn a_lost_file_of_a_compacted_part_is_not_filled() {
-    let bench = Bench::new("async");
-    let (partition, options) = (&bench.partition, LogOptions { segment_bytes: 100, ..LogOptions::default() });
+fn missing_segment_in_compacted_range_is_not_repaired() {
+    let fixture = Fixture::new("async");
+    let (partition, options) = (&fixture.partition, LogOptions { segment_bytes: 100, ..LogOptions::default() });
     partition.set_config(config("async"), options.clone());
     for sequence in 0..3 {
-        bench.append(sequence);
+        fixture.append(sequence);
     }
-    let lost = partition.reader.read(1, 1, true, 3).expect("readable");
+    let lost = partition.reader.read(1, 1, true, 3).expect("the batch is readable");
     let path = Path::new(DIR).join("t-0");
-    partition.state.lock().log.close().expect("durable");
-    bench.disk.remove_file(&path.join("00000000000000000001.log")).expect("a file of its own");
-    let files = Files::new(Arc::new(bench.disk.clone()), BlockPool::default());
-    let known = Checkpointed { log_start_offset: 0, recovery_point: 3 };
+    partition.state.lock().log.close().expect("the log closes");
+    fixture.disk.remove_file(&path.join("00000000000000000001.log")).expect("the batch has its own segment file");
+    let files = FileCache::new(Arc::new(fixture.disk.clone()), BlockPool::default());
+    let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 3 };
     let (log, recovery) =
-        Log::open_in(&files, path, partition.key.topic_id, options, known, Start::Clean, 0).expect("the rest");
+        Log::open_in(&files, path, partition.key.topic_id, options, checkpointed, LastShutdown::Clean, 0)
+            .expect("the log opens without the segment");
     partition.state.lock().log = log;
-    let [range] = recovery.damaged[..] else { panic!("{:?}", recovery.damaged) };
-    partition.checkpoints.note_compacted("t", 0, 3);
-    assert_eq!(partition.mend(&range, &lost, 0), Some(false));
-    partition.checkpoints.note_compacted("t", 0, 1);
-    assert_eq!(partition.mend(&range, &lost, 0), Some(true), "only what is before it was compacted");
+    let [range] = recovery.corrupt_ranges[..] else { panic!("{:?}", recovery.corrupt_ranges) };
+    partition.checkpoints.set_first_dirty_offset("t", 0, 3);
+    assert_eq!(partition.repair(&range, &lost, 0), Some(false));
+    partition.checkpoints.set_first_dirty_offset("t", 0, 1);
+    assert_eq!(partition.repair(&range, &lost, 0), Some(true), "a segment after the compacted range must be repaired");
 }

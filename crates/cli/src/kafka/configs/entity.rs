@@ -1,18 +1,19 @@
-//! Whom `kafka-configs` speaks of: one resource that carries configs, or users, client ids and addresses with their quotas.
+//! Parses the entity flags of `kafka-configs`, which select either one config resource or a quota entity (user, client
+//! ID or IP address).
 
 use chronik_client::{QuotaEntity, ResourceType};
 use clap::{ArgAction, ArgMatches, Args as ClapArgs, FromArgMatches};
 
-use crate::failure::Failure;
+use crate::error::CliError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntityType {
     Resource(ResourceType),
-    /// As a quota's entity names it.
+    /// A quota entity type, by its protocol name: `user`, `client-id` or `ip`.
     Quota(&'static str),
 }
 
-fn entity_type(text: &str) -> Result<EntityType, String> {
+fn parse_entity_type(text: &str) -> Result<EntityType, String> {
     Ok(match text {
         "topics" => EntityType::Resource(ResourceType::Topic),
         "brokers" => EntityType::Resource(ResourceType::Broker),
@@ -22,61 +23,79 @@ fn entity_type(text: &str) -> Result<EntityType, String> {
         "users" => EntityType::Quota("user"),
         "clients" => EntityType::Quota("client-id"),
         "ips" => EntityType::Quota("ip"),
-        other => return Err(format!("{other} have no configs")),
+        other => {
+            return Err(format!(
+                "unknown entity type {other}: expected topics, brokers, broker-loggers, groups, client-metrics, users, \
+             clients or ips"
+            ));
+        }
     })
 }
 
-/// Who is meant.
+/// The entity selected by the flags.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Entity {
-    /// Without a name each that there is. The empty name of a broker means all brokers.
+    /// A config resource. A name of `None` selects every resource of the type, and an empty broker name selects the
+    /// cluster-wide defaults.
     Resource(ResourceType, Option<String>),
-    Quotas(QuotaOf),
+    Quotas(QuotaSelector),
 }
 
-/// Whose quotas are meant.
+/// A selection of quota entities.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct QuotaOf {
+pub struct QuotaSelector {
     pub entity: QuotaEntity,
-    /// Types without a name: each of them.
-    pub each: Vec<&'static str>,
+    /// The entity types that were given without a name. Every entity of these types matches.
+    pub wildcard_types: Vec<&'static str>,
 }
 
 #[derive(Debug, ClapArgs)]
 pub struct EntityArgs {
-    /// topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips
-    #[arg(long, value_parser = entity_type)]
+    /// Select an entity type: topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips
+    #[arg(long, value_parser = parse_entity_type)]
     entity_type: Vec<EntityType>,
     #[command(flatten)]
     names: EntityNames,
+    /// Select a topic
     #[arg(long)]
     topic: Option<String>,
+    /// Select a broker by ID
     #[arg(long)]
     broker: Option<String>,
+    /// Select the cluster-wide defaults for all brokers
     #[arg(long)]
     broker_defaults: bool,
+    /// Select the log levels of a broker by ID
     #[arg(long)]
     broker_logger: Option<String>,
+    /// Select a consumer group
     #[arg(long)]
     group: Option<String>,
+    /// Select a client metrics subscription
     #[arg(long)]
     client_metrics: Option<String>,
+    /// Select a user
     #[arg(long)]
     user: Option<String>,
+    /// Select the defaults for all users
     #[arg(long)]
     user_defaults: bool,
+    /// Select a client ID
     #[arg(long)]
     client: Option<String>,
+    /// Select the defaults for all client IDs
     #[arg(long)]
     client_defaults: bool,
+    /// Select an IP address
     #[arg(long)]
     ip: Option<String>,
+    /// Select the defaults for all IP addresses
     #[arg(long)]
     ip_defaults: bool,
 }
 
-/// Each `--entity-name` and each `--entity-default`, which is `None`, in the order in which they are given: they belong to the
-/// types in that order.
+/// The `--entity-name` (`Some`) and `--entity-default` (`None`) arguments in command-line order. They pair with the
+/// `--entity-type` arguments by position.
 #[derive(Debug)]
 struct EntityNames(Vec<Option<String>>);
 
@@ -85,10 +104,10 @@ const DEFAULT: &str = "entity_default";
 
 impl FromArgMatches for EntityNames {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let at = |id| matches.indices_of(id).into_iter().flatten();
+        let indices = |id| matches.indices_of(id).into_iter().flatten();
         let names = matches.get_many::<String>(NAME).into_iter().flatten().cloned().map(Some);
-        let defaults = matches.get_many::<bool>(DEFAULT).into_iter().flatten().filter(|given| **given).map(|_| None);
-        let mut all: Vec<_> = at(NAME).zip(names).chain(at(DEFAULT).zip(defaults)).collect();
+        let defaults = matches.get_many::<bool>(DEFAULT).into_iter().flatten().filter(|is_set| **is_set).map(|_| None);
+        let mut all: Vec<_> = indices(NAME).zip(names).chain(indices(DEFAULT).zip(defaults)).collect();
         all.sort();
         Ok(EntityNames(all.into_iter().map(|(_, name)| name).collect()))
     }
@@ -102,7 +121,7 @@ impl FromArgMatches for EntityNames {
 impl ClapArgs for EntityNames {
     fn augment_args(command: clap::Command) -> clap::Command {
         let name = clap::Arg::new(NAME).long("entity-name").action(ArgAction::Append);
-        // Given as often as there are types.
+        // The flag can be repeated, once for each entity type.
         let default = clap::Arg::new(DEFAULT)
             .long("entity-default")
             .action(ArgAction::Append)
@@ -118,23 +137,25 @@ impl ClapArgs for EntityNames {
 }
 
 impl EntityArgs {
-    pub fn entity(&self) -> Result<Entity, Failure> {
-        let mut all = self.in_short();
+    pub fn entity(&self) -> Result<Entity, CliError> {
+        let mut all = self.shorthand_entities();
         if self.names.0.len() > self.entity_type.len() {
-            return Err(Failure::Failed("There is a name without its --entity-type".into()));
+            return Err(CliError::Failed(
+                "Each --entity-name or --entity-default requires a matching --entity-type".into(),
+            ));
         }
         let mut names = self.names.0.iter().cloned();
         all.extend(self.entity_type.iter().map(|kind| (*kind, names.next())));
         match all.as_slice() {
-            [] => Err(Failure::Failed("At least one entity type must be specified".into())),
-            [(EntityType::Resource(kind), name)] => resource(*kind, name.as_ref()),
-            [(EntityType::Quota(_), _), ..] => quotas(&all),
-            _ => Err(Failure::Failed("Only one entity may be specified".into())),
+            [] => Err(CliError::Failed("At least one entity type must be specified".into())),
+            [(EntityType::Resource(kind), name)] => resource_entity(*kind, name.as_ref()),
+            [(EntityType::Quota(_), _), ..] => quota_entity(&all),
+            _ => Err(CliError::Failed("Only one entity may be specified".into())),
         }
     }
 
-    /// Those with a flag of their own.
-    fn in_short(&self) -> Vec<(EntityType, Option<Option<String>>)> {
+    /// Returns the entities selected by shorthand flags, such as `--topic` or `--user-defaults`.
+    fn shorthand_entities(&self) -> Vec<(EntityType, Option<Option<String>>)> {
         use EntityType::{Quota, Resource};
         let named = [
             (Resource(ResourceType::Topic), &self.topic),
@@ -153,45 +174,47 @@ impl EntityArgs {
             (Quota("ip"), self.ip_defaults),
         ];
         let named = named.into_iter().filter_map(|(kind, name)| Some((kind, Some(Some(name.clone()?)))));
-        named.chain(defaults.into_iter().filter(|(_, given)| *given).map(|(kind, _)| (kind, Some(None)))).collect()
+        named.chain(defaults.into_iter().filter(|(_, is_set)| *is_set).map(|(kind, _)| (kind, Some(None)))).collect()
     }
 }
 
-fn resource(kind: ResourceType, name: Option<&Option<String>>) -> Result<Entity, Failure> {
+fn resource_entity(kind: ResourceType, name: Option<&Option<String>>) -> Result<Entity, CliError> {
     let name = match name {
         Some(None) if kind == ResourceType::Broker => Some(String::new()),
-        Some(None) => return Err(Failure::Failed("Only brokers, users, clients and ips have defaults".into())),
+        Some(None) => {
+            return Err(CliError::Failed("--entity-default is valid only for brokers, users, clients and ips".into()));
+        }
         Some(Some(name)) => Some(name.clone()),
         None => None,
     };
     let by_id = matches!(kind, ResourceType::Broker | ResourceType::BrokerLogger);
     match name.as_ref().filter(|name| by_id && !name.is_empty() && name.parse::<i32>().is_err()) {
-        Some(name) => Err(Failure::Failed(format!(
+        Some(name) => Err(CliError::Failed(format!(
             "The entity name for brokers must be a valid integer broker id, found: {name}"
         ))),
         None => Ok(Entity::Resource(kind, name)),
     }
 }
 
-fn quotas(all: &[(EntityType, Option<Option<String>>)]) -> Result<Entity, Failure> {
-    let mut of = QuotaOf::default();
+fn quota_entity(all: &[(EntityType, Option<Option<String>>)]) -> Result<Entity, CliError> {
+    let mut selector = QuotaSelector::default();
     for (kind, name) in all {
         let EntityType::Quota(kind) = *kind else {
-            return Err(Failure::Failed("Only users and clients may be specified together".into()));
+            return Err(CliError::Failed("Only users and clients may be specified together".into()));
         };
-        if of.entity.contains_key(kind) || of.each.contains(&kind) {
-            return Err(Failure::Failed(format!("Duplicate entity type: {kind}")));
+        if selector.entity.contains_key(kind) || selector.wildcard_types.contains(&kind) {
+            return Err(CliError::Failed(format!("Duplicate entity type: {kind}")));
         }
         match name {
-            Some(name) => drop(of.entity.insert(kind.to_owned(), name.clone())),
-            None => of.each.push(kind),
+            Some(name) => drop(selector.entity.insert(kind.to_owned(), name.clone())),
+            None => selector.wildcard_types.push(kind),
         }
     }
-    let has = |kind: &str| of.entity.contains_key(kind) || of.each.contains(&kind);
+    let has = |kind: &str| selector.entity.contains_key(kind) || selector.wildcard_types.contains(&kind);
     if has("ip") && all.len() > 1 {
-        return Err(Failure::Failed("Only users and clients may be specified together".into()));
+        return Err(CliError::Failed("Only users and clients may be specified together".into()));
     }
-    Ok(Entity::Quotas(of))
+    Ok(Entity::Quotas(selector))
 }
 
 #[cfg(test)]
@@ -200,7 +223,7 @@ mod tests {
     use super::super::Args;
     use super::*;
 
-    fn entity_of(flags: &str) -> Option<Entity> {
+    fn parse_entity(flags: &str) -> Option<Entity> {
         let line = format!("kafka-configs.sh --bootstrap-server a:1 --describe {flags}");
         let args = parse::<Args>(&line.split_whitespace().map(Into::into).collect::<Vec<_>>()).ok()?;
         args.entity.entity().ok()
@@ -210,38 +233,41 @@ mod tests {
         Some(Entity::Resource(kind, name.map(str::to_owned)))
     }
 
-    fn quotas(entity: &[(&str, Option<&str>)], each: &[&'static str]) -> Option<Entity> {
+    fn quotas(entity: &[(&str, Option<&str>)], wildcard_types: &[&'static str]) -> Option<Entity> {
         let entity = entity.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned))).collect();
-        Some(Entity::Quotas(QuotaOf { entity, each: each.to_vec() }))
+        Some(Entity::Quotas(QuotaSelector { entity, wildcard_types: wildcard_types.to_vec() }))
     }
 
     #[test]
-    fn resources_are_named_in_two_ways() {
+    fn resource_is_selected_by_shorthand_or_entity_flags() {
         use ResourceType::{Broker, BrokerLogger, ClientMetrics, Topic};
-        assert_eq!(entity_of("--topic t"), resource(Topic, Some("t")));
-        assert_eq!(entity_of("--entity-type topics --entity-name t"), resource(Topic, Some("t")));
-        assert_eq!(entity_of("--entity-type brokers --entity-default"), resource(Broker, Some("")));
-        assert_eq!(entity_of("--broker-defaults"), resource(Broker, Some("")));
-        assert_eq!(entity_of("--entity-type brokers"), resource(Broker, None));
-        assert_eq!(entity_of("--broker-logger 1"), resource(BrokerLogger, Some("1")));
-        assert_eq!(entity_of("--entity-type client-metrics --entity-name m"), resource(ClientMetrics, Some("m")));
+        assert_eq!(parse_entity("--topic t"), resource(Topic, Some("t")));
+        assert_eq!(parse_entity("--entity-type topics --entity-name t"), resource(Topic, Some("t")));
+        assert_eq!(parse_entity("--entity-type brokers --entity-default"), resource(Broker, Some("")));
+        assert_eq!(parse_entity("--broker-defaults"), resource(Broker, Some("")));
+        assert_eq!(parse_entity("--entity-type brokers"), resource(Broker, None));
+        assert_eq!(parse_entity("--broker-logger 1"), resource(BrokerLogger, Some("1")));
+        assert_eq!(parse_entity("--entity-type client-metrics --entity-name m"), resource(ClientMetrics, Some("m")));
     }
 
     #[test]
-    fn names_and_defaults_belong_to_the_types_in_their_order() {
+    fn names_and_defaults_pair_with_entity_types_in_order() {
         let both = "--entity-type users --entity-name u --entity-type clients --entity-default";
-        assert_eq!(entity_of(both), quotas(&[("user", Some("u")), ("client-id", None)], &[]));
+        assert_eq!(parse_entity(both), quotas(&[("user", Some("u")), ("client-id", None)], &[]));
         let both = "--entity-type users --entity-default --entity-type clients --entity-name c";
-        assert_eq!(entity_of(both), quotas(&[("user", None), ("client-id", Some("c"))], &[]));
+        assert_eq!(parse_entity(both), quotas(&[("user", None), ("client-id", Some("c"))], &[]));
         let both = "--entity-type users --entity-default --entity-type clients --entity-default";
-        assert_eq!(entity_of(both), quotas(&[("user", None), ("client-id", None)], &[]));
-        assert_eq!(entity_of("--user u --client-defaults"), quotas(&[("user", Some("u")), ("client-id", None)], &[]));
-        assert_eq!(entity_of("--user u --entity-type clients"), quotas(&[("user", Some("u"))], &["client-id"]));
-        assert_eq!(entity_of("--entity-type ips"), quotas(&[], &["ip"]));
+        assert_eq!(parse_entity(both), quotas(&[("user", None), ("client-id", None)], &[]));
+        assert_eq!(
+            parse_entity("--user u --client-defaults"),
+            quotas(&[("user", Some("u")), ("client-id", None)], &[])
+        );
+        assert_eq!(parse_entity("--user u --entity-type clients"), quotas(&[("user", Some("u"))], &["client-id"]));
+        assert_eq!(parse_entity("--entity-type ips"), quotas(&[], &["ip"]));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_entity_flags_are_rejected() {
         for bad in [
             "",
             "--topic t --group g",
@@ -255,7 +281,7 @@ mod tests {
             "--user u --entity-type users",
             "--ip 1.2.3.4 --user u",
         ] {
-            assert_eq!(entity_of(bad), None, "{bad}");
+            assert_eq!(parse_entity(bad), None, "{bad}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Records as Kafka's `DefaultMessageFormatter` prints them.
+//! Formats records as Kafka's `DefaultMessageFormatter` does.
 
 use std::io::{self, Write};
 
@@ -19,41 +19,44 @@ pub struct Formatter {
     line_separator: String,
     headers_separator: String,
     null_literal: String,
-    key_form: Form,
-    value_form: Form,
+    key_deserializer: Deserializer,
+    value_deserializer: Deserializer,
 }
 
-/// What the bytes of a key or value are, by the name of Kafka's deserializer.
+/// The decoding applied to a key or value, selected by a Kafka deserializer class name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
-    AsItIs,
-    /// A whole number of so many bytes.
-    Number(usize),
+enum Deserializer {
+    Raw,
+    /// A signed big-endian integer of this many bytes.
+    Integer(usize),
 }
 
-impl Form {
-    fn of(class: &str) -> Result<Form, String> {
+impl Deserializer {
+    fn from_class(class: &str) -> Result<Deserializer, String> {
         Ok(match class.strip_prefix("org.apache.kafka.common.serialization.").unwrap_or_default() {
-            "StringDeserializer" | "ByteArrayDeserializer" | "BytesDeserializer" | "UUIDDeserializer" => Form::AsItIs,
-            "ShortDeserializer" => Form::Number(2),
-            "IntegerDeserializer" => Form::Number(4),
-            "LongDeserializer" => Form::Number(8),
-            _ => return Err(format!("The deserializer {class} is not here")),
+            "StringDeserializer" | "ByteArrayDeserializer" | "BytesDeserializer" | "UUIDDeserializer" => {
+                Deserializer::Raw
+            }
+            "ShortDeserializer" => Deserializer::Integer(2),
+            "IntegerDeserializer" => Deserializer::Integer(4),
+            "LongDeserializer" => Deserializer::Integer(8),
+            _ => return Err(format!("The deserializer {class} is not supported")),
         })
     }
 
-    fn show(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    fn deserialize(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         match self {
-            Form::AsItIs => Ok(bytes.to_vec()),
-            Form::Number(size) if bytes.len() == size => {
+            Deserializer::Raw => Ok(bytes.to_vec()),
+            Deserializer::Integer(size) if bytes.len() == size => {
                 let sign = if bytes[0] < 0x80 { 0 } else { 0xff };
-                let mut whole = [sign; 8];
-                whole[8 - size..].copy_from_slice(bytes);
-                Ok(i64::from_be_bytes(whole).to_string().into_bytes())
+                let mut extended = [sign; 8];
+                extended[8 - size..].copy_from_slice(bytes);
+                Ok(i64::from_be_bytes(extended).to_string().into_bytes())
             }
-            Form::Number(size) => {
-                let why = format!("a number of {} bytes, where {size} are expected", bytes.len());
-                Err(io::Error::new(io::ErrorKind::InvalidData, why))
+            Deserializer::Integer(size) => {
+                let message =
+                    format!("cannot deserialize an integer from {} bytes: expected {size} bytes", bytes.len());
+                Err(io::Error::new(io::ErrorKind::InvalidData, message))
             }
         }
     }
@@ -73,39 +76,40 @@ impl Formatter {
             line_separator: "\n".into(),
             headers_separator: ",".into(),
             null_literal: "null".into(),
-            key_form: Form::AsItIs,
-            value_form: Form::AsItIs,
+            key_deserializer: Deserializer::Raw,
+            value_deserializer: Deserializer::Raw,
         };
         for (key, value) in properties {
-            let on = is_true(value);
+            let enabled = is_true(value);
             match key.as_str() {
-                "print.timestamp" => formatter.timestamp = on,
-                "print.partition" => formatter.partition = on,
-                "print.offset" => formatter.offset = on,
-                "print.epoch" => formatter.epoch = on,
-                "print.headers" => formatter.headers = on,
-                "print.key" => formatter.key = on,
-                "print.value" => formatter.value = on,
+                "print.timestamp" => formatter.timestamp = enabled,
+                "print.partition" => formatter.partition = enabled,
+                "print.offset" => formatter.offset = enabled,
+                "print.epoch" => formatter.epoch = enabled,
+                "print.headers" => formatter.headers = enabled,
+                "print.key" => formatter.key = enabled,
+                "print.value" => formatter.value = enabled,
                 "key.separator" => formatter.key_separator.clone_from(value),
                 "line.separator" => formatter.line_separator.clone_from(value),
                 "headers.separator" => formatter.headers_separator.clone_from(value),
                 "null.literal" => formatter.null_literal.clone_from(value),
-                "key.deserializer" => formatter.key_form = Form::of(value)?,
-                "value.deserializer" => formatter.value_form = Form::of(value)?,
-                _ => return Err(format!("The formatter property {key} is not honoured here")),
+                "key.deserializer" => formatter.key_deserializer = Deserializer::from_class(value)?,
+                "value.deserializer" => formatter.value_deserializer = Deserializer::from_class(value)?,
+                _ => return Err(format!("The formatter property {key} is not supported")),
             }
         }
         Ok(formatter)
     }
 
-    /// An error of [`io::ErrorKind::InvalidData`] is the record's own, and nothing of it is written.
+    /// Writes one record. If its key or value cannot be deserialized, writes nothing and returns
+    /// [`io::ErrorKind::InvalidData`].
     pub fn write(&self, out: &mut dyn Write, partition: i32, record: &FetchedRecord) -> io::Result<()> {
         let null = self.null_literal.as_bytes();
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
             let kind = if record.log_append_time { "LogAppendTime" } else { "CreateTime" };
-            let stamped = record.timestamp >= 0;
-            let text = if stamped { format!("{kind}:{}", record.timestamp) } else { "NO_TIMESTAMP".to_owned() };
+            let has_timestamp = record.timestamp >= 0;
+            let text = if has_timestamp { format!("{kind}:{}", record.timestamp) } else { "NO_TIMESTAMP".to_owned() };
             parts.push(text.into_bytes());
         }
         if self.partition {
@@ -126,10 +130,15 @@ impl Formatter {
             parts.push(if none { b"NO_HEADERS".to_vec() } else { headers.join(self.headers_separator.as_bytes()) });
         }
         if self.key {
-            parts.push(record.key.as_deref().map_or(Ok(null.to_vec()), |key| self.key_form.show(key))?);
+            parts.push(record.key.as_deref().map_or(Ok(null.to_vec()), |key| self.key_deserializer.deserialize(key))?);
         }
         if self.value {
-            parts.push(record.value.as_deref().map_or(Ok(null.to_vec()), |value| self.value_form.show(value))?);
+            parts.push(
+                record
+                    .value
+                    .as_deref()
+                    .map_or(Ok(null.to_vec()), |value| self.value_deserializer.deserialize(value))?,
+            );
         }
         if parts.is_empty() {
             return Ok(());
@@ -145,10 +154,11 @@ mod tests {
     use chronik_protocol::records::{Record, RecordHeader};
 
     use super::*;
-    use crate::kafka::property;
+    use crate::kafka::parse_property;
 
     fn check(properties: &str, expect: &str) {
-        let properties: Settings = properties.split_whitespace().map(|text| property(text).expect(text)).collect();
+        let properties: Settings =
+            properties.split_whitespace().map(|text| parse_property(text).expect(text)).collect();
         let header = |key: &'static str, value: &'static str| RecordHeader {
             key: Bytes::from_static(key.as_bytes()),
             value: Some(Bytes::from_static(value.as_bytes())),
@@ -163,12 +173,15 @@ mod tests {
         };
         let record = FetchedRecord { record, log_append_time: false, leader_epoch: 7, broker: 1 };
         let mut out = Vec::new();
-        Formatter::new(&properties).expect("known").write(&mut out, 2, &record).expect("memory takes it");
+        Formatter::new(&properties)
+            .expect("the properties should be valid")
+            .write(&mut out, 2, &record)
+            .expect("writing to a Vec should not fail");
         assert_eq!(String::from_utf8_lossy(&out), expect);
     }
 
     #[test]
-    fn records_look_as_kafkas_formatter_prints_them() {
+    fn record_output_matches_default_message_formatter() {
         check("", "null\n");
         check("print.key=true null.literal=-", "k1\t-\n");
         let all = "print.timestamp=true print.partition=true print.offset=true print.headers=true print.key=true";
@@ -178,15 +191,17 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_shown_as_such() {
-        let of = |class: &str| Form::of(&format!("org.apache.kafka.common.serialization.{class}Deserializer"));
-        let shown = |class: &str, bytes: &[u8]| {
-            of(class).expect(class).show(bytes).map(|text| String::from_utf8_lossy(&text).into_owned())
+    fn integer_deserializers_print_decimal_values() {
+        let deserializer = |class: &str| {
+            Deserializer::from_class(&format!("org.apache.kafka.common.serialization.{class}Deserializer"))
         };
-        assert_eq!(shown("Long", &[0, 0, 0, 0, 0, 0, 1, 2]).ok().as_deref(), Some("258"));
-        assert_eq!(shown("Integer", &[0xff, 0xff, 0xff, 0xfe]).ok().as_deref(), Some("-2"));
-        assert_eq!(shown("String", b"x").ok().as_deref(), Some("x"));
-        assert_eq!(shown("Short", b"x").map_err(|e| e.kind()), Err(io::ErrorKind::InvalidData));
-        assert!(of("Double").is_err());
+        let formatted = |class: &str, bytes: &[u8]| {
+            deserializer(class).expect(class).deserialize(bytes).map(|text| String::from_utf8_lossy(&text).into_owned())
+        };
+        assert_eq!(formatted("Long", &[0, 0, 0, 0, 0, 0, 1, 2]).ok().as_deref(), Some("258"));
+        assert_eq!(formatted("Integer", &[0xff, 0xff, 0xff, 0xfe]).ok().as_deref(), Some("-2"));
+        assert_eq!(formatted("String", b"x").ok().as_deref(), Some("x"));
+        assert_eq!(formatted("Short", b"x").map_err(|e| e.kind()), Err(io::ErrorKind::InvalidData));
+        assert!(deserializer("Double").is_err());
     }
 }

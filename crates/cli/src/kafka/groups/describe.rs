@@ -1,19 +1,19 @@
-//! `kafka-consumer-groups --describe`.
+//! The output of `kafka-consumer-groups --describe`: tables of offsets, members or group state.
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, GroupDescription, MemberDescription, Position};
+use chronik_client::{Client, GroupDescription, MemberDescription, PartitionId};
 
 use super::Args;
-use crate::failure::Failure;
-use crate::group::state::{Progress, progress_of};
-use crate::report::line;
+use crate::error::CliError;
+use crate::group::state::{PartitionProgress, group_progress};
+use crate::report::print_line;
 
 const NONE: &str = "-";
-/// The least width of a column.
-const WIDTH: usize = 15;
+/// The default minimum column width, in characters.
+const MIN_WIDTH: usize = 15;
 
-pub async fn run(client: &mut Client, args: &Args, group: &GroupDescription) -> Result<(), Failure> {
+pub async fn run(client: &mut Client, args: &Args, group: &GroupDescription) -> Result<(), CliError> {
     match group.state.as_str() {
         "Empty" => eprintln!("\nConsumer group '{}' has no active members.", group.group),
         "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
@@ -28,30 +28,31 @@ pub async fn run(client: &mut Client, args: &Args, group: &GroupDescription) -> 
         let broker = metadata.brokers.iter().find(|broker| broker.id == group.coordinator);
         state_lines(group, &broker.map(|broker| broker.address.to_string()).unwrap_or_default(), args.verbose)
     } else {
-        offset_lines(group, &progress_of(client, group).await?, args.verbose)
+        offset_lines(group, &group_progress(client, group).await?, args.verbose)
     };
-    line("")?;
-    lines.iter().try_for_each(|text| line(text))
+    print_line("")?;
+    lines.iter().try_for_each(|text| print_line(text))
 }
 
-/// A heading, its least width, and the cells below it.
+/// A table column as (header, minimum width, cells).
 type Column = (&'static str, usize, Vec<String>);
 
-/// Columns side by side, each as wide as its widest text, but for the last.
+/// Formats columns as lines of text. Every column but the last is padded to its longest cell or its minimum width,
+/// whichever is greater.
 fn table(columns: &[Column]) -> Vec<String> {
-    let widest = |(head, least, cells): &Column| {
+    let column_width = |(header, min_width, cells): &Column| {
         let longest = cells.iter().map(String::len).max().unwrap_or(0);
-        longest.max(head.len()).max(*least)
+        longest.max(header.len()).max(*min_width)
     };
     let (last, rest) = columns.split_last().map_or((None, columns), |(last, rest)| (Some(last), rest));
-    let widths: Vec<usize> = rest.iter().map(widest).collect();
+    let widths: Vec<usize> = rest.iter().map(column_width).collect();
     let row = |text_of: &dyn Fn(&Column) -> String| {
         let padded = rest.iter().zip(&widths).map(|(column, width)| format!("{:<width$} ", text_of(column)));
         padded.chain(last.map(text_of)).collect::<String>()
     };
     let count = columns.iter().map(|(_, _, cells)| cells.len()).max().unwrap_or(0);
-    let cells = (0..count).map(|at| row(&|(_, _, cells)| cells.get(at).cloned().unwrap_or_default()));
-    [row(&|(head, _, _)| (*head).to_owned())].into_iter().chain(cells).collect()
+    let cells = (0..count).map(|index| row(&|(_, _, cells)| cells.get(index).cloned().unwrap_or_default()));
+    [row(&|(header, _, _)| (*header).to_owned())].into_iter().chain(cells).collect()
 }
 
 fn or_none(number: Option<impl ToString>) -> String {
@@ -62,13 +63,13 @@ fn state_lines(group: &GroupDescription, address: &str, verbose: bool) -> Vec<St
     let one = |text: String| vec![text];
     let protocol = if group.protocol.is_empty() { NONE } else { &group.protocol };
     let mut columns = vec![
-        ("GROUP", WIDTH, one(group.group.clone())),
+        ("GROUP", MIN_WIDTH, one(group.group.clone())),
         ("COORDINATOR (ID)", 25, one(format!("{address}  ({})", group.coordinator))),
         ("ASSIGNMENT-STRATEGY", 20, one(protocol.to_owned())),
         ("STATE", 20, one(group.state.clone())),
     ];
     if verbose {
-        columns.push(("GROUP-EPOCH", WIDTH, one(or_none(group.epochs.map(|epochs| epochs.0)))));
+        columns.push(("GROUP-EPOCH", MIN_WIDTH, one(or_none(group.epochs.map(|epochs| epochs.0)))));
         columns.push(("TARGET-ASSIGNMENT-EPOCH", 25, one(or_none(group.epochs.map(|epochs| epochs.1)))));
     }
     columns.push(("#MEMBERS", 0, one(group.members.len().to_string())));
@@ -76,33 +77,33 @@ fn state_lines(group: &GroupDescription, address: &str, verbose: bool) -> Vec<St
 }
 
 fn member_lines(group: &GroupDescription, verbose: bool) -> Vec<String> {
-    let cells = |of: &dyn Fn(&MemberDescription) -> String| group.members.iter().map(of).collect::<Vec<_>>();
+    let cells = |field: &dyn Fn(&MemberDescription) -> String| group.members.iter().map(field).collect::<Vec<_>>();
     let mut columns = vec![
-        ("GROUP", WIDTH, cells(&|_| group.group.clone())),
-        ("CONSUMER-ID", WIDTH, cells(&|m| m.member_id.clone())),
+        ("GROUP", MIN_WIDTH, cells(&|_| group.group.clone())),
+        ("CONSUMER-ID", MIN_WIDTH, cells(&|m| m.member_id.clone())),
     ];
     if group.members.iter().any(|m| m.instance_id.is_some()) {
         columns.push(("GROUP-INSTANCE-ID", 17, cells(&|m| m.instance_id.clone().unwrap_or_default())));
     }
-    columns.push(("HOST", WIDTH, cells(&|m| m.host.clone())));
-    columns.push(("CLIENT-ID", WIDTH, cells(&|m| m.client_id.clone())));
-    columns.push(("#PARTITIONS", WIDTH, cells(&|m| m.assignment.len().to_string())));
+    columns.push(("HOST", MIN_WIDTH, cells(&|m| m.host.clone())));
+    columns.push(("CLIENT-ID", MIN_WIDTH, cells(&|m| m.client_id.clone())));
+    columns.push(("#PARTITIONS", MIN_WIDTH, cells(&|m| m.assignment.len().to_string())));
     if verbose {
-        columns.push(("CURRENT-EPOCH", WIDTH, cells(&|m| or_none(m.target.as_ref().map(|target| target.0)))));
-        columns.push(("CURRENT-ASSIGNMENT", 20, cells(&|m| assignment(&m.assignment))));
+        columns.push(("CURRENT-EPOCH", MIN_WIDTH, cells(&|m| or_none(m.target.as_ref().map(|target| target.0)))));
+        columns.push(("CURRENT-ASSIGNMENT", 20, cells(&|m| format_assignment(&m.assignment))));
         let epoch = group.epochs.map(|epochs| epochs.1);
-        columns.push(("TARGET-EPOCH", WIDTH, cells(&|_| or_none(epoch))));
+        columns.push(("TARGET-EPOCH", MIN_WIDTH, cells(&|_| or_none(epoch))));
         columns.push((
             "TARGET-ASSIGNMENT",
             20,
-            cells(&|m| assignment(m.target.as_ref().map_or(&[], |target| &target.1))),
+            cells(&|m| format_assignment(m.target.as_ref().map_or(&[], |target| &target.1))),
         ));
     }
     table(&columns)
 }
 
-/// `t:0,1;u:0`
-fn assignment(partitions: &[Position]) -> String {
+/// Formats an assignment as `t:0,1;u:0`, or as `-` if it is empty.
+fn format_assignment(partitions: &[PartitionId]) -> String {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (topic, partition) in partitions {
         topics.entry(topic).or_default().push(*partition);
@@ -115,29 +116,29 @@ fn assignment(partitions: &[Position]) -> String {
     if texts.is_empty() { NONE.to_owned() } else { texts.join(";") }
 }
 
-fn offset_lines(group: &GroupDescription, progress: &[Progress], verbose: bool) -> Vec<String> {
-    // Members that have nothing to read stand below the partitions.
+fn offset_lines(group: &GroupDescription, progress: &[PartitionProgress], verbose: bool) -> Vec<String> {
+    // Members without assigned partitions are listed after the partition rows.
     let idle: Vec<&MemberDescription> = group.members.iter().filter(|m| m.assignment.is_empty()).collect();
-    let cells = |of: &dyn Fn(&Progress) -> String| {
-        progress.iter().map(of).chain(idle.iter().map(|_| NONE.to_owned())).collect::<Vec<_>>()
+    let cells = |field: &dyn Fn(&PartitionProgress) -> String| {
+        progress.iter().map(field).chain(idle.iter().map(|_| NONE.to_owned())).collect::<Vec<_>>()
     };
-    let members = |of: fn(&MemberDescription) -> &String| {
-        let reading = progress.iter().map(|p| p.member.as_ref().map_or(NONE.to_owned(), |m| of(m).clone()));
-        reading.chain(idle.iter().map(|m| of(m).clone())).collect::<Vec<_>>()
+    let members = |field: fn(&MemberDescription) -> &String| {
+        let assigned = progress.iter().map(|p| p.member.as_ref().map_or(NONE.to_owned(), |m| field(m).clone()));
+        assigned.chain(idle.iter().map(|m| field(m).clone())).collect::<Vec<_>>()
     };
     let mut columns = vec![
-        ("GROUP", WIDTH, vec![group.group.clone(); progress.len() + idle.len()]),
-        ("TOPIC", WIDTH, cells(&|p| p.topic.clone())),
+        ("GROUP", MIN_WIDTH, vec![group.group.clone(); progress.len() + idle.len()]),
+        ("TOPIC", MIN_WIDTH, cells(&|p| p.topic.clone())),
         ("PARTITION", 10, cells(&|p| p.partition.to_string())),
     ];
     if verbose {
-        columns.push(("LEADER-EPOCH", WIDTH, cells(&|p| or_none(p.leader_epoch))));
+        columns.push(("LEADER-EPOCH", MIN_WIDTH, cells(&|p| or_none(p.leader_epoch))));
     }
-    columns.push(("CURRENT-OFFSET", WIDTH, cells(&|p| or_none(p.current))));
-    columns.push(("LOG-END-OFFSET", WIDTH, cells(&|p| or_none(p.end.as_ref().ok()))));
-    columns.push(("LAG", WIDTH, cells(&|p| or_none(p.lag()))));
-    columns.push(("CONSUMER-ID", WIDTH, members(|m| &m.member_id)));
-    columns.push(("HOST", WIDTH, members(|m| &m.host)));
+    columns.push(("CURRENT-OFFSET", MIN_WIDTH, cells(&|p| or_none(p.current))));
+    columns.push(("LOG-END-OFFSET", MIN_WIDTH, cells(&|p| or_none(p.end.as_ref().ok()))));
+    columns.push(("LAG", MIN_WIDTH, cells(&|p| or_none(p.lag()))));
+    columns.push(("CONSUMER-ID", MIN_WIDTH, members(|m| &m.member_id)));
+    columns.push(("HOST", MIN_WIDTH, members(|m| &m.host)));
     columns.push(("CLIENT-ID", 0, members(|m| &m.client_id)));
     table(&columns)
 }
@@ -167,13 +168,13 @@ mod tests {
         }
     }
 
-    // What is expected is pinned from Apache Kafka 4.3.1, but for blanks at the end.
+    // The expected lines were captured from Apache Kafka 4.3.1, with trailing spaces removed.
 
     #[test]
-    fn offsets_stand_in_kafkas_columns() {
+    fn offsets_table_matches_kafka() {
         let empty = GroupDescription { group: "rg".into(), members: Vec::new(), ..group() };
         let (topic, end, member) = ("r.1".into(), Ok(4), None);
-        let progress = [Progress { topic, partition: 0, current: Some(1), leader_epoch: None, end, member }];
+        let progress = [PartitionProgress { topic, partition: 0, current: Some(1), leader_epoch: None, end, member }];
         let expect = [
             "GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             CONSUMER-ID     HOST            CLIENT-ID",
             "rg              r.1             0          1               4               3               -               -               -",
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn members_stand_in_kafkas_columns() {
+    fn members_table_matches_kafka() {
         let expect = [
             "GROUP           CONSUMER-ID            HOST            CLIENT-ID       #PARTITIONS",
             "k               3B65m-fRRwKflrd6ydEpEg /127.0.0.1      me              3",
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn states_stand_in_kafkas_columns() {
+    fn state_table_matches_kafka() {
         let expect = [
             "GROUP           COORDINATOR (ID)          ASSIGNMENT-STRATEGY  STATE                GROUP-EPOCH     TARGET-ASSIGNMENT-EPOCH   #MEMBERS",
             "k               127.0.0.1:19392  (1)      uniform              Stable               2               1                         1",

@@ -1,4 +1,5 @@
-//! `kafka-consumer-groups`.
+//! The `kafka-consumer-groups` tool, which lists, describes and deletes consumer groups, and resets or deletes their
+//! offsets.
 
 mod describe;
 mod reset;
@@ -9,11 +10,11 @@ use chronik_client::{Client, ClientError, ListedGroup};
 use clap::Args as ClapArgs;
 use regex::Regex;
 
-use super::{Connection, errors};
-use crate::failure::Failure;
-use crate::moment;
-use crate::report::line;
-use crate::topic::partitions_of;
+use super::{ConnectionArgs, errors};
+use crate::error::CliError;
+use crate::report::print_line;
+use crate::timestamp;
+use crate::topic::resolve_partitions;
 
 #[derive(Debug, ClapArgs)]
 #[command(mut_arg("bootstrap", |server| server.required(false).required_unless_present("validate_regex")))]
@@ -22,109 +23,132 @@ use crate::topic::partitions_of;
 #[command(group(clap::ArgGroup::new("how")))]
 pub struct Args {
     #[command(flatten)]
-    connection: Connection,
+    connection: ConnectionArgs,
+    /// List consumer groups
     #[arg(long, group = "action")]
     list: bool,
+    /// Describe consumer groups
     #[arg(long, group = "action")]
     describe: bool,
+    /// Delete consumer groups and all of their committed offsets
     #[arg(long, group = "action")]
     delete: bool,
+    /// Reset the offsets of inactive groups. Changes nothing without --execute
     #[arg(long, group = "action", requires = "target")]
     reset_offsets: bool,
+    /// Delete one group's committed offsets for the selected topics
     #[arg(long, group = "action", requires = "group")]
     delete_offsets: bool,
+    /// Select a consumer group
     #[arg(long = "group")]
     group: Vec<String>,
+    /// Select all consumer groups
     #[arg(long, conflicts_with = "group")]
     all_groups: bool,
-    /// TOPIC, or TOPIC:PARTITION,PARTITION
+    /// Select a topic as TOPIC, or some of its partitions as TOPIC:PARTITION,PARTITION
     #[arg(long = "topic")]
     topics: Vec<String>,
+    /// Select all topics for which the group has committed offsets
     #[arg(long, conflicts_with = "topics")]
     all_topics: bool,
-    /// With --describe the group's state, with --list the states, perhaps only these
+    /// With --describe, show the group's state. With --list, show each group's state, and list only groups in the given
+    /// states, if any
     #[arg(long, num_args = 0..=1, default_missing_value = "", value_name = "STATE,..")]
     state: Option<String>,
-    /// With --list the types, perhaps only these
+    /// With --list, show each group's type, and list only groups of the given types, if any
     #[arg(long = "type", num_args = 0..=1, default_missing_value = "", value_name = "TYPE,..")]
     types: Option<String>,
+    /// With --describe, show the group's members
     #[arg(long)]
     members: bool,
-    /// Offsets are described where nothing else is asked for
+    /// With --describe, show offsets and lag. This is the default
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
-    /// With --describe epochs and assignments, too
+    /// With --describe, also show epochs and assignments
     #[arg(long)]
     verbose: bool,
-    /// Whether a regular expression is one
+    /// Check whether a regular expression is valid
     #[arg(long, group = "action", value_name = "REGEX")]
     validate_regex: Option<String>,
-    /// How long a broker has for an answer, in milliseconds
+    /// Wait up to this many milliseconds for each response
     #[arg(long)]
     timeout: Option<u32>,
+    /// Reset offsets to the earliest offset
     #[arg(long, group = "target")]
     to_earliest: bool,
+    /// Reset offsets to the latest offset
     #[arg(long, group = "target")]
     to_latest: bool,
+    /// Reset offsets to the currently committed offset
     #[arg(long, group = "target")]
     to_current: bool,
+    /// Reset offsets to this offset
     #[arg(long, group = "target")]
     to_offset: Option<i64>,
-    #[arg(long, group = "target", value_parser = moment::parse, value_name = "YYYY-MM-DDThh:mm:ss.sss")]
+    /// Reset offsets to the first record at or after this time
+    #[arg(long, group = "target", value_parser = timestamp::parse, value_name = "YYYY-MM-DDThh:mm:ss.sss")]
     to_datetime: Option<i64>,
-    /// The first record of so long ago
-    #[arg(long, group = "target", value_parser = moment::ago, value_name = "PnDTnHnMnS")]
+    /// Reset offsets to the first record at or after the current time minus this ISO 8601 duration
+    #[arg(long, group = "target", value_parser = timestamp::parse_ago, value_name = "PnDTnHnMnS")]
     by_duration: Option<i64>,
+    /// Shift offsets forward by this amount, or backward if it is negative
     #[arg(long, group = "target", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// Lines of topic,partition,offset, or of group,topic,partition,offset
+    /// Reset offsets to the values in this CSV file, with lines of topic,partition,offset or
+    /// group,topic,partition,offset
     #[arg(long, group = "target", value_name = "FILE")]
     from_file: Option<PathBuf>,
+    /// Show the new offsets without committing them
     #[arg(long, group = "how")]
     dry_run: bool,
+    /// Commit the new offsets
     #[arg(long, group = "how")]
     execute: bool,
-    /// Print what --from-file reads
+    /// Print the new offsets as CSV, in the format that --from-file reads
     #[arg(long)]
     export: bool,
 }
 
-pub async fn run(args: Args) -> Result<(), Failure> {
-    match act(&args).await {
-        Err(failure) if !failure.is_closed_pipe() && !matches!(failure, Failure::Items(_)) => {
-            error(&format!("Executing consumer group command failed due to {}", errors::text_with_class(&failure)))?;
-            Err(Failure::Items(1))
+pub async fn run(args: Args) -> Result<(), CliError> {
+    match execute(&args).await {
+        Err(failure) if !failure.is_closed_pipe() && !matches!(failure, CliError::ItemsFailed(_)) => {
+            print_error(&format!(
+                "Executing consumer group command failed due to {}",
+                errors::text_with_class(&failure)
+            ))?;
+            Err(CliError::ItemsFailed(1))
         }
         result => result,
     }
 }
 
-/// As Kafka's tool, on standard output after an empty line.
-fn error(text: &str) -> Result<(), Failure> {
-    line(&format!("\nError: {text}"))
+/// Prints an error as Kafka's tool does: on standard output, after a blank line.
+fn print_error(text: &str) -> Result<(), CliError> {
+    print_line(&format!("\nError: {text}"))
 }
 
-/// Flags that would mean more than was meant, or nothing.
-fn check(args: &Args) -> Result<(), Failure> {
+/// Rejects delete flag combinations that would delete more than the user intended, or nothing.
+fn validate_flags(args: &Args) -> Result<(), CliError> {
     if args.delete_offsets && args.topics.is_empty() {
-        return Err(Failure::Failed("Option [delete-offsets] takes the following options: [topic], [group]".into()));
+        return Err(CliError::Failed("Option [delete-offsets] takes the following options: [topic], [group]".into()));
     }
     if args.delete_offsets && args.group.len() > 1 {
-        return Err(Failure::Failed("Option [delete-offsets] takes one [group]".into()));
+        return Err(CliError::Failed("Option [delete-offsets] accepts only one [group]".into()));
     }
     if args.delete && (!args.topics.is_empty() || args.all_topics) {
-        return Err(Failure::Failed(
-            "Option [delete] takes no topics: it deletes groups with all their offsets. [delete-offsets] deletes those of topics"
+        return Err(CliError::Failed(
+            "Option [delete] does not accept topics because it deletes whole groups. Use [delete-offsets] to delete \
+             the offsets of specific topics"
                 .into(),
         ));
     }
     Ok(())
 }
 
-async fn act(args: &Args) -> Result<(), Failure> {
-    check(args)?;
+async fn execute(args: &Args) -> Result<(), CliError> {
+    validate_flags(args)?;
     if let Some(text) = &args.validate_regex {
-        return validate(text);
+        return validate_regex(text);
     }
     let mut settings = args.connection.settings(&[])?;
     settings.extend(args.timeout.map(|ms| ("request.timeout.ms".into(), ms.to_string())));
@@ -137,7 +161,7 @@ async fn act(args: &Args) -> Result<(), Failure> {
         false => args.group.clone(),
     };
     if groups.is_empty() && !args.all_groups {
-        return Err(Failure::Failed("one of these options must be given: all-groups, group".into()));
+        return Err(CliError::Failed("one of these options must be given: all-groups, group".into()));
     }
     if args.describe {
         for group in &groups {
@@ -155,62 +179,63 @@ async fn act(args: &Args) -> Result<(), Failure> {
     reset::run(&mut client, args, &groups).await
 }
 
-fn validate(text: &str) -> Result<(), Failure> {
+fn validate_regex(text: &str) -> Result<(), CliError> {
     match Regex::new(text) {
-        Ok(_) => line(&format!("The regular expression `{text}` is valid.")),
+        Ok(_) => print_line(&format!("The regular expression `{text}` is valid.")),
         Err(e) => {
-            let told = e.to_string();
-            let why = told.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            line(&format!("The regular expression `{text}` is invalid: {why}."))?;
-            Err(Failure::Items(1))
+            let message = e.to_string();
+            let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            print_line(&format!("The regular expression `{text}` is invalid: {reason}."))?;
+            Err(CliError::ItemsFailed(1))
         }
     }
 }
 
-/// Without groups that distribute something else than partitions, such as those of Kafka Connect.
-async fn consumer_groups(client: &mut Client) -> Result<Vec<ListedGroup>, Failure> {
+/// Lists consumer groups, excluding groups with another protocol type, such as Kafka Connect workers.
+async fn consumer_groups(client: &mut Client) -> Result<Vec<ListedGroup>, CliError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|group| matches!(group.protocol_type.as_str(), "" | "consumer"));
     Ok(groups)
 }
 
-async fn list(client: &mut Client, args: &Args) -> Result<(), Failure> {
-    let listed = |filter: &Option<String>, value: &str| match filter.as_deref() {
+async fn list(client: &mut Client, args: &Args) -> Result<(), CliError> {
+    let matches_filter = |filter: &Option<String>, value: &str| match filter.as_deref() {
         None | Some("") => true,
-        Some(wanted) => wanted.split(',').any(|wanted| wanted.trim().eq_ignore_ascii_case(value)),
+        Some(allowed) => allowed.split(',').any(|allowed| allowed.trim().eq_ignore_ascii_case(value)),
     };
     let groups = consumer_groups(client).await?;
-    let shown = groups.iter().filter(|g| listed(&args.state, &g.state) && listed(&args.types, &g.group_type));
-    let mut head = format!("{:<25} ", "GROUP");
+    let selected =
+        groups.iter().filter(|g| matches_filter(&args.state, &g.state) && matches_filter(&args.types, &g.group_type));
+    let mut header = format!("{:<25} ", "GROUP");
     if args.types.is_some() {
-        head += &format!("{:<20} ", "TYPE");
+        header += &format!("{:<20} ", "TYPE");
     }
     if args.state.is_some() {
-        head += &format!("{:<20}", "STATE");
+        header += &format!("{:<20}", "STATE");
     }
     let plain = args.types.is_none() && args.state.is_none();
     if !plain {
-        line(&head)?;
+        print_line(&header)?;
     }
-    for group in shown {
+    for group in selected {
         let mut text = format!("{:<25} ", group.group);
         if args.types.is_some() {
-            text += &format!("{:<20} ", title(&group.group_type));
+            text += &format!("{:<20} ", capitalize(&group.group_type));
         }
         if args.state.is_some() {
             text += &format!("{:<20}", group.state);
         }
-        line(if plain { &group.group } else { &text })?;
+        print_line(if plain { &group.group } else { &text })?;
     }
     Ok(())
 }
 
-fn title(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map(|first| first.to_uppercase().to_string() + chars.as_str()).unwrap_or_default()
 }
 
-async fn delete(client: &mut Client, groups: &[String]) -> Result<(), Failure> {
+async fn delete(client: &mut Client, groups: &[String]) -> Result<(), CliError> {
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     for group in groups {
         match client.delete_group(group).await {
@@ -222,43 +247,43 @@ async fn delete(client: &mut Client, groups: &[String]) -> Result<(), Failure> {
         }
     }
     if failed.is_empty() {
-        return line(&format!("Deletion of requested consumer groups ({}) was successful.", deleted.join(", ")));
+        return print_line(&format!("Deletion of requested consumer groups ({}) was successful.", deleted.join(", ")));
     }
-    error("Deletion of some consumer groups failed:")?;
-    failed.iter().try_for_each(|text| line(text))?;
+    print_error("Deletion of some consumer groups failed:")?;
+    failed.iter().try_for_each(|text| print_line(text))?;
     if !deleted.is_empty() {
-        line(&format!("\nThese consumer groups were deleted successfully: {}", deleted.join(", ")))?;
+        print_line(&format!("\nThese consumer groups were deleted successfully: {}", deleted.join(", ")))?;
     }
-    Err(Failure::Items(failed.len()))
+    Err(CliError::ItemsFailed(failed.len()))
 }
 
-/// `TOPIC:0,1` as `TOPIC:0` and `TOPIC:1`.
-fn spread(topics: &[String]) -> Vec<String> {
-    let each = |text: &String| match text.split_once(':') {
+/// Expands each `TOPIC:0,1` into `TOPIC:0` and `TOPIC:1`.
+fn expand_partitions(topics: &[String]) -> Vec<String> {
+    let expand = |text: &String| match text.split_once(':') {
         Some((topic, partitions)) => partitions.split(',').map(|p| format!("{topic}:{}", p.trim())).collect(),
         None => vec![text.clone()],
     };
-    topics.iter().flat_map(each).collect()
+    topics.iter().flat_map(expand).collect()
 }
 
-async fn delete_offsets(client: &mut Client, args: &Args, group: &str) -> Result<(), Failure> {
-    let (partitions, missing) = partitions_of(client, &spread(&args.topics)).await?;
+async fn delete_offsets(client: &mut Client, args: &Args, group: &str) -> Result<(), CliError> {
+    let (partitions, missing) = resolve_partitions(client, &expand_partitions(&args.topics)).await?;
     let results = client.delete_offsets(group, &partitions).await?;
     let failed = results.iter().filter(|(_, _, result)| result.is_err()).count() + missing.len();
     match failed {
-        0 => line(&format!("Request succeeded for deleting offsets from group {group}."))?,
-        _ => error("Encountered some partition-level error, see the follow-up details:")?,
+        0 => print_line(&format!("Request succeeded for deleting offsets from group {group}."))?,
+        _ => print_error("Encountered some partition-level error, see the follow-up details:")?,
     }
-    line(&format!("\n{:<15} {:<10} {:<15}", "TOPIC", "PARTITION", "STATUS"))?;
+    print_line(&format!("\n{:<15} {:<10} {:<15}", "TOPIC", "PARTITION", "STATUS"))?;
     for (topic, e) in &missing {
-        line(&format!("{topic:<15} {:<10} Error: {}", "Not Provided", errors::message(e)))?;
+        print_line(&format!("{topic:<15} {:<10} Error: {}", "Not Provided", errors::message(e)))?;
     }
     for (topic, partition, result) in &results {
         let status =
             result.as_ref().map_or_else(|e| format!("Error: {}", errors::message(e)), |()| "Successful".into());
-        line(&format!("{topic:<15} {partition:<10} {status:<15}"))?;
+        print_line(&format!("{topic:<15} {partition:<10} {status:<15}"))?;
     }
-    if failed > 0 { Err(Failure::Items(failed)) } else { Ok(()) }
+    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -272,8 +297,8 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_flags_are_taken() {
-        for good in [
+    fn accepts_kafka_flags_and_rejects_invalid_ones() {
+        for valid in [
             "--list --state",
             "--list --state Empty,Stable --type",
             "--describe --group g --members",
@@ -285,7 +310,7 @@ mod tests {
             "--reset-offsets --all-groups --all-topics --by-duration PT1H30M --export",
             "--delete-offsets --group g --topic t",
         ] {
-            assert!(parsed(good).is_ok(), "{good}");
+            assert!(parsed(valid).is_ok(), "{valid}");
         }
         for bad in [
             "",
@@ -304,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_taken_apart() {
-        assert_eq!(spread(&["t:0,1".into(), "u".into()]), ["t:0", "t:1", "u"]);
+    fn partition_lists_are_expanded() {
+        assert_eq!(expand_partitions(&["t:0,1".into(), "u".into()]), ["t:0", "t:1", "u"]);
     }
 }

@@ -1,30 +1,30 @@
-//! `kafka-consumer-groups --reset-offsets`.
+//! `kafka-consumer-groups --reset-offsets`, including the import and export of reset plans as CSV.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, ClientError};
 use chronik_protocol::error::ErrorCode;
 
-use super::{Args, error, spread};
+use super::{Args, expand_partitions, print_error};
 use crate::common::read_text;
-use crate::failure::Failure;
-use crate::group::state::{Target, new_offsets};
+use crate::error::CliError;
+use crate::group::state::{ResetTarget, compute_reset_offsets};
 use crate::kafka::errors;
-use crate::report::line;
-use crate::topic::partitions_of;
+use crate::report::print_line;
+use crate::topic::resolve_partitions;
 
-pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<(), Failure> {
+pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<(), CliError> {
     if !args.execute && !args.dry_run {
         eprintln!("WARN: No action will be performed as the --execute option is missing.");
     }
-    let plan = args.from_file.as_deref().map(|path| plan_of(&read_text(path)?, args)).transpose()?;
+    let plan = args.from_file.as_deref().map(|path| parse_plan(&read_text(path)?, args)).transpose()?;
     let mut failed = 0;
     let mut lines = Vec::new();
     for group in groups {
         match client.describe_group(group).await {
-            Ok(found) if !matches!(found.state.as_str(), "Empty" | "Dead") => {
-                let state = found.state;
-                error(&format!(
+            Ok(description) if !matches!(description.state.as_str(), "Empty" | "Dead") => {
+                let state = description.state;
+                print_error(&format!(
                     "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
                 ))?;
                 failed += 1;
@@ -33,125 +33,132 @@ pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<
             Err(e) if e.code() != Some(ErrorCode::GroupIdNotFound) => return Err(e.into()),
             _ => {}
         }
-        let wanted = match &plan {
+        let target_offsets = match &plan {
             Some(plan) => match plan.get(group) {
-                Some(offsets) => planned_offsets(client, group, offsets).await?,
+                Some(offsets) => offsets_from_plan(client, group, offsets).await?,
                 None => {
-                    error(&format!("No reset plan for group {group} found"))?;
+                    print_error(&format!("No reset plan for group {group} found"))?;
                     failed += 1;
                     continue;
                 }
             },
-            None => wanted_offsets(client, args, group).await?,
+            None => offsets_from_flags(client, args, group).await?,
         };
         if args.execute {
-            for (topic, partition, result) in client.commit_offsets(group, -1, "", &wanted).await? {
+            for (topic, partition, result) in client.commit_offsets(group, -1, "", &target_offsets).await? {
                 if let Err(e) = result {
-                    error(&format!("{topic}-{partition}: {}", errors::exception(&e)))?;
+                    print_error(&format!("{topic}-{partition}: {}", errors::exception(&e)))?;
                     failed += 1;
                 }
             }
         }
-        for (topic, partition, offset) in wanted {
+        for (topic, partition, offset) in target_offsets {
             lines.push(match args.export {
-                true if names_one_group(args) => format!("{topic},{partition},{offset}"),
-                true => format!("{},{topic},{partition},{offset}", quoted(group)),
+                true if is_single_group(args) => format!("{topic},{partition},{offset}"),
+                true => format!("{},{topic},{partition},{offset}", quote_csv(group)),
                 false => format!("{group:<15} {topic:<15} {partition:<10} {offset}"),
             });
         }
     }
     if !args.export {
-        line(&format!("\n{:<15} {:<15} {:<10} {}", "GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"))?;
+        print_line(&format!("\n{:<15} {:<15} {:<10} {}", "GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"))?;
     }
-    lines.iter().try_for_each(|text| line(text))?;
-    if failed > 0 { Err(Failure::Items(failed)) } else { Ok(()) }
+    lines.iter().try_for_each(|text| print_line(text))?;
+    if failed > 0 { Err(CliError::ItemsFailed(failed)) } else { Ok(()) }
 }
 
-/// Whether lines of a file need not say for which group they are.
-fn names_one_group(args: &Args) -> bool {
+/// Returns whether exactly one `--group` was given, in which case CSV lines can omit the group column.
+fn is_single_group(args: &Args) -> bool {
     args.group.len() == 1
 }
 
-/// A field of a line, as Kafka's tool writes it.
-fn quoted(text: &str) -> String {
+/// Quotes a CSV field if it contains a comma, a quote or a space, as Kafka's tool does.
+fn quote_csv(text: &str) -> String {
     if text.contains([',', '"', ' ']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
 }
 
-fn unquoted(text: &str) -> String {
+fn unquote_csv(text: &str) -> String {
     let text = text.trim();
     text.strip_prefix('"').and_then(|t| t.strip_suffix('"')).map_or(text.to_owned(), |t| t.replace("\"\"", "\""))
 }
 
-async fn planned_offsets(
+async fn offsets_from_plan(
     client: &mut Client,
     group: &str,
     offsets: &Offsets,
-) -> Result<Vec<(String, i32, i64)>, Failure> {
-    let mut wanted = Vec::new();
-    for (position, offset) in offsets {
-        let new = new_offsets(client, group, std::slice::from_ref(position), Target::Offset(*offset)).await?;
+) -> Result<Vec<(String, i32, i64)>, CliError> {
+    let mut target_offsets = Vec::new();
+    for (tp, offset) in offsets {
+        let new = compute_reset_offsets(client, group, std::slice::from_ref(tp), ResetTarget::Offset(*offset)).await?;
         for (topic, partition, offset) in new {
-            wanted.push((topic, partition, offset.map_err(ClientError::from)?));
+            target_offsets.push((topic, partition, offset.map_err(ClientError::from)?));
         }
     }
-    Ok(wanted)
+    Ok(target_offsets)
 }
 
-async fn wanted_offsets(client: &mut Client, args: &Args, group: &str) -> Result<Vec<(String, i32, i64)>, Failure> {
+async fn offsets_from_flags(
+    client: &mut Client,
+    args: &Args,
+    group: &str,
+) -> Result<Vec<(String, i32, i64)>, CliError> {
     let partitions = match (args.all_topics, args.topics.is_empty()) {
         (true, _) => {
             let committed = client.committed_offsets(group, None).await?;
             committed.into_iter().map(|c| (c.topic, c.partition)).collect()
         }
         (false, true) => {
-            return Err(Failure::Failed("One of the reset scopes should be defined: --all-topics, --topic.".into()));
+            return Err(CliError::Failed("One of the reset scopes should be defined: --all-topics, --topic.".into()));
         }
         (false, false) => {
-            let (partitions, missing) = partitions_of(client, &spread(&args.topics)).await?;
+            let (partitions, missing) = resolve_partitions(client, &expand_partitions(&args.topics)).await?;
             if let Some((_, e)) = missing.into_iter().next() {
                 return Err(ClientError::from(e).into());
             }
             partitions
         }
     };
-    let mut wanted = Vec::new();
-    for (topic, partition, offset) in new_offsets(client, group, &partitions, target(args)?).await? {
-        wanted.push((topic, partition, offset.map_err(ClientError::from)?));
+    let mut target_offsets = Vec::new();
+    for (topic, partition, offset) in compute_reset_offsets(client, group, &partitions, reset_target(args)?).await? {
+        target_offsets.push((topic, partition, offset.map_err(ClientError::from)?));
     }
-    Ok(wanted)
+    Ok(target_offsets)
 }
 
-fn target(args: &Args) -> Result<Target, Failure> {
-    let numbers = [
-        args.to_offset.map(Target::Offset),
-        args.to_datetime.or(args.by_duration).map(Target::Time),
-        args.shift_by.map(Target::Shift),
-        args.to_earliest.then_some(Target::Earliest),
-        args.to_latest.then_some(Target::Latest),
-        args.to_current.then_some(Target::Current),
+fn reset_target(args: &Args) -> Result<ResetTarget, CliError> {
+    let targets = [
+        args.to_offset.map(ResetTarget::Offset),
+        args.to_datetime.or(args.by_duration).map(ResetTarget::Time),
+        args.shift_by.map(ResetTarget::Shift),
+        args.to_earliest.then_some(ResetTarget::Earliest),
+        args.to_latest.then_some(ResetTarget::Latest),
+        args.to_current.then_some(ResetTarget::Current),
     ];
-    numbers.into_iter().flatten().next().ok_or_else(|| Failure::Failed("a target for the offsets is missing".into()))
+    targets.into_iter().flatten().next().ok_or_else(|| {
+        CliError::Failed("Option [reset-offsets] requires a target, such as --to-earliest or --to-offset".into())
+    })
 }
 
 type Offsets = BTreeMap<(String, i32), i64>;
 
-/// The offsets of each group. Lines without one are for the only group that is named.
-fn plan_of(text: &str, args: &Args) -> Result<BTreeMap<String, Offsets>, Failure> {
+/// Parses a CSV reset plan into offsets by group. A line without a group column is valid only if exactly one `--group`
+/// was given.
+fn parse_plan(text: &str, args: &Args) -> Result<BTreeMap<String, Offsets>, CliError> {
     let mut plan: BTreeMap<String, Offsets> = BTreeMap::new();
     for text in text.lines().map(str::trim).filter(|text| !text.is_empty()) {
-        let wrong = || {
+        let invalid = || {
             let expected =
-                if names_one_group(args) { "topic,partition,offset" } else { "group,topic,partition,offset" };
-            Failure::Failed(format!("{text:?} is not {expected}"))
+                if is_single_group(args) { "topic,partition,offset" } else { "group,topic,partition,offset" };
+            CliError::Failed(format!("Invalid line {text:?} in the reset plan: expected {expected}"))
         };
-        // From the end, because only the name of a group can hold a comma.
-        let fields: Vec<String> = text.rsplitn(4, ',').map(unquoted).collect();
+        // The line is split from the right because only the group ID can contain a comma.
+        let fields: Vec<String> = text.rsplitn(4, ',').map(unquote_csv).collect();
         let (group, topic, partition, offset) = match &fields[..] {
-            [offset, partition, topic] if names_one_group(args) => (&args.group[0], topic, partition, offset),
+            [offset, partition, topic] if is_single_group(args) => (&args.group[0], topic, partition, offset),
             [offset, partition, topic, group] => (group, topic, partition, offset),
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
-        let (partition, offset) = (partition.parse().map_err(|_| wrong())?, offset.parse().map_err(|_| wrong())?);
+        let (partition, offset) = (partition.parse().map_err(|_| invalid())?, offset.parse().map_err(|_| invalid())?);
         plan.entry(group.clone()).or_default().insert((topic.clone(), partition), offset);
     }
     Ok(plan)
@@ -164,16 +171,17 @@ mod tests {
 
     fn plan(groups: &str, text: &str) -> Option<BTreeMap<String, Offsets>> {
         let line = format!("kafka-consumer-groups.sh --bootstrap-server a:1 --reset-offsets --from-file f {groups}");
-        let args = parse::<Args>(&line.split(' ').map(Into::into).collect::<Vec<_>>()).expect("flags");
-        plan_of(text, &args).ok()
+        let args = parse::<Args>(&line.split(' ').map(Into::into).collect::<Vec<_>>()).expect("the flags should parse");
+        parse_plan(text, &args).ok()
     }
 
     #[test]
-    fn each_group_has_the_lines_that_name_it() {
-        let one = plan("--group g", "a,0,5\n\"b\",1,6\n").expect("two lines");
+    fn reset_plan_lines_are_grouped_by_group_id() {
+        let one = plan("--group g", "a,0,5\n\"b\",1,6\n").expect("the plan should parse");
         assert_eq!(one["g"], Offsets::from([(("a".into(), 0), 5), (("b".into(), 1), 6)]));
         let name = "h, \"x\"";
-        let many = plan("--all-groups", &format!("g,a,0,5\n{},a,0,6\n", quoted(name))).expect("two lines");
+        let many =
+            plan("--all-groups", &format!("g,a,0,5\n{},a,0,6\n", quote_csv(name))).expect("the plan should parse");
         assert_eq!((many["g"][&("a".into(), 0)], many[name][&("a".into(), 0)]), (5, 6));
         assert_eq!(plan("--group g", "a,0"), None);
         assert_eq!(plan("--group g --group h", "a,0,5"), None);

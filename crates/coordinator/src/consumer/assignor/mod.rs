@@ -1,4 +1,4 @@
-//! The ways of assigning that the coordinator offers.
+//! Server-side partition assignors for consumer groups (KIP-848).
 
 mod range;
 mod uniform;
@@ -9,18 +9,20 @@ use chronik_protocol::types::TopicId;
 
 use super::Assignment;
 
-/// One of Kafka's assignors.
+/// A server-side assignor, named as in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// As evenly as possible, with as little change as possible.
+    /// Spreads partitions evenly across members while moving as few as possible.
     Uniform,
-    /// Of each topic a range to each member, so that partitions of one number go together.
+    /// Assigns each member a contiguous range of each topic, so that co-partitioned topics stay together.
     Range,
 }
 
 impl Assignor {
+    /// All supported assignors.
     pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
 
+    /// Returns the name used in `group.consumer.assignors` and in heartbeats.
     pub fn name(self) -> &'static str {
         match self {
             Assignor::Uniform => "uniform",
@@ -28,11 +30,13 @@ impl Assignor {
         }
     }
 
+    /// Returns the assignor with this name, or `None` if there is none.
     pub fn by_name(name: &str) -> Option<Assignor> {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// Gives every partition of the topics subscribed to to one subscriber.
+    /// Assigns every partition of the subscribed topics to exactly one subscriber. Returns the assignments by member
+    /// ID.
     pub(super) fn assign(self, subscribers: &[Subscriber]) -> BTreeMap<String, Assignment> {
         match self {
             Assignor::Uniform => uniform::assign(subscribers),
@@ -41,13 +45,13 @@ impl Assignor {
     }
 }
 
-/// A member as an assignor sees it.
+/// A member as input to an assignor.
 #[derive(Clone, Debug)]
 pub(super) struct Subscriber<'a> {
     pub member_id: &'a str,
     pub instance_id: Option<&'a str>,
-    /// Numbers of partitions by topic.
+    /// The partition count of each topic that the member subscribes to.
     pub topics: BTreeMap<TopicId, i32>,
-    /// Its last target.
-    pub former: &'a Assignment,
+    /// The member's previous target assignment.
+    pub previous: &'a Assignment,
 }

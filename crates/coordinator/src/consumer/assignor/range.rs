@@ -1,5 +1,5 @@
-//! Of each topic a range to each of its subscribers, in one order of subscribers for all topics: static members by
-//! instance id, then the others by member id.
+//! The range assignor: splits each topic into contiguous ranges, one per subscriber. All topics use the same member
+//! order: static members by instance ID, then dynamic members by member ID.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,17 @@ use super::{Assignment, Subscriber};
 
 pub(super) fn assign(subscribers: &[Subscriber]) -> BTreeMap<String, Assignment> {
     let mut in_order: Vec<&Subscriber> = subscribers.iter().collect();
-    in_order.sort_by_key(|one| (one.instance_id.is_none(), one.instance_id.unwrap_or(one.member_id)));
-    let mut of_topic: BTreeMap<TopicId, (i32, Vec<&str>)> = BTreeMap::new();
-    for one in in_order {
-        for (topic_id, partitions) in &one.topics {
-            of_topic.entry(*topic_id).or_insert((*partitions, Vec::new())).1.push(one.member_id);
+    in_order.sort_by_key(|subscriber| {
+        (subscriber.instance_id.is_none(), subscriber.instance_id.unwrap_or(subscriber.member_id))
+    });
+    let mut by_topic: BTreeMap<TopicId, (i32, Vec<&str>)> = BTreeMap::new();
+    for subscriber in in_order {
+        for (topic_id, partitions) in &subscriber.topics {
+            by_topic.entry(*topic_id).or_insert((*partitions, Vec::new())).1.push(subscriber.member_id);
         }
     }
     let mut assignments: BTreeMap<String, Assignment> = BTreeMap::new();
-    for (topic_id, (partitions, members)) in of_topic {
+    for (topic_id, (partitions, members)) in by_topic {
         let count = members.len() as i32;
         let (each, extra) = (partitions / count, partitions % count);
         let mut next = 0;

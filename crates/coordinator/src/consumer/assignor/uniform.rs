@@ -1,7 +1,8 @@
-//! As evenly as possible, and each keeps what it had as far as that allows.
+//! The uniform assignor: balances partition counts, and keeps existing assignments if the balance allows it.
 //!
-//! What has no owner goes to the subscriber with the least, topics with the fewest subscribers first; then partitions move
-//! from those with more to those with less by at least two. Each move makes the loads more even, so that this ends.
+//! Each unassigned partition goes to the least loaded subscriber, starting with the topics that have the fewest
+//! subscribers. Partitions then move to subscribers that have at least two fewer than the current owner. Every move
+//! improves the balance, so the algorithm terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,10 @@ use super::{Assignment, Subscriber};
 
 pub(super) fn assign(subscribers: &[Subscriber]) -> BTreeMap<String, Assignment> {
     let mut loads = Loads::new(subscribers);
-    let mut owners = loads.keep_former(subscribers);
-    loads.give_out(&mut owners);
-    if !loads.all_alike(subscribers) || !loads.even_out_alike(&mut owners) {
-        loads.even_out(&mut owners);
+    let mut owners = loads.keep_previous(subscribers);
+    loads.assign_unowned(&mut owners);
+    if !loads.is_homogeneous(subscribers) || !loads.balance_homogeneous(&mut owners) {
+        loads.balance(&mut owners);
     }
     let mut assignments: BTreeMap<String, Assignment> = BTreeMap::new();
     for ((topic_id, partition), owner) in owners {
@@ -24,32 +25,32 @@ pub(super) fn assign(subscribers: &[Subscriber]) -> BTreeMap<String, Assignment>
     assignments
 }
 
-/// Owners are indexes of subscribers.
+/// The owner of each partition, as an index into the subscriber list.
 type Owners = BTreeMap<(TopicId, PartitionId), usize>;
 
 struct Loads {
-    /// How many partitions each subscriber has.
+    /// The number of partitions assigned to each subscriber.
     counts: Vec<usize>,
-    /// Partitions and subscribers of each topic.
+    /// The partition count and the subscriber indexes of each topic.
     topics: BTreeMap<TopicId, (i32, Vec<usize>)>,
 }
 
 impl Loads {
     fn new(subscribers: &[Subscriber]) -> Self {
         let mut topics: BTreeMap<TopicId, (i32, Vec<usize>)> = BTreeMap::new();
-        for (index, one) in subscribers.iter().enumerate() {
-            for (topic_id, partitions) in &one.topics {
+        for (index, subscriber) in subscribers.iter().enumerate() {
+            for (topic_id, partitions) in &subscriber.topics {
                 topics.entry(*topic_id).or_insert((*partitions, Vec::new())).1.push(index);
             }
         }
         Loads { counts: vec![0; subscribers.len()], topics }
     }
 
-    fn keep_former(&mut self, subscribers: &[Subscriber]) -> Owners {
+    fn keep_previous(&mut self, subscribers: &[Subscriber]) -> Owners {
         let mut owners = Owners::new();
-        for (index, one) in subscribers.iter().enumerate() {
-            for (topic_id, partitions) in one.former {
-                let Some(count) = one.topics.get(topic_id) else { continue };
+        for (index, subscriber) in subscribers.iter().enumerate() {
+            for (topic_id, partitions) in subscriber.previous {
+                let Some(count) = subscriber.topics.get(topic_id) else { continue };
                 for partition in partitions.range(..*count) {
                     if owners.insert((*topic_id, *partition), index).is_none() {
                         self.counts[index] += 1;
@@ -60,62 +61,62 @@ impl Loads {
         owners
     }
 
-    fn give_out(&mut self, owners: &mut Owners) {
+    fn assign_unowned(&mut self, owners: &mut Owners) {
         let mut topics: Vec<_> = self.topics.iter().collect();
         topics.sort_by_key(|(topic_id, (_, members))| (members.len(), **topic_id));
         for (topic_id, (partitions, members)) in topics {
             let mut by_load: BTreeSet<(usize, usize)> =
                 members.iter().map(|member| (self.counts[*member], *member)).collect();
             for partition in 0..*partitions {
-                let place = (*topic_id, partition);
-                if owners.contains_key(&place) {
+                let key = (*topic_id, partition);
+                if owners.contains_key(&key) {
                     continue;
                 }
                 let Some((load, member)) = by_load.pop_first() else { break };
-                owners.insert(place, member);
+                owners.insert(key, member);
                 self.counts[member] = load + 1;
                 by_load.insert((load + 1, member));
             }
         }
     }
 
-    fn all_alike(&self, subscribers: &[Subscriber]) -> bool {
+    fn is_homogeneous(&self, subscribers: &[Subscriber]) -> bool {
         subscribers.windows(2).all(|pair| pair[0].topics == pair[1].topics)
     }
 
-    /// Where all subscribe to the same, anything can go to anybody: those with more than their share give what they have
-    /// last to those with less. Whether it is now even.
-    fn even_out_alike(&mut self, owners: &mut Owners) -> bool {
-        let Some(least_share) = owners.len().checked_div(self.counts.len()) else { return true };
+    /// Balances a group whose members all have the same subscription, by moving the last partitions of members above
+    /// their share to members below it. Returns whether the result is balanced.
+    fn balance_homogeneous(&mut self, owners: &mut Owners) -> bool {
+        let Some(min_share) = owners.len().checked_div(self.counts.len()) else { return true };
         let mut with_one_more = owners.len() % self.counts.len();
-        // Those that have the most keep the one more: fewest changes.
+        // The most loaded members get the extra partitions, which minimizes movement.
         let mut order: Vec<usize> = (0..self.counts.len()).collect();
         order.sort_by_key(|member| std::cmp::Reverse(self.counts[*member]));
-        let mut shares = vec![least_share; self.counts.len()];
+        let mut shares = vec![min_share; self.counts.len()];
         for member in order {
             if with_one_more > 0 {
                 shares[member] += 1;
                 with_one_more -= 1;
             }
         }
-        let mut takers: Vec<usize> =
+        let mut receivers: Vec<usize> =
             (0..shares.len()).rev().filter(|member| self.counts[*member] < shares[*member]).collect();
         for owner in owners.values_mut().rev() {
             if self.counts[*owner] <= shares[*owner] {
                 continue;
             }
-            let Some(taker) = takers.last().copied() else { return false };
+            let Some(receiver) = receivers.last().copied() else { return false };
             self.counts[*owner] -= 1;
-            self.counts[taker] += 1;
-            *owner = taker;
-            if self.counts[taker] == shares[taker] {
-                takers.pop();
+            self.counts[receiver] += 1;
+            *owner = receiver;
+            if self.counts[receiver] == shares[receiver] {
+                receivers.pop();
             }
         }
-        takers.is_empty()
+        receivers.is_empty()
     }
 
-    fn even_out(&mut self, owners: &mut Owners) {
+    fn balance(&mut self, owners: &mut Owners) {
         loop {
             let mut moved = false;
             for ((topic_id, _), owner) in owners.iter_mut() {

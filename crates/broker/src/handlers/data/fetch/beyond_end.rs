@@ -1,40 +1,43 @@
-//! A consumer asks for an offset beyond the end of the log. Told that it is out of range, it gives up its position: it skips records, or
-//! reads all again. But it may have that position from a later leader, of whom this broker has not heard: because it was paused or cut off,
-//! or has no room for its metadata. KIP-320 protects only those consumers that send a leader epoch, and know a newer one.
+//! Confirms leadership before returning `OFFSET_OUT_OF_RANGE` for an offset beyond the log end offset.
+//!
+//! That error makes a consumer reset its position, so it skips or rereads records. But the offset may be valid on a
+//! newer leader that this broker does not know about, because the broker was paused, isolated, or out of disk space for
+//! its metadata. KIP-320 protects only consumers that send a leader epoch and already know the newer one.
 
 use chronik_protocol::error::ErrorCode;
 use tokio::time::{Duration, timeout};
 
-use super::{Context, Found, Targets, Wanted, read_due};
+use super::{Context, FetchParams, FetchResult, Targets, read_pending};
 
-/// How long a majority has to say what is committed. The other partitions of the fetch wait as well.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait for the local metadata to catch up with the quorum. The other partitions of the fetch are delayed
+/// too.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is found once this broker has acted upon all that was decided before the fetch came. Where it cannot, the consumer is to look for
-/// the leader anew.
-pub(super) async fn confirmed<'a>(
+/// Applies all metadata that was committed before the fetch arrived, and then reads the partitions again. If catching
+/// up fails, replaces the errors with `NOT_LEADER_OR_FOLLOWER` so that the consumer refreshes its metadata.
+pub(super) async fn confirm_out_of_range<'a>(
     cx: &'a Context<'a>,
     targets: &mut Targets,
-    wanted: &Wanted,
-    mut found: Found<'a>,
-) -> Found<'a> {
+    params: &FetchParams,
+    mut result: FetchResult<'a>,
+) -> FetchResult<'a> {
     let (controller, reconciler) = (&cx.broker.controller, &cx.broker.reconciler);
-    // Alone, nobody else has led.
+    // A standalone node is the only possible leader.
     if controller.image().quorum().next().is_none() {
-        return found;
+        return result;
     }
     let caught_up = async {
-        let has_all = controller.catch_up().await.is_ok();
-        reconciler.caught_up().await;
-        has_all
+        let is_current = controller.catch_up().await.is_ok();
+        reconciler.wait_until_caught_up().await;
+        is_current
     };
-    if let Ok(true) = timeout(PATIENCE, caught_up).await {
-        // Its records take room that the next look needs.
-        drop(found);
-        return read_due(cx, targets, wanted).await;
+    if let Ok(true) = timeout(CATCH_UP_TIMEOUT, caught_up).await {
+        // The old result holds response memory that the next read needs.
+        drop(result);
+        return read_pending(cx, targets, params).await;
     }
-    for at in &found.beyond_end {
-        found.answers[*at].1.data.error_code = ErrorCode::NotLeaderOrFollower.code();
+    for index in &result.beyond_end {
+        result.partitions[*index].1.data.error_code = ErrorCode::NotLeaderOrFollower.code();
     }
-    found
+    result
 }

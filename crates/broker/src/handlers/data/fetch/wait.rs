@@ -1,4 +1,4 @@
-//! A fetch that waits until there is enough.
+//! Delayed fetch: waits until enough new data is available.
 
 use std::sync::Arc;
 
@@ -8,27 +8,27 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use super::Context;
-use super::{Look, Wanted};
+use super::{FetchContext, FetchParams};
 use crate::handlers::data::fetch_session::{Target, Targets};
 use crate::partitions::{NO_EPOCH, Readable, Waiter};
 
-/// Waits until the partitions have grown by `missing` bytes since they were looked at, or something else is to be told, at most until
-/// `deadline`. Whether there is anything new.
-pub(super) async fn until_grown(
+/// Waits until the partitions have grown by `missing` bytes since the last read, another change has to be reported, or
+/// `deadline` passes. Returns whether anything changed.
+pub(super) async fn for_new_data(
     cx: &Context<'_>,
     targets: &mut Targets,
-    wanted: &Wanted,
+    params: &FetchParams,
     meta: Option<u64>,
     missing: u64,
     deadline: Instant,
 ) -> bool {
-    // Before the metadata log is looked at.
+    // Subscribing before checking the metadata log ensures that no change is missed.
     let mut metadata = meta.map(|_| cx.broker.controller.subscribe());
-    let mut grown = growth(cx, targets, wanted, meta);
-    while grown < missing && timeout_at(deadline, progress(targets.waiter(), metadata.as_mut())).await.is_ok() {
-        grown = grown.saturating_add(growth(cx, targets, wanted, meta));
+    let mut grown = growth(cx, targets, params, meta);
+    while grown < missing && timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())).await.is_ok() {
+        grown = grown.saturating_add(growth(cx, targets, params, meta));
         if grown < missing {
-            // Where records keep coming there is no end of this, and others need their turn.
+            // With a steady stream of records this loop would never block, so it yields to other tasks.
             yield_now().await;
             if deadline <= Instant::now() {
                 break;
@@ -38,47 +38,48 @@ pub(super) async fn until_grown(
     grown > 0
 }
 
-async fn progress(waiter: &Waiter, metadata: Option<&mut watch::Receiver<Arc<Image>>>) {
+async fn next_change(waiter: &Waiter, metadata: Option<&mut watch::Receiver<Arc<Image>>>) {
     match metadata {
         Some(metadata) => {
             tokio::select! {
                 biased;
-                () = waiter.woken() => {}
-                // An error means that the broker stops, which ends the connection.
+                () = waiter.wait_for_change() => {}
+                // An error means that the broker is shutting down, which closes the connection anyway.
                 _ = metadata.changed() => {}
             }
         }
-        None => waiter.woken().await,
+        None => waiter.wait_for_change().await,
     }
 }
 
-/// By how many bytes the partitions that changed have grown; more than anybody wants where the next look has something else to
-/// tell.
-fn growth(cx: &Context<'_>, targets: &mut Targets, wanted: &Wanted, meta: Option<u64>) -> u64 {
-    let changed = targets.note_changes();
-    cx.broker.metrics.looked_at(changed.len());
-    let look = Look::new(cx, targets, wanted);
+/// Returns the number of bytes by which the changed partitions have grown, or `u64::MAX` if a partition has to be
+/// reread immediately, for example to report an error.
+fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, meta: Option<u64>) -> u64 {
+    let changed = targets.collect_changes();
+    cx.broker.metrics.record_partition_checks(changed.len());
+    let fetch_cx = FetchContext::new(cx, targets, params);
     let mut grown: u64 = 0;
-    for turn in changed.into_iter().chain(meta) {
-        if let Some(target) = targets.get_mut(turn) {
-            grown = grown.saturating_add(look.growth(turn, target));
+    for position in changed.into_iter().chain(meta) {
+        if let Some(target) = targets.get_mut(position) {
+            grown = grown.saturating_add(fetch_cx.growth(position, target));
         }
     }
     grown
 }
 
-impl Look<'_> {
-    /// By how many bytes the partition has grown, as [`growth`] has it.
-    fn growth(&self, turn: u64, target: &mut Target) -> u64 {
-        let Ok(partition) = self.watched(turn, target) else { return u64::MAX };
-        if partition.check_epoch(target.asked.current_leader_epoch.max(NO_EPOCH)).is_err() {
+impl FetchContext<'_> {
+    /// Returns the number of bytes by which one partition has grown, or `u64::MAX` if it has to be reread immediately.
+    fn growth(&self, position: u64, target: &mut Target) -> u64 {
+        let Ok(partition) = self.find_and_watch(position, target) else { return u64::MAX };
+        if partition.check_epoch(target.request.current_leader_epoch.max(NO_EPOCH)).is_err() {
             return u64::MAX;
         }
-        let progress = self.wanted.progress(&partition);
+        let progress = self.params.progress(&partition);
         match (target.progress.replace(progress), &partition) {
             (Some(before), Readable::Data(_)) => progress.saturating_sub(before),
             (Some(before), Readable::Meta(_)) if before == progress => 0,
-            // Another partition than was looked at, or metadata, of which nobody counts the bytes.
+            // The partition was replaced since the last read, or it is the metadata log, whose growth is not measured
+            // in bytes.
             _ => u64::MAX,
         }
     }

@@ -1,4 +1,4 @@
-//! The partitions that one fetch names, and which of them may have something to tell.
+//! The set of partitions in a fetch or fetch session, and which of them need to be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use chronik_protocol::messages::TopicName as WireTopicName;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use chronik_protocol::types::MAX_TOPIC_NAME;
 
-use super::{MAX_PARTITIONS, Places};
+use super::{MAX_PARTITIONS, PartitionBudget};
 use crate::handlers::wire_name;
 use crate::partitions::{Waiter, Watch};
 
-/// A partition as the client names it: by topic id (from Fetch version 13 on) or by name. The name comes last in the order: it may
-/// be long, and is compared only where the rest is equal.
+/// A partition as the client identifies it: by topic ID (Fetch v13+) or by topic name. The name is the last field so
+/// that the potentially long string is compared only if the other fields are equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct TargetKey {
     pub(crate) topic_id: Uuid,
@@ -21,52 +21,56 @@ pub(crate) struct TargetKey {
     pub(crate) topic: WireTopicName,
 }
 
-/// What the client was last told of a partition.
+/// The offsets of a partition that were last sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct LastSentOffsets {
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
 }
 
-/// What the client was told before its first answer, or with an error: differs from everything.
-pub(crate) const NOTHING_TOLD: Told = Told { high_watermark: -1, log_start: -1 };
+/// The value before the first response and after an error. It differs from any real offsets, so the next result is
+/// always sent.
+pub(crate) const NO_OFFSETS_SENT: LastSentOffsets = LastSentOffsets { high_watermark: -1, log_start: -1 };
 
-/// One partition to read.
+/// The fetch state of one partition.
 pub(crate) struct Target {
     pub(crate) key: TargetKey,
-    /// What its topic was called when it was first asked for; empty where an id named none. A session remembers it, and so can tell
-    /// a topic that has gone from one that never was.
+    /// The topic's name when it was first resolved, or empty if the topic ID is unknown. It lets a session distinguish
+    /// a deleted topic from one that never existed.
     pub(crate) name: WireTopicName,
-    pub(crate) asked: FetchPartition,
-    pub(crate) told: Told,
-    /// There from the first look on, but not of the metadata log.
+    pub(crate) request: FetchPartition,
+    pub(crate) last_sent: LastSentOffsets,
+    /// The registration for change notifications. `None` before the first read, and always for the metadata log.
     pub(crate) watch: Option<Arc<Watch>>,
-    /// How far the partition had come at the last look; `None` where there was none since it is watched.
+    /// The partition's byte counter at the last check, or `None` if it has not been checked since the watch was added.
     pub(crate) progress: Option<u64>,
-    /// Whether a request named it since it was last looked at: so a follower tells what it holds.
-    pub(crate) is_named: bool,
+    /// Whether a request has listed this partition since it was last read. Only then does the leader update a
+    /// follower's fetch position.
+    pub(crate) is_in_request: bool,
 }
 
-/// The partitions of a fetch by turn: those answered with data go to the end, so that no partition starves the others.
+/// The partitions of a fetch, ordered by an increasing position number. In a session, a partition that returns records
+/// moves to the end, so that it cannot starve the other partitions.
 #[derive(Default)]
 pub(crate) struct Targets {
-    by_turn: BTreeMap<u64, Target>,
-    turns: BTreeMap<TargetKey, u64>,
-    next_turn: u64,
-    /// Turns of those to look at. All others are watched, and have not changed since the client was told of them.
-    due: BTreeSet<u64>,
+    by_position: BTreeMap<u64, Target>,
+    positions: BTreeMap<TargetKey, u64>,
+    next_position: u64,
+    /// The positions of the partitions that need to be read. The rest are watched and have not changed since the last
+    /// response.
+    pending: BTreeSet<u64>,
     waiter: Arc<Waiter>,
-    /// What they have a place each of, where a session remembers them.
-    places: Option<Arc<Places>>,
+    /// The budget in which these partitions are reserved, or `None` if they are not part of a cached session.
+    budget: Option<Arc<PartitionBudget>>,
 }
 
 impl Targets {
-    /// What a request asks for, each partition once. As Kafka: one that is named again stays in its place, and is read as asked
-    /// last.
-    pub(crate) fn of(request: &FetchRequest) -> Self {
+    /// Collects the distinct partitions of a request. As in Kafka, a duplicate keeps its first position and uses the
+    /// parameters of its last occurrence.
+    pub(crate) fn from_request(request: &FetchRequest) -> Self {
         let mut targets = Targets::default();
-        for target in named(request) {
-            if !targets.change(&target) {
+        for target in requested_targets(request) {
+            if !targets.update_existing(&target) {
                 targets.add(target);
             }
         }
@@ -74,158 +78,159 @@ impl Targets {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.by_turn.len()
+        self.by_position.len()
     }
 
-    pub(crate) fn get(&self, turn: u64) -> Option<&Target> {
-        self.by_turn.get(&turn)
+    pub(crate) fn get(&self, position: u64) -> Option<&Target> {
+        self.by_position.get(&position)
     }
 
-    pub(crate) fn get_mut(&mut self, turn: u64) -> Option<&mut Target> {
-        self.by_turn.get_mut(&turn)
+    pub(crate) fn get_mut(&mut self, position: u64) -> Option<&mut Target> {
+        self.by_position.get_mut(&position)
     }
 
     pub(crate) fn waiter(&self) -> &Arc<Waiter> {
         &self.waiter
     }
 
-    /// The turns of the partitions to look at, in their order.
-    pub(crate) fn due(&self) -> Vec<u64> {
-        self.due.iter().copied().collect()
+    /// Returns the positions of the partitions that need to be read, in order.
+    pub(crate) fn pending(&self) -> Vec<u64> {
+        self.pending.iter().copied().collect()
     }
 
-    /// Has the partitions looked at that changed since this was last called. Returns their turns, and some that nobody has any
-    /// more.
-    pub(crate) fn note_changes(&mut self) -> Vec<u64> {
+    /// Marks the partitions that have changed since the last call as pending and returns their positions. The result
+    /// may include positions that have been removed.
+    pub(crate) fn collect_changes(&mut self) -> Vec<u64> {
         let changed = self.waiter.take_changed();
-        self.due.extend(changed.iter().filter(|turn| self.by_turn.contains_key(turn)));
+        self.pending.extend(changed.iter().filter(|position| self.by_position.contains_key(position)));
         changed
     }
 
-    /// A look found nothing that the client does not know: the next one is due when the partition changes.
-    pub(crate) fn settle(&mut self, turn: u64) {
-        self.due.remove(&turn);
+    /// Marks a partition as having nothing to report until it changes again.
+    pub(crate) fn mark_up_to_date(&mut self, position: u64) {
+        self.pending.remove(&position);
     }
 
-    /// Notes what a partition is about to be answered with. Whether the client has to be told: there are records, or an offset
-    /// moved.
-    pub(crate) fn tell(&mut self, turn: u64, told: Told, has_records: bool) -> bool {
-        let Some(target) = self.by_turn.get_mut(&turn) else { return true };
-        let news = has_records || target.told != told;
-        target.told = told;
-        if has_records && let Some(target) = self.remove(turn) {
-            // It is watched anew by its new turn.
+    /// Records the offsets that are about to be sent for a partition, and moves it to the end if `has_records`. Returns
+    /// whether the response must include the partition, because it has records or its offsets changed.
+    pub(crate) fn record_sent(&mut self, position: u64, offsets: LastSentOffsets, has_records: bool) -> bool {
+        let Some(target) = self.by_position.get_mut(&position) else { return true };
+        let has_changed = has_records || target.last_sent != offsets;
+        target.last_sent = offsets;
+        if has_records && let Some(target) = self.remove(position) {
+            // The watch refers to the old position, so the next read registers a new one.
             self.add(Target { watch: None, ..target });
         }
-        news
+        has_changed
     }
 
-    /// Adds a partition.
+    /// Adds a partition at the end and marks it as pending.
     fn add(&mut self, target: Target) {
-        self.turns.insert(target.key.clone(), self.next_turn);
-        self.due.insert(self.next_turn);
-        self.by_turn.insert(self.next_turn, target);
-        self.next_turn += 1;
+        self.positions.insert(target.key.clone(), self.next_position);
+        self.pending.insert(self.next_position);
+        self.by_position.insert(self.next_position, target);
+        self.next_position += 1;
     }
 
-    fn remove(&mut self, turn: u64) -> Option<Target> {
-        let target = self.by_turn.remove(&turn)?;
-        self.turns.remove(&target.key);
-        self.due.remove(&turn);
+    fn remove(&mut self, position: u64) -> Option<Target> {
+        let target = self.by_position.remove(&position)?;
+        self.positions.remove(&target.key);
+        self.pending.remove(&position);
         Some(target)
     }
 
-    /// Asks otherwise of a partition. False where it is not among these.
-    fn change(&mut self, target: &Target) -> bool {
-        let Some(turn) = self.turns.get(&target.key) else { return false };
-        let Some(known) = self.by_turn.get_mut(turn) else { return false };
-        known.asked = target.asked.clone();
-        known.is_named = true;
-        if known.name.is_empty() {
-            known.name = target.name.clone();
+    /// Updates the fetch parameters of a partition. Returns false if the partition is not in this set.
+    fn update_existing(&mut self, target: &Target) -> bool {
+        let Some(position) = self.positions.get(&target.key) else { return false };
+        let Some(existing) = self.by_position.get_mut(position) else { return false };
+        existing.request = target.request.clone();
+        existing.is_in_request = true;
+        if existing.name.is_empty() {
+            existing.name = target.name.clone();
         }
-        self.due.insert(*turn);
+        self.pending.insert(*position);
         true
     }
 
-    /// Adds and changes what a request of a session names, and forgets what it forgets. False where there is no place for all: none
-    /// is for a name longer than any topic's.
+    /// Applies the added, updated and forgotten partitions of an incremental fetch. Returns false if a partition limit
+    /// is exceeded or a name is too long to be a valid topic name.
     pub(super) fn update(&mut self, request: &FetchRequest) -> bool {
         self.forget_all(request);
-        let has_places = named(request).all(|target| self.change(&target) || self.put(target));
-        // As Kafka: what is both asked for and forgotten is forgotten.
+        let fits = requested_targets(request).all(|target| self.update_existing(&target) || self.try_add(target));
+        // As in Kafka, a partition that is both requested and forgotten is forgotten.
         self.forget_all(request);
-        has_places
+        fits
     }
 
-    fn put(&mut self, target: Target) -> bool {
+    fn try_add(&mut self, target: Target) -> bool {
         let may_exist = target.name.len() <= MAX_TOPIC_NAME;
-        let is_free = |places: &Arc<Places>| places.take(1);
-        let has_place = may_exist && self.len() < MAX_PARTITIONS && self.places.as_ref().is_some_and(is_free);
-        if has_place {
+        let try_reserve = |budget: &Arc<PartitionBudget>| budget.try_reserve(1);
+        let fits = may_exist && self.len() < MAX_PARTITIONS && self.budget.as_ref().is_some_and(try_reserve);
+        if fits {
             self.add(target);
         }
-        has_place
+        fits
     }
 
     fn forget_all(&mut self, request: &FetchRequest) {
         for topic in &request.forgotten_topics_data {
             for &index in &topic.partitions {
                 let key = TargetKey { topic_id: topic.topic_id, topic: topic.topic.clone(), index };
-                if let Some(&turn) = self.turns.get(&key) {
-                    self.remove(turn);
-                    self.places.iter().for_each(|places| places.give_back(1));
+                if let Some(&position) = self.positions.get(&key) {
+                    self.remove(position);
+                    self.budget.iter().for_each(|budget| budget.release(1));
                 }
             }
         }
     }
 
-    /// Whether a session may remember them.
-    pub(super) fn may_stay(&self) -> bool {
+    /// Returns whether these partitions can be cached in a session.
+    pub(super) fn is_cacheable(&self) -> bool {
         let may_exist = |target: &Target| target.name.len() <= MAX_TOPIC_NAME;
-        (1..=MAX_PARTITIONS).contains(&self.len()) && self.by_turn.values().all(may_exist)
+        (1..=MAX_PARTITIONS).contains(&self.len()) && self.by_position.values().all(may_exist)
     }
 
-    /// Takes a place for each partition. False where there are not so many.
-    pub(super) fn take_places(&mut self, places: &Arc<Places>) -> bool {
-        let has_places = places.take(self.len());
-        if has_places {
-            self.places = Some(places.clone());
+    /// Reserves all of these partitions in `budget`. Returns false if too little budget is left.
+    pub(super) fn reserve_budget(&mut self, budget: &Arc<PartitionBudget>) -> bool {
+        let fits = budget.try_reserve(self.len());
+        if fits {
+            self.budget = Some(budget.clone());
         }
-        has_places
+        fits
     }
 
-    pub(super) fn give_back_places(&mut self) {
-        if let Some(places) = self.places.take() {
-            places.give_back(self.len());
+    pub(super) fn release_budget(&mut self) {
+        if let Some(budget) = self.budget.take() {
+            budget.release(self.len());
         }
     }
 }
 
 impl Drop for Targets {
     fn drop(&mut self) {
-        self.give_back_places();
+        self.release_budget();
     }
 }
 
-/// What a request asks for. Topics with ids go by these, and their names are what they were found to be called.
-fn named(request: &FetchRequest) -> impl Iterator<Item = Target> {
+/// Returns the partitions that a request lists. A topic with an ID is keyed by the ID only, and its name is the one
+/// that the handler resolved.
+fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
     request.topics.iter().flat_map(|topic| {
-        let (known_by, name) = if topic.topic_id.is_nil() {
-            // A copy: a session must not keep the request's memory.
+        let (key_name, name) = if topic.topic_id.is_nil() {
+            // The name is copied so that the session does not keep the request buffer alive.
             let name = wire_name(&topic.topic);
             (name.clone(), name)
         } else {
             (WireTopicName::default(), topic.topic.clone())
         };
-        topic.partitions.iter().map(move |asked| Target {
-            key: TargetKey { topic_id: topic.topic_id, topic: known_by.clone(), index: asked.partition },
+        topic.partitions.iter().map(move |partition| Target {
+            key: TargetKey { topic_id: topic.topic_id, topic: key_name.clone(), index: partition.partition },
             name: name.clone(),
-            asked: asked.clone().with_unknown_tagged_fields(BTreeMap::new()),
-            told: NOTHING_TOLD,
+            request: partition.clone().with_unknown_tagged_fields(BTreeMap::new()),
+            last_sent: NO_OFFSETS_SENT,
             watch: None,
             progress: None,
-            is_named: true,
+            is_in_request: true,
         })
     })
 }

@@ -1,0 +1,301 @@
+//! The broker lifecycle (KIP-631): heartbeats that report liveness and the applied metadata offset to the controller,
+//! detection of isolation and removal, and controlled shutdown.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use chronik_env::Env;
+use chronik_metadata::Image;
+use chronik_metadata::error::HeartbeatError;
+use chronik_metadata::record::QuorumMember;
+use chronik_metadata::request::{BrokerHeartbeat, DiskState, HeartbeatResponse};
+use chronik_quorum::ControllerHandle;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{error, info, warn};
+
+use super::Reconciler;
+use super::joining::JoiningNode;
+use super::peers::Peers;
+use crate::stop::Stop;
+
+/// Heartbeat interval while the broker is fenced, gets no response from the controller, or is in controlled shutdown.
+const HEARTBEAT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum time that a starting node waits for the other nodes to join and to be promoted to voters.
+const CLUSTER_FORMATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time that controlled shutdown waits for partition leadership to move to other brokers.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time that controlled shutdown waits for a controller to respond, and that a leadership transfer waits for
+/// the target. It is short because there is no controller when all nodes stop together.
+const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time without an active controller after which this node checks whether it is isolated or was removed, and the
+/// interval between such checks. It is longer than an election takes.
+const ISOLATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Manager of this broker's session with the controller, like Kafka's `BrokerLifecycleManager`.
+pub(crate) struct BrokerLifecycle {
+    pub(crate) env: Env,
+    pub(crate) controller: ControllerHandle,
+    pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) node: JoiningNode,
+    pub(crate) broker_epoch: i64,
+    /// Value of `broker.heartbeat.interval.ms`.
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) disk: watch::Receiver<DiskState>,
+    /// Whether the controller has fenced this broker because its disk accepts no writes. The value comes from heartbeat
+    /// responses, because a broker that cannot write its metadata log may never see the fencing record.
+    pub(crate) is_fenced_for_disk: watch::Sender<bool>,
+    /// Whether this node is isolated from the rest of the cluster. While it is, `true` is sent again every
+    /// `ISOLATION_TIMEOUT`.
+    pub(crate) isolated: watch::Sender<bool>,
+    pub(crate) is_shutting_down: AtomicBool,
+    /// The reason why this broker must stop, or `None` while it may keep running.
+    pub(crate) fatal_error: watch::Sender<Option<String>>,
+}
+
+impl BrokerLifecycle {
+    /// Waits until the data directory has failed. Never completes if no other broker is registered, because a
+    /// standalone broker keeps serving reads.
+    pub(crate) async fn wait_for_disk_failure(&self) {
+        let has_failed = self.disk.clone().wait_for(|state| *state == DiskState::Failed).await.is_ok();
+        if !has_failed || self.controller.image().brokers().nth(1).is_none() {
+            std::future::pending().await
+        }
+    }
+
+    /// Waits until this broker must stop because it was removed from the cluster or its metadata diverged, and returns
+    /// the reason.
+    pub(crate) async fn wait_for_fatal_error(&self) -> String {
+        let mut fatal_error = self.fatal_error.subscribe();
+        let reason = fatal_error.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or_default()
+    }
+
+    /// Spawns the tasks that send heartbeats and detect isolation and removal until the broker stops. Call this after
+    /// log recovery.
+    pub(crate) fn start(self: &Arc<Self>, mut stop: Stop) {
+        let (lifecycle, mut monitor_stop) = (self.clone(), stop.clone());
+        self.env.tasks.spawn_control(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = monitor_stop.wait() => {}
+                () = lifecycle.watch_for_isolation() => {}
+                () = lifecycle.watch_for_removal() => {}
+            }
+        }));
+        let lifecycle = self.clone();
+        self.env.tasks.spawn_control(Box::pin(async move {
+            let (mut images, mut disk) = (lifecycle.controller.subscribe(), lifecycle.disk.clone());
+            // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes a
+            // quorum member.
+            tokio::select! {
+                biased;
+                () = stop.wait() => return,
+                _ = images.wait_for(|image| lifecycle.node.is_member(image)) => {}
+            }
+            loop {
+                let before = lifecycle.controller.image();
+                // The heartbeat reports the applied metadata offset, so the reconciler gets a short time to catch up
+                // first.
+                let _ = timeout(HEARTBEAT_RETRY_INTERVAL, lifecycle.reconciler.wait_until_caught_up()).await;
+                let delay = lifecycle.run_heartbeat_round().await;
+                let is_drained = lifecycle.controller.image().is_drained(lifecycle.node.node_id);
+                if is_drained || *lifecycle.is_fenced_for_disk.borrow() {
+                    lifecycle.transfer_leadership().await;
+                }
+                sleep(HEARTBEAT_RETRY_INTERVAL.min(delay)).await;
+                // A heartbeat is sent early in three cases: a new controller has no sessions yet, a departing broker
+                // waits for all brokers to report that they applied its state change, or this node needs a membership
+                // update.
+                let needs_heartbeat = |image: &Arc<Image>| {
+                    image.epoch() != before.epoch()
+                        || !image.shares_brokers(&before)
+                        || lifecycle.node.membership_update(image).is_some()
+                };
+                tokio::select! {
+                    biased;
+                    () = stop.wait() => return,
+                    _ = images.wait_for(needs_heartbeat) => {}
+                    Ok(()) = disk.changed() => {}
+                    () = sleep(delay.saturating_sub(HEARTBEAT_RETRY_INTERVAL)) => {}
+                }
+            }
+        }));
+    }
+
+    /// Waits until the metadata records that this node was removed, and then raises a fatal error. The image is already
+    /// newer than this node's registration, so a removal from before it joined cannot match.
+    async fn watch_for_removal(&self) {
+        let mut images = self.controller.subscribe();
+        let removed = images.wait_for(|image| self.node.removal_reason(image).is_some()).await;
+        let reason = removed.ok().and_then(|image| self.node.removal_reason(&image));
+        // A broker that is already shutting down finishes its clean shutdown instead.
+        if let Some(reason) = reason.filter(|_| !self.is_shutting_down.load(Ordering::Relaxed)) {
+            self.raise_fatal_error(reason);
+        }
+    }
+
+    /// Checks for isolation whenever no active controller is known. Raises a fatal error if the other members have
+    /// removed this node, which would otherwise wait for a controller forever.
+    async fn watch_for_isolation(&self) {
+        let mut leader = self.controller.log().subscribe_leader();
+        loop {
+            // An error means that the metadata log has closed because the broker is stopping.
+            if leader.wait_for(|leader| leader.controller.is_none()).await.is_err() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                _ = leader.wait_for(|leader| leader.controller.is_some()) => {}
+                reason = self.poll_members() => return self.raise_fatal_error(reason),
+            }
+            self.isolated.send_if_modified(std::mem::take);
+        }
+    }
+
+    /// Polls the other members every `ISOLATION_TIMEOUT` and updates the isolation flag. Returns the reason once they
+    /// report that this node is no longer a member. The caller cancels it when a controller is known again.
+    async fn poll_members(&self) -> String {
+        loop {
+            sleep(ISOLATION_TIMEOUT).await;
+            // Without a controller, it is unknown whether other brokers still serve this broker's partitions, so the
+            // flag is cleared.
+            self.is_fenced_for_disk.send_if_modified(std::mem::take);
+            let is_isolated = match self.node.is_isolated(&self.controller.image(), &self.peers).await {
+                Ok(is_isolated) => is_isolated,
+                Err(reason) => return reason,
+            };
+            if !self.isolated.send_replace(is_isolated) && is_isolated {
+                warn!(
+                    "this node is isolated from the rest of the cluster, and other brokers may have taken over its \
+                     partitions; disconnecting clients so that they refresh their metadata. Check the network and \
+                     the other nodes"
+                );
+            }
+        }
+    }
+
+    /// Withdraws this node from the quorum and signals that the broker must stop.
+    fn raise_fatal_error(&self, reason: String) {
+        self.controller.log().mark_failed(reason.clone());
+        self.fatal_error.send_replace(Some(reason));
+    }
+
+    /// Waits up to `CLUSTER_FORMATION_TIMEOUT` until the expected nodes have joined and are unfenced, and no promotion
+    /// to voter is pending. Until then, losing the first node could lose the quorum, and new topics could get too few
+    /// replicas.
+    pub(crate) async fn wait_for_cluster_formation(&self) {
+        let mut images = self.controller.subscribe();
+        let is_formed = |image: &Arc<Image>| {
+            let serving = image.brokers().filter(|broker| !broker.fenced).count();
+            image.quorum().count().min(serving) >= self.node.expected_nodes && !image.needs_voter_when_all_up()
+        };
+        if timeout(CLUSTER_FORMATION_TIMEOUT, images.wait_for(is_formed)).await.is_err() {
+            warn!(
+                "timed out waiting for all discovered nodes to join the cluster and for pending voter promotions; \
+                 continuing startup, but the cluster may tolerate fewer failures until they complete"
+            );
+        }
+    }
+
+    /// Sends one heartbeat and any pending quorum membership update. Returns the delay until the next heartbeat.
+    async fn run_heartbeat_round(&self) -> Duration {
+        let response = self.send_heartbeat().await;
+        if let Some(update) = self.node.membership_update(&self.controller.image())
+            && let Ok(Ok(Err(error))) = timeout(self.heartbeat_interval, self.controller.join_quorum(update)).await
+        {
+            warn!("the controller rejected this node's request to become a voter or update its address: {error}");
+        }
+        match response {
+            Some(Ok(HeartbeatResponse { is_fenced: false, .. })) => self.heartbeat_interval,
+            Some(Err(error)) => {
+                error!(
+                    "the controller rejected this broker's heartbeat because its registration is no longer valid; \
+                     restart the broker to register again: {error}"
+                );
+                self.heartbeat_interval
+            }
+            _ => HEARTBEAT_RETRY_INTERVAL,
+        }
+    }
+
+    /// Sends a heartbeat and handles the disk fencing and metadata divergence reported in the response. Returns `None`
+    /// if no controller responds within the heartbeat interval.
+    async fn send_heartbeat(&self) -> Option<Result<HeartbeatResponse, HeartbeatError>> {
+        let heartbeat = BrokerHeartbeat {
+            broker_id: self.node.node_id,
+            broker_epoch: self.broker_epoch,
+            metadata_offset: self.reconciler.applied_offset(),
+            want_fence: false,
+            want_shut_down: self.is_shutting_down.load(Ordering::Relaxed),
+            fingerprint: self.controller.log().fingerprint(),
+            disk: *self.disk.borrow(),
+        };
+        let Ok(Ok(response)) = timeout(self.heartbeat_interval, self.controller.heartbeat(heartbeat)).await else {
+            self.controller.log().metrics().unanswered_heartbeats.fetch_add(1, Ordering::Relaxed);
+            return None;
+        };
+        let is_fenced_for_disk = response.as_ref().is_ok_and(|response| response.is_fenced_for_disk);
+        let has_changed = self
+            .is_fenced_for_disk
+            .send_if_modified(|current| std::mem::replace(current, is_fenced_for_disk) != is_fenced_for_disk);
+        if has_changed && is_fenced_for_disk {
+            warn!(
+                "disk full or failed: this broker is fenced and is disconnecting its clients so that they use other \
+                 brokers; it resumes when the disk accepts writes again"
+            );
+        }
+        if let (Ok(HeartbeatResponse { majority_fingerprint: Some(majority), .. }), Some(local)) =
+            (&response, heartbeat.fingerprint)
+        {
+            let reason = format!(
+                "this node's metadata has diverged from the majority of nodes (local fingerprint: {local}; majority: \
+                 {majority})"
+            );
+            self.raise_fatal_error(reason);
+        }
+        Some(response)
+    }
+
+    /// Performs a controlled shutdown: requests that the controller move partition leadership to other brokers, and
+    /// then transfers leadership of the metadata log. Does nothing on a standalone broker.
+    pub(crate) async fn controlled_shutdown(&self) {
+        if !self.node.is_member(&self.controller.image()) {
+            return;
+        }
+        self.is_shutting_down.store(true, Ordering::Relaxed);
+        let started_at = Instant::now();
+        let mut last_response_at = started_at;
+        while started_at.elapsed() < CONTROLLED_SHUTDOWN_TIMEOUT && last_response_at.elapsed() < NO_CONTROLLER_TIMEOUT {
+            match self.send_heartbeat().await {
+                Some(Ok(response)) if response.should_shut_down => return self.transfer_leadership().await,
+                Some(Ok(_)) => last_response_at = Instant::now(),
+                Some(Err(_)) => break,
+                None => {}
+            }
+            sleep(HEARTBEAT_RETRY_INTERVAL).await;
+        }
+        info!("controlled shutdown did not complete; stopping before partition leadership has moved to other brokers");
+        self.transfer_leadership().await;
+    }
+
+    /// Transfers leadership of the metadata log to another voter if this node is the leader. Unless this node is
+    /// shutting down, the target must be neither fenced nor drained.
+    async fn transfer_leadership(&self) {
+        let log = self.controller.log();
+        let image = log.image();
+        let mut leader = log.subscribe_leader();
+        let is_stopping = self.is_shutting_down.load(Ordering::Relaxed);
+        let is_suitable =
+            |id| is_stopping || image.broker(id).is_some_and(|broker| !broker.fenced && !broker.is_drained);
+        let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(member.node_id));
+        for voter in voters.filter(|member| member.node_id != self.node.node_id) {
+            if log.leader().is_active_leader && log.transfer(voter.node_id).await.is_ok() {
+                // An offline voter does not take over, so the next voter is tried after the timeout.
+                let _ = timeout(NO_CONTROLLER_TIMEOUT, leader.wait_for(|leader| !leader.is_active_leader)).await;
+            }
+        }
+    }
+}

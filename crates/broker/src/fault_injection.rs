@@ -1,0 +1,46 @@
+//! Fault injection for partition logs. Each fault enables a known bug, so that tests can verify that the simulation
+//! detects it.
+//!
+//! Faults can be injected only in builds with debug assertions. In release builds they are always disabled.
+
+#[cfg(debug_assertions)]
+use std::cell::Cell;
+
+/// A bug that can be enabled deliberately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A new leader ignores producer sequence numbers, so a batch that is retried after a leader change is stored
+    /// twice.
+    ProducersUnknownToNewLeader,
+    /// The log of a deleted topic is opened as the log of a new topic with the same name.
+    DeletedTopicLogReused,
+}
+
+impl Fault {
+    /// All faults that can be injected.
+    pub const ALL: [Fault; 2] = [Fault::ProducersUnknownToNewLeader, Fault::DeletedTopicLogReused];
+}
+
+#[cfg(debug_assertions)]
+thread_local! {
+    /// The injected fault. It is thread-local because each simulation runs on its own thread.
+    static INJECTED: Cell<Option<Fault>> = const { Cell::new(None) };
+}
+
+/// Injects a fault into all brokers that run on this thread, replacing the previous fault. `None` disables injection.
+#[cfg(debug_assertions)]
+pub fn inject(fault: Option<Fault>) {
+    INJECTED.set(fault);
+}
+
+/// Returns whether `fault` is injected on this thread.
+#[cfg(debug_assertions)]
+pub(crate) fn is_injected(fault: Fault) -> bool {
+    INJECTED.get() == Some(fault)
+}
+
+/// Returns `false`, because builds without debug assertions never inject faults.
+#[cfg(not(debug_assertions))]
+pub(crate) const fn is_injected(_: Fault) -> bool {
+    false
+}

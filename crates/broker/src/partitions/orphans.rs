@@ -1,0 +1,269 @@
+//! Handles orphaned log directories, which belong to no partition that is assigned to this broker.
+//!
+//! An orphan is deleted only if the metadata records its topic as deleted. Otherwise it is moved aside as a stray
+//! partition. [`Partitions::sweep`] and [`Partitions::clean_up_orphan`] acquire the `opening` lock, and callers of all
+//! other functions must hold it.
+
+use std::io;
+use std::path::Path;
+
+use chronik_env::fs::is_resource_exhausted;
+use chronik_metadata::Image;
+use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
+use chronik_storage::partition_metadata::encode_id;
+use chronik_storage::{ChangeError, CheckpointedOffsets, LastShutdown, Log, LogOptions, OpenError, unclean};
+use tracing::{info, warn};
+
+use super::Partitions;
+use super::opening::report_recovery;
+use crate::directory::Stray;
+
+/// The work that remains for startup recovery after the data directory has been swept.
+pub(crate) struct SweepResult {
+    /// Partitions to recover: unclean logs, and stray partitions that are assigned to this broker again.
+    pub(crate) to_recover: Vec<(TopicName, PartitionId)>,
+    /// Unclean orphaned logs that could not be moved aside. They need recovery if their partition is assigned to this
+    /// broker later.
+    pub(crate) unrecovered: unclean::Partitions,
+}
+
+/// The classification of a log directory that appears to be orphaned.
+enum Orphan {
+    /// The topic was deleted, so the directory must be deleted.
+    Deleted(PartitionKey),
+    /// The topic is not known to be deleted, so the directory must be moved aside.
+    Stray(Stray),
+    /// The directory has no readable topic ID.
+    NoTopicId,
+    /// The partition is assigned to this broker in the latest metadata image, so the directory is not orphaned.
+    Assigned,
+}
+
+impl Partitions {
+    /// Deletes or moves aside all orphaned directories at startup, and returns the partitions that need recovery.
+    /// Blocks.
+    pub(crate) fn sweep(&self, image: &Image) -> io::Result<SweepResult> {
+        let _opening = self.opening.lock();
+        self.directories.resume_removals()?;
+        self.strays.load()?;
+        let (mut to_recover, mut strays, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+        for (topic, index) in self.directories.list_partitions()? {
+            match image.topic(topic.as_str()).filter(|assigned_topic| self.is_assigned(image, assigned_topic.id, index))
+            {
+                Some(assigned_topic) if self.is_unclean(assigned_topic.id, index) => to_recover.push((topic, index)),
+                Some(_) => {}
+                None => match self.classify_orphan(&topic, index) {
+                    Orphan::Deleted(key) => deleted.push((topic, key)),
+                    Orphan::Assigned => {}
+                    Orphan::Stray(stray) => strays.push(stray),
+                    Orphan::NoTopicId => {
+                        let directory = self.directories.path_of(topic.as_str(), index);
+                        warn!(directory = %directory.display(), "ignoring a log directory that belongs to no partition on this broker and has no \
+                             readable topic ID in partition.metadata");
+                    }
+                },
+            }
+        }
+        // The directories are removed in one batch, because each removal rewrites the checkpoint files.
+        self.remove_all(deleted.iter().map(|(topic, key)| (topic.as_str(), *key)))?;
+        let not_moved = self.set_aside(&strays)?.into_iter().map(|(key, _)| key);
+        let unrecovered = not_moved.filter(|key| self.is_unclean(key.topic_id, key.index));
+        let unrecovered = unrecovered.map(|key| (key.topic_id, key.index)).collect();
+        for Stray { key, topic, .. } in self.strays.all() {
+            if image.was_deleted(key.topic_id) {
+                self.remove_strays(key.topic_id);
+            } else if self.is_assigned(image, key.topic_id, key.index) {
+                info!(topic = %topic, partition = key.index, "a stray partition is assigned to this broker again; restoring it");
+                to_recover.push((topic, key.index));
+            }
+        }
+        if self.strays.len() > 0 {
+            warn!(
+                partitions = self.strays.len(),
+                "the data directory contains stray partitions, and topics with their names will not be auto-created; \
+                 list them with `chronik storage info` and restore them with `chronik topic restore`"
+            );
+        }
+        Ok(SweepResult { to_recover, unrecovered })
+    }
+
+    /// Returns whether the partition has a replica on this broker. A replica that was reassigned while the broker was
+    /// offline becomes stray instead of being deleted, because the broker cannot verify that the new replicas have all
+    /// of its records.
+    fn is_assigned(&self, image: &Image, topic_id: TopicId, index: PartitionId) -> bool {
+        image.partition(topic_id, index).is_some_and(|metadata| metadata.has_replica_on(self.settings.node_id()))
+    }
+
+    fn is_unclean(&self, topic_id: TopicId, index: PartitionId) -> bool {
+        self.dir.unclean().start_mode(PartitionKey { topic_id, index }) == LastShutdown::Unclean
+    }
+
+    /// Deletes or moves aside one orphaned directory while the broker is running.
+    pub(super) fn clean_up_orphan(&self, topic: &TopicName, index: PartitionId) -> io::Result<()> {
+        let _opening = self.opening.lock();
+        match self.classify_orphan(topic, index) {
+            Orphan::Stray(stray) => self.set_aside(&[stray]).map(drop),
+            Orphan::Deleted(key) => self.remove_all([(topic.as_str(), key)]),
+            Orphan::NoTopicId | Orphan::Assigned => Ok(()),
+        }
+    }
+
+    /// Classifies a directory that appeared to be orphaned in an earlier metadata image, using the latest image.
+    fn classify_orphan(&self, topic: &TopicName, index: PartitionId) -> Orphan {
+        let Some(topic_id) = self.directories.read_topic_id(topic.as_str(), index) else { return Orphan::NoTopicId };
+        // The image is read after the topic ID. Metadata is durable before a log directory is created, so the image is
+        // at least as new as the directory.
+        let image = self.controller.image();
+        let key = PartitionKey { topic_id, index };
+        if self.is_assigned(&image, topic_id, index) {
+            return Orphan::Assigned;
+        }
+        if image.was_deleted(topic_id) {
+            info!(topic = %topic, partition = index, topic_id = %encode_id(topic_id), "deleting the leftover log directory of a deleted topic");
+            return Orphan::Deleted(key);
+        }
+        Orphan::Stray(self.stray(topic, key))
+    }
+
+    fn stray(&self, topic: &TopicName, key: PartitionKey) -> Stray {
+        Stray {
+            key,
+            topic: topic.clone(),
+            checkpointed: self.checkpoints.get(topic.as_str(), key.index),
+            high_watermark: self.checkpoints.high_watermark(topic.as_str(), key.index),
+        }
+    }
+
+    /// Frees a partition directory that another topic with the same name occupies. The directory is deleted if that
+    /// topic was deleted, and moved aside otherwise.
+    pub(super) fn vacate_directory(
+        &self,
+        image: &Image,
+        topic: &TopicName,
+        index: PartitionId,
+        occupant_id: TopicId,
+    ) -> io::Result<()> {
+        if image.was_deleted(occupant_id) {
+            return self.remove(topic.as_str(), [index], occupant_id);
+        }
+        let not_moved = self.set_aside(&[self.stray(topic, PartitionKey { topic_id: occupant_id, index })])?;
+        not_moved.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// Moves partitions to the stray directory and removes their checkpoint entries. Returns those that could not be
+    /// moved, each with its error.
+    fn set_aside(&self, strays: &[Stray]) -> io::Result<Vec<(PartitionKey, io::Error)>> {
+        if strays.is_empty() {
+            return Ok(Vec::new());
+        }
+        for Stray { key, topic, .. } in strays {
+            warn!(
+                topic = %topic, partition = key.index, topic_id = %encode_id(key.topic_id),
+                "the partition is not assigned to this broker and the metadata does not record its topic as deleted; \
+                 moving its data to stray/ instead of deleting it"
+            );
+        }
+        self.strays.prepare(strays)?;
+        // The checkpoint entries are removed first, because other topics may reuse these names after the move.
+        strays.iter().for_each(|stray| self.checkpoints.remove(stray.topic.as_str(), stray.key.index));
+        self.checkpoints.write()?;
+        let not_moved = self.strays.set_aside(strays);
+        for (Stray { key, topic, checkpointed, high_watermark }, e) in &not_moved {
+            warn!(topic = %topic, partition = key.index, "cannot move the partition to stray/; leaving its directory in place: {e}");
+            let CheckpointedOffsets { recovery_point, log_start_offset } = *checkpointed;
+            self.checkpoints.set_offsets(topic.as_str(), key.index, recovery_point, log_start_offset);
+            self.checkpoints.set_high_watermark(topic.as_str(), key.index, *high_watermark);
+        }
+        Ok(not_moved.into_iter().map(|(stray, e)| (stray.key, e)).collect())
+    }
+
+    /// Recovers a stray partition and moves it back to `path`. Does nothing if the partition is not stray. Blocks while
+    /// the tail of the log is recovered.
+    pub(super) fn restore_stray(
+        &self,
+        key: PartitionKey,
+        topic: &TopicName,
+        path: &Path,
+        options: LogOptions,
+    ) -> Result<(), OpenError> {
+        self.strays.restore(key, path, |from, stray| {
+            let checkpointed = stray.checkpointed;
+            let now_ms = self.env.clock.wall_ms();
+            let (mut log, recovery) = Log::open_in(
+                &self.files,
+                from.to_owned(),
+                key.topic_id,
+                options,
+                checkpointed,
+                LastShutdown::Unclean,
+                now_ms,
+            )?;
+            report_recovery(topic, key.index, &recovery);
+            log.close().map_err(|e| match e {
+                ChangeError::Io(error) => OpenError::Io { path: from.to_owned(), error },
+                e => OpenError::Io { path: from.to_owned(), error: io::Error::other(e) },
+            })?;
+            self.checkpoints.set_offsets(topic.as_str(), key.index, log.synced_offset(), log.log_start_offset());
+            self.checkpoints.set_high_watermark(topic.as_str(), key.index, stray.high_watermark);
+            let CheckpointedOffsets { recovery_point, .. } = checkpointed;
+            info!(topic = %topic, partition = key.index, recovery_point, "restoring a stray partition");
+            Ok(())
+        })
+    }
+
+    /// Removes partitions of one topic from this broker: closes them, removes their checkpoint entries, and then
+    /// deletes their directories.
+    pub(super) fn remove(
+        &self,
+        topic: &str,
+        partitions: impl IntoIterator<Item = PartitionId>,
+        topic_id: TopicId,
+    ) -> io::Result<()> {
+        self.remove_all(partitions.into_iter().map(|index| (topic, PartitionKey { topic_id, index })))
+    }
+
+    /// Removes partitions of any number of topics, like [`Partitions::remove`], with a single checkpoint write.
+    fn remove_all<'a>(&self, partitions: impl IntoIterator<Item = (&'a str, PartitionKey)>) -> io::Result<()> {
+        let mut with_files = Vec::new();
+        for (topic, key) in partitions {
+            let PartitionKey { topic_id, index } = key;
+            let open = self.open.write().remove(&key);
+            if let Some(open) = open {
+                open.delete();
+            }
+            self.retention_due_ms.lock().remove(&key);
+            self.closed_bytes.lock().remove(&key);
+            // The directory and its checkpoint entries may belong to a newer topic with the same name. If there is no
+            // directory, the entries refer to a lost one and are removed.
+            let dir_topic_id = self.directories.read_topic_id(topic, index);
+            if dir_topic_id.is_none_or(|found| found == topic_id) {
+                self.checkpoints.remove(topic, index);
+            }
+            if dir_topic_id == Some(topic_id) {
+                with_files.push((topic, key));
+            }
+        }
+        if with_files.is_empty() {
+            return Ok(());
+        }
+        match self.checkpoints.write() {
+            Err(e) if is_resource_exhausted(&e) => {
+                // Deleting the segments first may free the disk space that the checkpoint write needs.
+                with_files.iter().try_for_each(|(topic, key)| self.directories.remove_logs(topic, key.index))?;
+                self.checkpoints.write()?;
+            }
+            written => written?,
+        }
+        for (topic, PartitionKey { topic_id, index }) in with_files {
+            self.directories.remove(topic, index, topic_id);
+        }
+        Ok(())
+    }
+
+    /// Deletes the stray partitions of a deleted topic.
+    pub(super) fn remove_strays(&self, topic_id: TopicId) {
+        if let Some(dir) = self.strays.forget(topic_id) {
+            self.directories.remove_later(dir);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds partitions that need repair. The scrubber reads all replicated logs slowly to detect corruption in records
+//! that clients do not read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_env::task::blocking;
+use tokio::time::sleep;
+
+use super::{Partition, Partitions};
+
+/// Time that the scrubber sleeps per MiB read, which limits it to 20 MiB/s.
+const SCRUB_DELAY_PER_MIB: Duration = Duration::from_millis(50);
+
+impl Partitions {
+    /// Returns the open partitions whose logs have corrupt or missing records.
+    pub(crate) fn corrupt_partitions(&self) -> Vec<Arc<Partition>> {
+        self.open.read().all().filter(|partition| partition.has_corruption()).cloned().collect()
+    }
+
+    /// Wakes the repair task because a read found corruption.
+    pub(crate) fn notify_corruption(&self) {
+        self.corruption_found.notify_one();
+    }
+
+    /// Waits until a read finds corruption.
+    pub(crate) async fn wait_for_corruption(&self) {
+        self.corruption_found.notified().await;
+    }
+
+    /// Verifies the checksums of every local replica of a replicated partition at a limited rate, so that corruption is
+    /// found while other replicas can still repair it.
+    pub(crate) async fn scrub(self: &Arc<Self>) {
+        let (image, node_id) = (self.controller.image(), self.settings.node_id());
+        let is_replicated =
+            |metadata: &chronik_metadata::Partition| metadata.has_replica_on(node_id) && metadata.replicas().len() > 1;
+        for topic in image.topics() {
+            for (index, _) in (0..).zip(topic.partitions()).filter(|(_, metadata)| is_replicated(metadata)) {
+                let (shared, image, topic_id) = (self.clone(), image.clone(), topic.id);
+                let open = move || shared.get_replica(image.topic_by_id(topic_id)?, index).ok();
+                if let Some(Some(partition)) = blocking(&*self.env.tasks, open).await {
+                    self.scrub_partition(&partition).await;
+                }
+            }
+        }
+    }
+
+    async fn scrub_partition(&self, partition: &Arc<Partition>) {
+        let mut next = partition.offsets().log_start;
+        loop {
+            let shared = partition.clone();
+            let checked = blocking(&*self.env.tasks, move || shared.scrub_from(next)).await;
+            if partition.has_corruption() {
+                self.notify_corruption();
+            }
+            let Some((after, bytes)) = checked.flatten() else { return };
+            next = after;
+            sleep(SCRUB_DELAY_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20))).await;
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Looks up settings for one listener. A prefixed setting (`listener.name.<listener>.<key>`) overrides the broker-wide
+//! one.
+
+use chronik_security::sasl::Mechanism;
+
+use crate::error::ConfigError;
+use crate::layer::SettingLocation;
+use crate::settings::Settings;
+use crate::value::{Password, Value};
+
+pub(crate) struct ListenerSettings<'a> {
+    settings: &'a Settings,
+    /// The name prefixes to try, most specific first.
+    prefixes: Vec<String>,
+}
+
+impl<'a> ListenerSettings<'a> {
+    pub(crate) fn new(settings: &'a Settings, listener: &str) -> Self {
+        ListenerSettings { settings, prefixes: vec![format!("listener.name.{}.", listener.to_ascii_lowercase())] }
+    }
+
+    /// Returns a view in which `listener.name.<listener>.<mechanism>.<key>` has the highest precedence.
+    pub(crate) fn for_mechanism(&self, mechanism: Mechanism) -> Self {
+        let mechanism_prefix = format!("{}{}.", self.prefixes[0], mechanism.name().to_ascii_lowercase());
+        ListenerSettings { settings: self.settings, prefixes: [&[mechanism_prefix], &self.prefixes[..]].concat() }
+    }
+
+    /// Returns the most specific prefixed name under which `key` is set, or `key` itself if there is none.
+    pub(crate) fn effective_name(&self, key: &str) -> String {
+        let mut candidates = self.prefixes.iter().map(|prefix| format!("{prefix}{key}"));
+        candidates.find(|name| self.settings.setting(name).is_some()).unwrap_or_else(|| key.to_owned())
+    }
+
+    pub(crate) fn is_insecure(&self) -> bool {
+        self.settings.bool("allow.insecure.listeners")
+    }
+
+    pub(crate) fn location(&self, key: &str) -> SettingLocation {
+        self.settings.location(&self.effective_name(key))
+    }
+
+    pub(crate) fn value(&self, key: &str) -> Option<Value> {
+        self.settings.value(&self.effective_name(key))
+    }
+
+    /// Returns the value of `key` as a string, or `None` if it is null or empty.
+    pub(crate) fn text(&self, key: &str) -> Option<String> {
+        self.value(key).map(|value| value.to_string()).filter(|text| !text.is_empty())
+    }
+
+    pub(crate) fn list(&self, key: &str) -> Vec<String> {
+        match self.value(key) {
+            Some(Value::List(parts)) => parts,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the value of an int or long setting. Panics if the value is null or has another type.
+    pub(crate) fn long(&self, key: &str) -> i64 {
+        match self.value(key) {
+            Some(Value::Int(value)) => value.into(),
+            Some(Value::Long(value)) => value,
+            other => panic!("setting {key} should be an int or long, found {other:?}"),
+        }
+    }
+
+    /// Builds a [`ConfigError::InvalidValue`] for the value of `key` that applies to this listener.
+    pub(crate) fn invalid_value(&self, key: &str, expected: &str) -> ConfigError {
+        ConfigError::InvalidValue {
+            key: self.effective_name(key),
+            value: self.value(key).map(|value| value.to_string()).unwrap_or_default(),
+            at: self.location(key).into(),
+            expected: expected.to_owned(),
+        }
+    }
+
+    /// Returns the value of a password setting, or `None` if it is null or blank.
+    pub(crate) fn password(&self, key: &str) -> Option<Password> {
+        match self.value(key) {
+            Some(Value::Password(password)) if !password.reveal().trim().is_empty() => Some(password),
+            _ => None,
+        }
+    }
+}

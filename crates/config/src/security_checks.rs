@@ -1,0 +1,138 @@
+//! Detects security settings that would have no effect. A broker that silently accepted them would appear to be secured
+//! when it is not.
+
+use crate::error::ConfigError;
+use crate::key::{Key, SupportStatus};
+use crate::layer::SettingLocation;
+use crate::listener::Listener;
+use crate::settings::{Setting, Settings};
+use crate::table;
+use crate::tls::ClientAuth;
+use crate::value::Value;
+
+/// A predicate that returns whether a listener uses a particular setting.
+type ListenerPredicate = fn(&Listener) -> bool;
+
+const HAS_SASL: ListenerPredicate = |listener| listener.sasl.is_some();
+const HAS_TLS: ListenerPredicate = |listener| listener.tls.is_some();
+const HAS_OAUTH: ListenerPredicate = |listener| listener.sasl.as_ref().is_some_and(|sasl| sasl.oauth.is_some());
+
+/// Security settings that only some kinds of listener use. Setting one is an error if there is no such listener.
+const LISTENER_DEPENDENT_KEYS: [(&str, ListenerPredicate); 6] = [
+    ("delegation.token.secret.key", HAS_SASL),
+    ("sasl.jaas.config", HAS_SASL),
+    ("sasl.oauthbearer.expected.audience", HAS_OAUTH),
+    ("sasl.oauthbearer.expected.issuer", HAS_OAUTH),
+    ("sasl.oauthbearer.jwks.endpoint.url", HAS_OAUTH),
+    ("ssl.client.auth", HAS_TLS),
+];
+
+/// Kafka classes whose behavior Chronik implements, relative to the package `org.apache.kafka.common.security`.
+const BUILT_IN_CLASSES: [&str; 6] = [
+    "oauthbearer.BrokerJwtValidator",
+    "oauthbearer.OAuthBearerValidatorCallbackHandler",
+    "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+    "plain.internals.PlainServerCallbackHandler",
+    "scram.internals.ScramServerCallbackHandler",
+    "ssl.DefaultSslEngineFactory",
+];
+
+/// Environment variables from which some Kafka container images create SASL users. They are not broker settings.
+const IMAGE_USER_VARIABLES: [&str; 2] = ["KAFKA_CLIENT_PASSWORDS", "KAFKA_CLIENT_USERS"];
+
+/// Returns whether some Kafka container images create SASL users from `variable`, which Chronik does not support.
+pub(crate) fn is_image_user_variable(variable: &str) -> bool {
+    IMAGE_USER_VARIABLES.contains(&variable)
+}
+
+/// Rejects security settings that Chronik does not implement or that no listener uses. The error lists all of them.
+pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener]) -> Result<(), ConfigError> {
+    let ineffective = settings.iter_configured().filter(|(name, setting)| {
+        let Some(key) = table::broker_key(name) else { return false };
+        let uses_setting = LISTENER_DEPENDENT_KEYS
+            .iter()
+            .find(|(setting_name, _)| *setting_name == key.name)
+            .map(|(_, uses_setting)| uses_setting);
+        let is_unused = uses_setting.is_some_and(|uses_setting| !affected_listeners(name, listeners).any(uses_setting));
+        (is_unused && is_customized(key, &setting.value)) || is_unsupported(key, &setting.value)
+    });
+    let rejected: Vec<_> = ineffective.map(|(name, setting)| (name.to_owned(), setting.at.clone())).collect();
+    if rejected.is_empty() { Ok(()) } else { Err(ConfigError::UnsupportedSecurity(rejected)) }
+}
+
+/// A security setting that has no effect, in Chronik or in Kafka, because a setting that it depends on is missing.
+pub(crate) struct IncompleteSetting {
+    pub(crate) key: String,
+    pub(crate) at: Box<SettingLocation>,
+    /// Description of the missing configuration, for the error message.
+    pub(crate) needs: &'static str,
+}
+
+/// Returns the security settings that depend on a missing authorizer or listener. Working Kafka configurations often
+/// contain such leftovers, so `allow.insecure.listeners` turns the error into a warning.
+pub(crate) fn find_incomplete(
+    settings: &Settings,
+    listeners: &[Listener],
+    has_authorizer: bool,
+) -> Vec<IncompleteSetting> {
+    let check = |(name, setting): (&str, &Setting)| {
+        let key = table::broker_key(name)?;
+        let is_unused = |uses_setting: ListenerPredicate| {
+            is_customized(key, &setting.value) && !affected_listeners(name, listeners).any(uses_setting)
+        };
+        let needs = match key.name {
+            "super.users" if !has_authorizer && is_non_empty(&setting.value) => "authorizer.class.name",
+            "allow.everyone.if.no.acl.found" if !has_authorizer && setting.value == Value::Boolean(false) => {
+                "authorizer.class.name"
+            }
+            "sasl.enabled.mechanisms" if is_unused(HAS_SASL) => "a SASL_SSL or SASL_PLAINTEXT listener",
+            "ssl.keystore.location"
+            | "ssl.keystore.key"
+            | "ssl.truststore.location"
+            | "ssl.truststore.certificates"
+                if is_unused(HAS_TLS) =>
+            {
+                "an SSL or SASL_SSL listener"
+            }
+            // A SASL_SSL listener uses only the listener-prefixed form of this setting (KIP-684).
+            "ssl.client.auth"
+                if is_unused(|listener| {
+                    listener.tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::None)
+                }) =>
+            {
+                "an SSL listener (a SASL_SSL listener needs listener.name.NAME.ssl.client.auth instead)"
+            }
+            _ => return None,
+        };
+        Some(IncompleteSetting { key: name.to_owned(), at: setting.at.clone().into(), needs })
+    };
+    settings.iter_configured().filter_map(check).collect()
+}
+
+/// Returns the listener named in the `listener.name.` prefix of `key`, or all listeners if `key` has no such prefix.
+fn affected_listeners<'a>(key: &'a str, listeners: &'a [Listener]) -> impl Iterator<Item = &'a Listener> {
+    let only = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.')).map(|(listener, _)| listener);
+    listeners.iter().filter(move |listener| only.is_none_or(|only| listener.name.eq_ignore_ascii_case(only)))
+}
+
+/// Returns whether `value` enables a security feature that Chronik does not implement. Returns false for the default,
+/// an empty value and the classes in `BUILT_IN_CLASSES`.
+pub(crate) fn is_unsupported(key: &Key, value: &Value) -> bool {
+    let is_built_in = |class: &str| BUILT_IN_CLASSES.contains(&class);
+    key.status == SupportStatus::UnsupportedSecurity
+        && is_customized(key, value)
+        && !value.to_string().strip_prefix("org.apache.kafka.common.security.").is_some_and(is_built_in)
+}
+
+fn is_customized(key: &Key, value: &Value) -> bool {
+    is_non_empty(value) && key.default_value().as_ref() != Some(value)
+}
+
+fn is_non_empty(value: &Value) -> bool {
+    match value {
+        Value::Text(text) => !text.is_empty(),
+        Value::Password(password) => !password.reveal().trim().is_empty(),
+        Value::List(parts) => !parts.is_empty(),
+        _ => true,
+    }
+}

@@ -1,0 +1,56 @@
+//! Suggests the intended name for a misspelled one.
+
+/// Returns the candidate with the smallest edit distance to `name`, or the first one in a tie. Returns `None` if the
+/// distance exceeds one third of the length of `name`. A distance of 1 is always accepted.
+pub fn closest_match<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    // No setting name is close to this length. The limit bounds the CPU time spent on untrusted input.
+    const MAX_NAME_LEN: usize = 128;
+    if name.len() > MAX_NAME_LEN {
+        return None;
+    }
+    let limit = (name.chars().count() / 3).max(1);
+    candidates
+        .map(|candidate| (edit_distance(name, candidate), candidate))
+        .filter(|(edits, _)| *edits <= limit)
+        .min_by_key(|(edits, _)| *edits)
+        .map(|(_, candidate)| candidate)
+}
+
+/// Returns the Levenshtein distance between `a` and `b`, in characters.
+pub(crate) fn edit_distance(a: &str, b: &str) -> usize {
+    let b: Vec<char> = b.chars().collect();
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, from) in a.chars().enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
+        for (j, to) in b.iter().enumerate() {
+            let replaced = diagonal + usize::from(from != *to);
+            diagonal = row[j + 1];
+            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
+        }
+    }
+    row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edit_distance_counts_single_character_edits() {
+        for (a, b, edits) in [("", "", 0), ("", "abc", 3), ("kitten", "sitting", 3), ("a", "a", 0), ("ab", "ba", 2)] {
+            assert_eq!(edit_distance(a, b), edits, "{a} {b}");
+            assert_eq!(edit_distance(b, a), edits, "{b} {a}");
+        }
+    }
+
+    #[test]
+    fn only_similar_names_are_suggested() {
+        let names = ["log.retention.hours", "log.roll.hours", "num.partitions"];
+        let near = |name| closest_match(name, names.iter().copied());
+        assert_eq!(near("log.retention.hour"), Some("log.retention.hours"));
+        assert_eq!(near("num.partition"), Some("num.partitions"));
+        assert_eq!(near("completely.else"), None);
+        assert_eq!(near(""), None);
+        assert_eq!(near(&"n".repeat(100_000)), None);
+    }
+}

@@ -1,0 +1,216 @@
+//! The errors of controller operations on cluster membership: activation, registration, heartbeats and the quorum.
+
+use chronik_protocol::error::ErrorCode;
+use serde::{Deserialize, Serialize};
+
+use super::LimitError;
+
+/// An error activating a node as the controller.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum ActivateError {
+    /// The metadata log belongs to a different cluster than the node.
+    #[error(
+        "cluster ID mismatch: the metadata log belongs to cluster {found}, but this node's data directory belongs to \
+         cluster {requested}"
+    )]
+    #[serde(rename = "OtherCluster")]
+    ClusterIdMismatch {
+        /// The cluster ID in the metadata log.
+        found: String,
+        /// The cluster ID of the node's data directory.
+        #[serde(rename = "asked")]
+        requested: String,
+    },
+    /// The metadata was written by a newer version of Chronik.
+    #[error(
+        "the metadata log has feature level {found}, but this version of Chronik supports only levels up to \
+         {supported}; upgrade this node"
+    )]
+    NewerFeatureLevel {
+        /// The feature level of the metadata.
+        found: u32,
+        /// The highest supported feature level.
+        #[serde(rename = "known")]
+        supported: u32,
+    },
+}
+
+impl ActivateError {
+    /// Returns the Kafka error code for this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            ActivateError::ClusterIdMismatch { .. } => ErrorCode::InconsistentClusterId,
+            ActivateError::NewerFeatureLevel { .. } => ErrorCode::InvalidRequest,
+        }
+    }
+}
+
+/// An error registering a broker.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum RegisterBrokerError {
+    /// The broker ID is negative.
+    #[error("invalid broker ID {0}: it must not be negative")]
+    Id(i32),
+    /// The port of an endpoint is out of range.
+    #[error("invalid listener port {0}: it must be at most 65535")]
+    Port(u32),
+    /// Another process is registered with this broker ID. A retry can succeed after that process has been fenced.
+    #[error("another process is already registered as broker {0}")]
+    Duplicate(i32),
+    /// The node has been decommissioned.
+    #[error("node {0} was removed from the cluster")]
+    Removed(i32),
+    /// The registration would exceed a metadata limit.
+    #[error("{0}")]
+    Limit(#[from] LimitError),
+}
+
+impl RegisterBrokerError {
+    /// Returns whether the error can clear without operator action.
+    pub fn is_retriable(&self) -> bool {
+        matches!(self, RegisterBrokerError::Duplicate(_))
+    }
+
+    /// Returns the Kafka error code for this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            RegisterBrokerError::Id(_) | RegisterBrokerError::Port(_) => ErrorCode::InvalidRequest,
+            RegisterBrokerError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
+            RegisterBrokerError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
+            RegisterBrokerError::Limit(e) => e.code(),
+        }
+    }
+}
+
+/// An error joining the metadata quorum. The request is safe to retry after any of these errors.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum JoinQuorumError {
+    /// The standalone controller has just recorded itself as the first voter. The node should retry.
+    #[error("the controller was running standalone and is initializing the metadata quorum; retry the join request")]
+    #[serde(rename = "Beginning")]
+    QuorumInitializing,
+    /// Another member has this node ID and cannot be replaced.
+    #[error(
+        "node ID {0} is already in use by a quorum member with a different data directory; configure a different \
+         node.id for this node"
+    )]
+    Duplicate(i32),
+    /// The data directory is a member under a different node ID.
+    #[error(
+        "node ID mismatch: the data directory belongs to node {found}, but the joining node is configured as node \
+         {requested}"
+    )]
+    #[serde(rename = "OtherNode")]
+    NodeIdMismatch {
+        /// The node ID recorded for the data directory.
+        found: i32,
+        /// The node ID in the request.
+        #[serde(rename = "asked")]
+        requested: i32,
+    },
+    /// The controller is removing the previous state of this node ID. The node should retry.
+    #[error(
+        "node {0} is rejoining without its previous data, so its old ISR and quorum memberships are being removed \
+         first; retry the join request"
+    )]
+    Replacing(i32),
+    /// The node has been decommissioned.
+    #[error("node {0} was removed from the cluster")]
+    Removed(i32),
+}
+
+impl JoinQuorumError {
+    /// Returns the Kafka error code for this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            JoinQuorumError::Duplicate(_) => ErrorCode::DuplicateBrokerRegistration,
+            JoinQuorumError::NodeIdMismatch { .. } => ErrorCode::InvalidRequest,
+            JoinQuorumError::QuorumInitializing | JoinQuorumError::Replacing(_) => ErrorCode::RequestTimedOut,
+            JoinQuorumError::Removed(_) => ErrorCode::BrokerIdNotRegistered,
+        }
+    }
+}
+
+/// The reason why the controller rejected a broker heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum HeartbeatError {
+    /// No registered broker has this ID.
+    #[error("broker {0} is not registered")]
+    UnknownBroker(i32),
+    /// The broker epoch does not match the current registration.
+    #[error("the heartbeat has broker epoch {requested}, but broker {broker} is registered with epoch {current}")]
+    StaleBrokerEpoch {
+        /// The broker ID.
+        broker: i32,
+        /// The epoch of the current registration.
+        current: i64,
+        /// The epoch in the heartbeat.
+        #[serde(rename = "asked")]
+        requested: i64,
+    },
+}
+
+impl HeartbeatError {
+    /// Returns the Kafka error code for this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            HeartbeatError::UnknownBroker(_) => ErrorCode::BrokerIdNotRegistered,
+            HeartbeatError::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
+        }
+    }
+}
+
+/// An error decommissioning (unregistering) a broker.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum UnregisterBrokerError {
+    /// No broker or quorum member has this ID.
+    #[error("broker {0} is not registered")]
+    Unknown(i32),
+    /// Partitions are still assigned to the broker.
+    #[error(
+        "broker {broker} still hosts {replicas} replicas: first reassign them to other brokers or reduce the \
+         replication factor of their topics"
+    )]
+    #[serde(rename = "HoldsReplicas")]
+    HasReplicas {
+        /// The broker ID.
+        broker: i32,
+        /// The number of replicas assigned to the broker.
+        replicas: u64,
+    },
+    /// The broker is the active controller.
+    #[error("broker {0} is the active controller: stop it so that another node takes over, then retry")]
+    Controller(i32),
+    /// The broker is not fenced. A retry can succeed after the broker has stopped and its session has expired.
+    #[error("broker {0} is still running: stop it first")]
+    #[serde(rename = "Lives")]
+    NotFenced(i32),
+    /// A majority of the remaining voters is not online.
+    #[error(
+        "removing this voter would leave the metadata quorum without a majority: only {up} of the remaining {voters} \
+         voters are online; start the offline voters first"
+    )]
+    NoMajority {
+        /// The number of remaining voters that are unfenced.
+        up: usize,
+        /// The number of remaining voters.
+        voters: usize,
+    },
+    /// The change would exceed a metadata limit.
+    #[error("{0}")]
+    Limit(#[from] LimitError),
+}
+
+impl UnregisterBrokerError {
+    /// Returns the Kafka error code for this error.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            UnregisterBrokerError::Unknown(_) => ErrorCode::BrokerIdNotRegistered,
+            UnregisterBrokerError::HasReplicas { .. }
+            | UnregisterBrokerError::Controller(_)
+            | UnregisterBrokerError::NotFenced(_)
+            | UnregisterBrokerError::NoMajority { .. } => ErrorCode::InvalidRequest,
+            UnregisterBrokerError::Limit(e) => e.code(),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Controller requests that store consumer groups and committed offsets.
+
+use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::record::{ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupRecord, TopicPartitions};
+
+/// A request to persist a generation of a classic group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreGroup {
+    /// The generation. The controller overwrites its `changed_ms`.
+    pub group: GroupRecord,
+}
+
+/// A request to persist changes to a consumer group atomically (KIP-848).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreConsumerGroup {
+    /// The group ID and the current epochs.
+    pub epochs: ConsumerGroupRecord,
+    /// The IDs of the removed members.
+    pub removed: Vec<String>,
+    /// The new or changed members.
+    pub members: Vec<ConsumerMember>,
+    /// The new or changed target assignments.
+    pub targets: Vec<ConsumerTarget>,
+}
+
+/// The offset to commit for one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewOffset {
+    /// The partition index.
+    pub partition: PartitionId,
+    /// The offset to commit.
+    pub offset: Offset,
+    /// The leader epoch of the last consumed record, or -1 if the client did not provide it.
+    pub leader_epoch: LeaderEpoch,
+    /// The client's metadata string.
+    pub metadata: String,
+}
+
+/// A request to store an offset commit that the group coordinator has validated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitOffsets {
+    /// The group ID.
+    pub group_id: String,
+    /// The offsets, grouped by topic ID.
+    pub topics: Vec<(TopicId, Vec<NewOffset>)>,
+    /// The retention time in milliseconds that the client requested, or `None` to use the group's offset retention.
+    pub retention_ms: Option<i64>,
+}
+
+/// A request to delete groups, either for a client or because they are empty.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveGroups {
+    /// The IDs of the groups to delete.
+    pub group_ids: Vec<String>,
+    /// Whether to skip groups that have committed offsets.
+    pub only_without_offsets: bool,
+}
+
+/// A request to delete committed offsets, either for a client or because they have expired.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteOffsets {
+    /// The group ID.
+    pub group_id: String,
+    /// The partitions whose offsets are deleted.
+    pub topics: Vec<TopicPartitions>,
+    /// The cutoff in milliseconds since the Unix epoch: offsets committed after it are kept. `i64::MAX` for a deletion
+    /// that a client requested.
+    pub committed_until_ms: i64,
+}

@@ -1,0 +1,73 @@
+//! A workload that repeatedly deletes and recreates a topic under the same name, to check that a new topic never
+//! returns records of a deleted one (D12).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_protocol::Uuid;
+use chronik_protocol::messages::DeleteTopicsRequest;
+use chronik_protocol::messages::delete_topics_request::DeleteTopicState;
+use tokio::time::sleep;
+
+use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, records, topics};
+use crate::sim_env::elapsed_ms;
+
+const NAME: &str = "namesake";
+const UNKNOWN_TOPIC_ID: i16 = 100;
+/// The first producer number. Each incarnation of the topic has its own producer, so that its records can be
+/// identified.
+const FIRST_PRODUCER: u32 = 100;
+
+/// Creates, uses and deletes the topic in a loop until the run ends. Returns the context of the last incarnation, which
+/// is not deleted.
+pub async fn recreate_in_loop(run: RunContext, replicas: i16) -> RunContext {
+    let mut client = Client::new(&RunContext { topic: NAME, ..run.clone() }, "namesakes");
+    let mut deleted_ids = BTreeSet::new();
+    loop {
+        let id = create(&mut client, replicas, &deleted_ids).await;
+        let until_ms = run.until_ms.min(elapsed_ms() + 500 + run.random.next_u64() % 3_000);
+        let current = RunContext { topic: NAME, topic_id: Some(id), history: Arc::default(), until_ms, ..run.clone() };
+        let producer = FIRST_PRODUCER + deleted_ids.len() as u32;
+        tokio::join!(
+            records::produce(current.clone(), producer, 0, true),
+            records::consume(current.clone(), 0),
+            records::sample_replicas(current.clone(), 0)
+        );
+        run.trace.note(format_args!("{} finished using topic ID {id}", client.name));
+        if run.is_over() {
+            return current;
+        }
+        delete(&mut client, id).await;
+        deleted_ids.insert(id);
+    }
+}
+
+/// Creates the topic and returns its ID. Retries if a broker with stale metadata returns one of `deleted_ids`.
+async fn create(client: &mut Client, replicas: i16, deleted_ids: &BTreeSet<Uuid>) -> Uuid {
+    loop {
+        client.use_random_broker();
+        if topics::try_create(client, NAME, PARTITIONS, replicas).await
+            && let Some(response) = topics::describe(client, &[NAME.to_owned()]).await
+            && let Some(topic) = response.topics.first().filter(|topic| topic.error_code == 0)
+            && !deleted_ids.contains(&topic.topic_id)
+        {
+            return topic.topic_id;
+        }
+        sleep(RETRY_BACKOFF).await;
+    }
+}
+
+/// Deletes the topic by ID, so that a delayed request cannot delete a later topic with the same name.
+async fn delete(client: &mut Client, id: Uuid) {
+    let topic = DeleteTopicState::default().with_name(None).with_topic_id(id);
+    let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(2_000);
+    loop {
+        client.use_random_broker();
+        if let Some(response) = client.call(&request, 6).await
+            && response.responses.first().is_some_and(|topic| matches!(topic.error_code, 0 | UNKNOWN_TOPIC_ID))
+        {
+            return;
+        }
+        sleep(RETRY_BACKOFF).await;
+    }
+}

@@ -1,0 +1,126 @@
+//! A workload that sends the controller requests from previous broker incarnations, as if they had been delayed in the
+//! network (M10).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_metadata::image::Broker;
+use chronik_metadata::request::{
+    AllocateProducerIds, AlterPartition, BrokerHeartbeat, CommitOffsets, CoordinatorWrite, RaiseLeaderEpochs,
+    RegisterBroker,
+};
+use chronik_metadata::{Image, Request};
+use chronik_protocol::types::{BrokerId, Offset};
+use chronik_quorum::ControllerHandle;
+use tokio::time::{sleep, timeout};
+
+use super::{REQUEST_TIMEOUT, RunContext};
+use crate::checks::processes;
+
+/// The registration of a broker incarnation, and the last metadata offset at which it was seen to be current.
+type Incarnation = (Broker, Offset);
+
+/// Watches broker registrations until the run ends. When a broker's epoch changes, sends requests on behalf of its
+/// previous incarnation.
+pub async fn send_after_restarts(run: RunContext, controllers: impl Fn() -> Vec<ControllerHandle>) {
+    let mut incarnations = BTreeMap::<BrokerId, Incarnation>::new();
+    while !run.is_over() {
+        sleep(Duration::from_millis(10 + run.random.next_u64() % 100)).await;
+        let Some(controller) = controllers().into_iter().find(|controller| controller.log().leader().is_active_leader)
+        else {
+            continue;
+        };
+        let image = controller.image();
+        for broker in image.brokers() {
+            let previous = incarnations.entry(broker.id).or_insert_with(|| (broker.clone(), image.offset()));
+            if previous.0.epoch != broker.epoch {
+                send_stale_requests(&run, &controller, previous, &image).await;
+            }
+            // A replaced incarnation is kept three times out of four, so that its requests are sent again later.
+            if previous.0.epoch == broker.epoch || run.random.next_u64().is_multiple_of(4) {
+                *previous = (broker.clone(), image.offset());
+            }
+        }
+    }
+}
+
+async fn send_stale_requests(
+    run: &RunContext,
+    controller: &ControllerHandle,
+    incarnation: &Incarnation,
+    image: &Image,
+) {
+    let (Broker { id, epoch, .. }, since) = incarnation;
+    let heartbeat = BrokerHeartbeat {
+        broker_id: *id,
+        broker_epoch: *epoch,
+        metadata_offset: *since,
+        want_fence: false,
+        want_shut_down: true,
+        fingerprint: None,
+        disk: Default::default(),
+    };
+    if let Ok(Ok(Ok(response))) = timeout(REQUEST_TIMEOUT, controller.heartbeat(heartbeat)).await {
+        run.report(Err(processes::stale_heartbeat_violation(&response)));
+    }
+    let mut responses = 0;
+    for request in requests(incarnation, image) {
+        // A request that fails or times out, for example without an active controller, has no response to check.
+        if let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, controller.submit(request)).await {
+            run.report(processes::check_stale_response(&response));
+            responses += 1;
+        }
+    }
+    run.trace.note(format_args!(
+        "the controller responded to {responses} stale requests from broker {id} with broker epoch {epoch}"
+    ));
+}
+
+fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
+    let (broker_id, broker_epoch) = (incarnation.id, incarnation.epoch);
+    let mut requests = vec![Request::AllocateProducerIds(AllocateProducerIds { broker_id, broker_epoch, count: 1 })];
+    requests.extend(image.quorum().find(|member| member.node_id == broker_id).map(|member| {
+        Request::RegisterBroker(RegisterBroker {
+            broker_id,
+            incarnation_id: incarnation.incarnation_id,
+            directory_id: member.directory_id.uuid(),
+            endpoints: incarnation.endpoints.clone(),
+            rack: incarnation.rack.clone(),
+            previous_epoch: Some(-1),
+        })
+    }));
+    let mut partitions =
+        image.topics().flat_map(|topic| (0..).zip(topic.partitions()).map(move |entry| (topic.id, entry)));
+    if let Some((topic_id, (partition, state))) = partitions.find(|(_, (_, partition))| partition.leader == broker_id) {
+        requests.push(Request::AlterPartition(AlterPartition {
+            broker_id,
+            broker_epoch,
+            topic_id,
+            partition,
+            leader_epoch: state.leader_epoch,
+            partition_epoch: state.partition_epoch,
+            isr: vec![(broker_id, -1)],
+        }));
+        let (partitions, broker_epoch) = (vec![(topic_id, partition)], Some(broker_epoch));
+        requests.push(Request::RaiseLeaderEpochs(RaiseLeaderEpochs {
+            broker_id,
+            broker_epoch,
+            partitions,
+            above_epoch: -1,
+            has_crashed: false,
+            was_flushed: false,
+        }));
+    }
+    let mut groups = image.groups().map(|(group_id, _)| group_id);
+    requests.extend(groups.find(|group_id| image.coordinator_of(group_id) == Some(broker_id)).map(|group_id| {
+        let commit = CommitOffsets { group_id: group_id.to_owned(), topics: Vec::new(), retention_ms: None };
+        let request = Box::new(Request::CommitOffsets(commit));
+        Request::CoordinatorWrite(CoordinatorWrite {
+            broker_id,
+            since_offset: *since,
+            responds_before_commit: false,
+            request,
+        })
+    }));
+    requests
+}

@@ -1,0 +1,24 @@
+//! Scripted tests of the broker's guarantees, run in the simulator. They share one test binary, because each binary
+//! links the whole broker and is slow to build.
+
+mod client;
+mod consumer;
+mod member;
+mod three_nodes;
+
+mod administration;
+mod bootstrap;
+mod cluster;
+mod consumer_groups;
+mod disk_failures;
+mod duplicate_entries;
+mod full_disk;
+mod groups;
+mod hangs;
+mod lost_files;
+mod regressions;
+mod replicas;
+mod stalled;
+mod threads;
+mod versions;
+mod waiting_fetches;

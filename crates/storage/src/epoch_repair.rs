@@ -1,0 +1,129 @@
+//! Repair of a corrupt leader epoch in a batch header. The batch CRC does not cover this field.
+//!
+//! `leader-epoch-checkpoint` has no checksum either. A batch's epoch is therefore overwritten from the checkpoint only
+//! if it violates the rule that epochs never decrease (KIP-101) and the adjacent batches agree with the checkpoint.
+
+use std::io;
+use std::sync::Arc;
+
+use chronik_env::fs::{File, OpenMode};
+use chronik_protocol::batch::BatchHeader;
+use tracing::warn;
+
+use crate::epochs::{EpochCache, EpochEntry};
+use crate::error::OpenError;
+use crate::names;
+use crate::reader::scan_from;
+use crate::recovery::Recoverer;
+use crate::scan::{Scan, ScanItem};
+use crate::shared::Shared;
+
+/// The byte position of the partition leader epoch within a batch header.
+const LEADER_EPOCH_POSITION: u64 = 12;
+
+/// A batch with a corrupt leader epoch, and the correct epoch for it.
+struct CorruptEpoch {
+    file: Arc<dyn File>,
+    position: u64,
+    header: BatchHeader,
+    epoch: i32,
+}
+
+impl Shared {
+    /// Repairs the leader epoch of the batch that starts at `offset` in an open log, if it is provably corrupt. Returns
+    /// whether the batch was repaired.
+    pub fn repair_epoch(&self, offset: i64) -> io::Result<bool> {
+        let (segments, corrupt_ranges) = (self.segments.load_full(), self.corrupt_ranges.load());
+        let first = segments.partition_point(|segment| segment.base_offset < offset).saturating_sub(1);
+        let scans = segments[first..]
+            .iter()
+            .map(|segment| scan_from(self, segment, (offset - 1).max(segment.base_offset), &corrupt_ranges));
+        let Some(corrupt) = find_corrupt_epoch(scans, offset, &self.epochs.load(), i32::MAX)? else { return Ok(false) };
+        let _truncation_guard = self.truncation_lock.lock();
+        if !Arc::ptr_eq(&segments, &self.segments.load()) || self.is_abandoned() {
+            return Ok(false);
+        }
+        corrupt.repair(self).map(|()| true)
+    }
+}
+
+impl Recoverer<'_> {
+    /// Compares the epochs found by the recovery scan with the checkpoint, and repairs at most one batch. Returns
+    /// whether a batch was repaired.
+    pub fn repair_epoch(&self, checkpointed: &EpochCache, walked: &EpochCache) -> Result<bool, OpenError> {
+        // The checkpoint may lack the most recent epochs, so scanned epochs up to `max_leader_epoch` are also accepted.
+        let mut extended = checkpointed.clone();
+        let is_new =
+            |entry: &&EpochEntry| entry.epoch > checkpointed.latest() && entry.epoch <= self.options.max_leader_epoch;
+        walked.entries().iter().filter(is_new).for_each(|entry| extended.insert(*entry));
+        Ok(self.repair_first_mismatch(checkpointed, walked)? || self.repair_first_mismatch(&extended, walked)?)
+    }
+
+    /// Tries to repair the first batch for which `checkpointed` and `walked` have different epochs.
+    fn repair_first_mismatch(&self, checkpointed: &EpochCache, walked: &EpochCache) -> Result<bool, OpenError> {
+        let starts = checkpointed.entries().iter().chain(walked.entries()).map(|entry| entry.start_offset);
+        let differs = |offset: &i64| checkpointed.at(*offset).is_some_and(|epoch| walked.at(*offset) != Some(epoch));
+        let Some(offset) = starts.filter(differs).min() else { return Ok(false) };
+        let scans = self.listing.segments[self.listing.floor(offset - 1)..].iter().map(|segment_file| {
+            let file =
+                self.disk().open(&self.shared.dir.join(names::log(segment_file.base_offset)), OpenMode::ReadWrite)?;
+            Ok(Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, offset - 1, &self.corrupt_ranges))
+        });
+        let found = find_corrupt_epoch(scans, offset, checkpointed, self.options.max_leader_epoch);
+        let done = found.and_then(|found| found.map(|corrupt| corrupt.repair(self.shared)).transpose());
+        Ok(done.map_err(OpenError::io(&self.shared.dir))?.is_some())
+    }
+}
+
+/// Returns the batch that starts at `offset` if its leader epoch is provably corrupt. `scans` must cover consecutive
+/// segments, starting before that batch.
+fn find_corrupt_epoch(
+    scans: impl Iterator<Item = io::Result<Scan>>,
+    offset: i64,
+    epochs: &EpochCache,
+    max_epoch: i32,
+) -> io::Result<Option<CorruptEpoch>> {
+    let Some(epoch) = epochs.at(offset) else { return Ok(None) };
+    let (mut before, mut suspect, mut after) = (None, None, None);
+    'segments: for scan in scans {
+        let mut scan = scan?;
+        loop {
+            match scan.next()? {
+                ScanItem::Batch { header, .. } if header.base_offset < offset => before = Some(header),
+                ScanItem::Batch { header, position, .. } if header.base_offset == offset => {
+                    suspect = Some(CorruptEpoch { file: scan.file(), position, header, epoch });
+                }
+                ScanItem::Batch { header, .. } => {
+                    after = Some(header);
+                    break 'segments;
+                }
+                ScanItem::Invalid { .. } => break 'segments,
+                ScanItem::End => break,
+            }
+        }
+    }
+    let bound =
+        |neighbor: Option<BatchHeader>, fallback| neighbor.map_or(fallback, |header| header.partition_leader_epoch);
+    let possible = bound(before, -1)..=bound(after, max_epoch);
+    let is_confirmed =
+        possible.contains(&epoch) && before.iter().chain(&after).all(|neighbor| epochs.matches_batch(neighbor));
+    let is_impossible =
+        |header: &BatchHeader| !epochs.matches_batch(header) && !possible.contains(&header.partition_leader_epoch);
+    // The last batch may legitimately start a new epoch, and lowering that epoch could hide log divergence. It is
+    // therefore repaired only for a single-bit error.
+    let is_certain =
+        |header: &BatchHeader| after.is_some() || (header.partition_leader_epoch ^ epoch).count_ones() == 1;
+    Ok(suspect.filter(|suspect| is_confirmed && is_impossible(&suspect.header) && is_certain(&suspect.header)))
+}
+
+impl CorruptEpoch {
+    /// Writes the correct epoch into the batch header. The write is not flushed, because the corruption is detected
+    /// again if a crash loses it.
+    fn repair(self, shared: &Shared) -> io::Result<()> {
+        let CorruptEpoch { file, position, header, epoch } = self;
+        file.write_all_at(&[&epoch.to_be_bytes()], position + LEADER_EPOCH_POSITION)?;
+        let (offset, found) = (header.base_offset, header.partition_leader_epoch);
+        warn!(dir = %shared.dir.display(), offset, found, epoch, "repaired a corrupt leader epoch in a record batch header");
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! The last step of recovery: flushes the recovered records and rewrites the index files and the leader epoch
+//! checkpoint to match them.
+
+use chronik_env::fs::replace_file;
+
+use crate::epochs::{self, EpochCache};
+use crate::error::OpenError;
+use crate::names;
+use crate::options::LastShutdown;
+use crate::recovery::Recoverer;
+use crate::summary::{self, Summary};
+use crate::torn_tail::each_chunk;
+use crate::walk::Walk;
+
+/// Flushes everything above the recovery point, then rewrites the auxiliary files that do not match the log.
+///
+/// `full_walk` is `true` if recovery scanned more than the tail of the last segment. `checkpointed_epochs` is the
+/// content of the leader epoch checkpoint, or `None` if that file is missing or malformed.
+pub(crate) fn make_durable(
+    recoverer: &Recoverer<'_>,
+    walk: &Walk,
+    full_walk: bool,
+    checkpointed_epochs: Option<&EpochCache>,
+) -> Result<(), OpenError> {
+    if full_walk {
+        sync_segments(recoverer, walk)?;
+    }
+    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
+    let io = OpenError::io;
+    if checkpointed_epochs != Some(&walk.epochs) && (checkpointed_epochs.is_some() || !walk.epochs.entries().is_empty())
+    {
+        let path = dir.join(epochs::FILE_NAME);
+        replace_file(disk, &path, &walk.epochs.encode()).map_err(io(&path))?;
+    }
+    write_indexes(recoverer, walk)
+}
+
+/// Flushes segments and directories after an unclean shutdown, because the writes, truncations and deletions of a
+/// killed process may exist only in the page cache.
+///
+/// The bytes above the recovery point are rewritten before the fsync. A failed fsync marks unwritten pages as clean, so
+/// a later fsync would skip them (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
+fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
+    let (disk, dir) = (recoverer.shared.files.disk(), &recoverer.shared.dir);
+    if recoverer.last_shutdown == LastShutdown::Clean {
+        return Ok(());
+    }
+    let first_dirty = recoverer.listing.floor(recoverer.checkpointed.recovery_point);
+    for (at, segment_file) in recoverer.listing.segments.iter().enumerate().skip(first_dirty) {
+        let (file, path) = recoverer.open(*segment_file)?;
+        let indexes = at.checked_sub(walk.first).and_then(|walked| walk.indexes.get(walked));
+        let from = indexes
+            .and_then(|indexes| indexes.floor(recoverer.checkpointed.recovery_point))
+            .map_or(0, |(position, _)| position);
+        let rewrite = |chunk: &[u8], position| file.write_all_at(&[chunk], position).map(|()| true);
+        each_chunk(&*file, from.min(segment_file.len), segment_file.len, rewrite).map_err(OpenError::io(&path))?;
+        file.sync_data().map_err(OpenError::io(&path))?;
+    }
+    disk.sync_dir(dir).map_err(OpenError::io(dir))?;
+    match dir.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => disk.sync_dir(parent).map_err(OpenError::io(parent)),
+        _ => Ok(()),
+    }
+}
+
+/// Rewrites the index files of the scanned closed segments if they are missing or their summary does not match the log.
+fn write_indexes(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
+    let (shared, listing) = (recoverer.shared, &recoverer.listing);
+    let (disk, dir) = (shared.files.disk(), &shared.dir);
+    let io = OpenError::io;
+    let closed = listing.segments.len() - usize::from(walk.appendable);
+    let mut changed = recoverer.report.truncated_at.is_some();
+    for (at, indexes) in (walk.first..closed).zip(&walk.indexes) {
+        let segment_file = listing.segments[at];
+        let (offsets, times) = (indexes.encode_offsets(), indexes.encode_times());
+        let summary = Summary::new(indexes, segment_file.len, &offsets, &times);
+        let stored_summary = shared.summary(segment_file.base_offset, segment_file.len).map_err(io(dir))?;
+        let files_exist = listing.offset_indexes.contains(&segment_file.base_offset)
+            && listing.time_indexes.contains(&segment_file.base_offset);
+        if stored_summary == Some(summary) && files_exist {
+            continue;
+        }
+        for (name, contents) in [
+            (names::offset_index(segment_file.base_offset), offsets),
+            (names::time_index(segment_file.base_offset), times),
+        ] {
+            let path = dir.join(name);
+            replace_file(disk, &path, &contents).map_err(io(&path))?;
+        }
+        shared.with_summaries(|all| all.insert(segment_file.base_offset, summary)).map_err(io(dir))?;
+        changed = true;
+    }
+    if changed {
+        let path = dir.join(summary::FILE_NAME);
+        let contents = shared.with_summaries(|all| summary::encode(all)).map_err(io(&path))?;
+        replace_file(disk, &path, &contents).map_err(io(&path))?;
+    }
+    Ok(())
+}
