@@ -7,9 +7,11 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 
 /**
- * Sums up orders by customer: {@code Sums SETTINGS ORDERS SUMS}. An order's key is its number, its value "CUSTOMER AMOUNT"; a sum's
- * key is the customer, its value "SUM NUMBER", with the largest number that is in it. Orders of one customer come from several
- * partitions, so that they go through a topic by customer, and the sums are kept in another.
+ * Sums orders by customer. Usage: {@code Sums PROPERTIES_FILE ORDERS_TOPIC SUMS_TOPIC}.
+ *
+ * <p>An order has the order number as its key and "CUSTOMER AMOUNT" as its value. A sum has the customer as its key
+ * and "SUM NUMBER" as its value; NUMBER is the highest order number included. A customer's orders are spread over
+ * several partitions, so the topology uses both a repartition topic and a changelog topic.
  */
 public final class Sums {
     public static void main(String[] args) throws Exception {
@@ -28,7 +30,7 @@ public final class Sums {
             .toStream()
             .to(args[2]);
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
-        // An application that is to be relied upon has no thread die for good, but the process end: somebody looks at that.
+        // Exit the process if a stream thread fails, so that the test notices the failure.
         streams.setUncaughtExceptionHandler(error -> {
             error.printStackTrace();
             Runtime.getRuntime().halt(1);
@@ -41,6 +43,7 @@ public final class Sums {
     private static String add(String sum, String order) {
         String[] a = sum.split(" ");
         String[] b = order.split(" ");
-        return (Long.parseLong(a[0]) + Long.parseLong(b[0])) + " " + Math.max(Long.parseLong(a[1]), Long.parseLong(b[1]));
+        long total = Long.parseLong(a[0]) + Long.parseLong(b[0]);
+        return total + " " + Math.max(Long.parseLong(a[1]), Long.parseLong(b[1]));
     }
 }

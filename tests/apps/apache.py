@@ -1,22 +1,22 @@
-"""Nodes of Apache Kafka with the face of those in `tests/cluster`: to move records from, and to compare with."""
+"""Apache Kafka nodes with the interface of `tests/cluster/nodes.py`, used as a MirrorMaker source and as a baseline."""
 
 import os
 import pathlib
 import signal
 import socket
 
-from broker import STOP_S, Broker, ends_with_us, free_ports
+from broker import STOP_TIMEOUT_S, Broker, die_with_parent, free_ports
 from nodes import Nodes
-from programs import Java, until
+from programs import Java, wait_until
 
 CLUSTER_ID = "Y2hyb25pay1hcHBzLTAwMQ"
-SMALL = {
+TEST_SETTINGS = {
     "offsets.topic.num.partitions": 5,
     "group.initial.rebalance.delay.ms": 0,
     "broker.session.timeout.ms": 2000,
     "broker.heartbeat.interval.ms": 300,
 }
-"""As the nodes of `tests/cluster` have it."""
+"""A small offsets topic, and the same short timeouts that the nodes in `tests/cluster` use."""
 
 
 class ApacheNode(Broker):
@@ -26,7 +26,7 @@ class ApacheNode(Broker):
         self.number = number
         self.port, controller = ports[number]
         self.bootstrap = f"127.0.0.1:{self.port}"
-        alone = {"offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1}
+        single_node = {"offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1}
         file = java.settings(
             name,
             {
@@ -37,29 +37,29 @@ class ApacheNode(Broker):
                 "controller.quorum.voters": ",".join(f"{n}@127.0.0.1:{port}" for n, (_, port) in ports.items()),
                 "log.dirs": self.data,
             }
-            | SMALL
+            | TEST_SETTINGS
             | settings
-            | (alone if len(ports) == 1 else {}),
+            | (single_node if len(ports) == 1 else {}),
         )
         java.run("kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config", str(file))
-        self.command = [*ends_with_us(), *java.command, "kafka.Kafka", str(file)]
+        self.command = [*die_with_parent(), *java.command, "kafka.Kafka", str(file)]
 
     def is_ready(self) -> bool:
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
-    def until_ready(self) -> None:
-        """Java takes its time."""
-        until(f"node {self.number} takes connections", lambda: (self.must_run(), self.is_ready())[1])
+    def wait_until_ready(self) -> None:
+        """Waits with a longer timeout than for Chronik, because the JVM starts slowly."""
+        wait_until(f"node {self.number} accepts connections", lambda: (self.assert_running(), self.is_ready())[1])
 
     def kill(self) -> None:
         super().kill()
         self.process = None
 
     def stop(self) -> None:
-        self.must_run()
+        self.assert_running()
         os.kill(self.pid, signal.SIGTERM)
-        self.process.wait(STOP_S)
+        self.process.wait(STOP_TIMEOUT_S)
         self.process = None
 
 

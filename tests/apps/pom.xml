@@ -4,7 +4,7 @@
   <groupId>chronik.apps</groupId>
   <artifactId>apps</artifactId>
   <version>1</version>
-  <!-- Only names what the applications run with. -->
+  <!-- This project builds nothing. It only lists the applications' runtime dependencies. -->
   <packaging>pom</packaging>
   <dependencies>
     <dependency>
@@ -32,7 +32,7 @@
       <artifactId>connect-mirror</artifactId>
       <version>4.3.1</version>
     </dependency>
-    <!-- The broker that records are moved from, and to compare with. -->
+    <!-- The Apache Kafka broker: MirrorMaker's source cluster, and the baseline for comparisons. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>

@@ -1,4 +1,4 @@
-"""Programs that run beside the nodes: each a process with its output in files, read while it grows."""
+"""Runs applications as child processes, with their output written to files that are read incrementally."""
 
 import contextlib
 import os
@@ -7,24 +7,24 @@ import signal
 import subprocess
 import time
 
-from broker import ends_with_us
+from broker import die_with_parent
 
-LIMIT_S = 300
-"""How long anything may take on a machine that does much else."""
+WAIT_TIMEOUT_S = 300
+"""The default timeout for waits. It is generous because the machine may be busy."""
 
 
-def until(what, condition, limit_s: float = LIMIT_S):
-    """What `condition` returns once that is true. `what` is a text, or makes one when it is needed."""
-    end = time.monotonic() + limit_s
-    while not (found := condition()):
+def wait_until(what, condition, timeout_s: float = WAIT_TIMEOUT_S):
+    """Polls `condition` and returns its first truthy result. `what` describes the condition: a string or a callable."""
+    end = time.monotonic() + timeout_s
+    while not (result := condition()):
         if time.monotonic() > end:
-            raise AssertionError(f"not within {limit_s} s: {what() if callable(what) else what}")
+            raise AssertionError(f"timed out after {timeout_s} s waiting until {what() if callable(what) else what}")
         time.sleep(0.1)
-    return found
+    return result
 
 
 class Java:
-    """What to start programs with, and where their files go."""
+    """Launches Java programs with the jars in `installed`, and keeps their files in `work`."""
 
     def __init__(self, installed: pathlib.Path, work: pathlib.Path):
         self.installed, self.work = installed, work
@@ -41,24 +41,26 @@ class Java:
         return Program(name, [*self.command, *map(str, arguments)], self.work)
 
     def run(self, *arguments) -> str:
-        """A tool's output, run to its end."""
+        """Runs a tool to completion and returns its standard output."""
         command = [*self.command, *arguments]
-        ended = subprocess.run(command, capture_output=True, text=True, timeout=2 * LIMIT_S, check=False)
-        if ended.returncode:
-            raise AssertionError(f"{arguments[0]} ended with {ended.returncode}: {ended.stdout}{ended.stderr[-600:]}")
-        return ended.stdout
+        result = subprocess.run(command, capture_output=True, text=True, timeout=2 * WAIT_TIMEOUT_S, check=False)
+        if result.returncode:
+            raise AssertionError(
+                f"{arguments[0]} exited with {result.returncode}: {result.stdout}{result.stderr[-600:]}"
+            )
+        return result.stdout
 
 
 class Program:
-    def __init__(self, name: str, command: list, work: pathlib.Path, **more):
+    def __init__(self, name: str, command: list, work: pathlib.Path, **popen_args):
         self.name, self.log = name, work / f"{name}.log"
         out = work / f"{name}.out"
         with open(out, "wb") as stdout, open(self.log, "wb") as stderr:
             self.process = subprocess.Popen(
-                [*ends_with_us(), *command], stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, **more
+                [*die_with_parent(), *command], stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, **popen_args
             )
         self.output = open(out, encoding="utf-8")
-        self.rest = ""
+        self.partial_line = ""
 
     def __enter__(self):
         return self
@@ -70,50 +72,52 @@ class Program:
         self.output.close()
 
     def lines(self) -> list:
-        """Those that it has printed since they were last asked for."""
-        *whole, self.rest = (self.rest + self.output.read()).split("\n")
-        return whole
+        """Returns the complete lines that the program has printed since the previous call."""
+        *complete, self.partial_line = (self.partial_line + self.output.read()).split("\n")
+        return complete
 
-    def must_run(self) -> None:
+    def assert_running(self) -> None:
         if self.process.poll() is not None:
-            raise AssertionError(f"{self.name} ended by itself with {self.process.returncode}; see {self.log}")
+            raise AssertionError(f"{self.name} exited unexpectedly with {self.process.returncode}; see {self.log}")
 
     def stop(self) -> None:
-        """As an operator stops it; Java ends with the number of the signal."""
-        self.must_run()
+        """Sends SIGTERM and waits for a clean exit. The JVM exits with 128 plus the signal number."""
+        self.assert_running()
         os.kill(self.process.pid, signal.SIGTERM)
         try:
-            code = self.process.wait(LIMIT_S)
+            code = self.process.wait(WAIT_TIMEOUT_S)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"{self.name} did not end within {LIMIT_S} s; see {self.log}") from None
+            raise AssertionError(f"{self.name} did not exit within {WAIT_TIMEOUT_S} s; see {self.log}") from None
         if code not in (0, 128 + signal.SIGTERM):
-            raise AssertionError(f"{self.name} ended with {code}; see {self.log}")
+            raise AssertionError(f"{self.name} exited with status {code}; see {self.log}")
 
 
 class App:
-    """An application whose programs end with the `with`. It tells what went in and what came out, by lane: the largest
-    number, of things that are counted up."""
+    """An application under test. Its processes are stopped when the `with` block exits.
 
-    endings = ("killed", "stopped")
-    """How nodes are ended under it."""
+    `sent` and `received` report progress as the highest sequence number per key, such as a partition or a customer.
+    """
+
+    stop_modes = ("killed", "stopped")
+    """The ways in which nodes are shut down while the application runs."""
 
     def __init__(self, java: Java):
-        self.java, self.programs, self.ends = java, [], contextlib.ExitStack()
+        self.java, self.programs, self.cleanup = java, [], contextlib.ExitStack()
 
     def start_all(self) -> None:
-        with self.ends as ends:
-            self.begin()
-            # What has begun ends here only if something else could not begin.
-            self.ends = ends.pop_all()
+        with self.cleanup as cleanup:
+            self.set_up()
+            # Startup succeeded, so cancel this block's cleanup and defer it to `__exit__`.
+            self.cleanup = cleanup.pop_all()
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        self.ends.close()
+        self.cleanup.close()
 
     def start(self, name: str, *arguments) -> Program:
-        program = self.ends.enter_context(self.java.start(name, *arguments))
+        program = self.cleanup.enter_context(self.java.start(name, *arguments))
         self.programs.append(program)
         return program
 
@@ -121,19 +125,19 @@ class App:
         self.programs.remove(program)
         program.stop()
 
-    def must_run(self) -> None:
+    def assert_running(self) -> None:
         for program in self.programs:
-            program.must_run()
+            program.assert_running()
 
-    def begin(self) -> None:
+    def set_up(self) -> None:
         raise NotImplementedError
 
     def sent(self) -> dict:
         raise NotImplementedError
 
-    def arrived(self) -> dict:
+    def received(self) -> dict:
         raise NotImplementedError
 
-    def judge(self) -> str:
-        """Ends what goes in, and raises unless what came out is right."""
+    def verify(self) -> str:
+        """Stops the input and checks the output. Returns a summary, or raises if the output is wrong."""
         raise NotImplementedError

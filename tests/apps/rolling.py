@@ -1,32 +1,32 @@
-"""Three nodes that are ended and started again, one after the other, under an application."""
+"""Restarts three nodes one at a time while an application is running."""
 
 import time
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
-import access
-from load import RECONNECT
-from programs import until
+import client_config
+from load import FAST_RECONNECT
+from programs import wait_until
 
 REPLICAS = 3
 SETTINGS = {"default.replication.factor": REPLICAS, "min.insync.replicas": REPLICAS - 1}
-"""What the nodes have beside their defaults, so that the applications' own topics outlive a node too."""
+"""Broker settings that let the topics which applications create survive the loss of one node."""
 
 
 class Cluster:
-    """The nodes, and what a client sees of them."""
+    """The nodes and an admin client that is connected to them."""
 
     def __init__(self, nodes):
         self.nodes = nodes
         self.bootstrap = ",".join(node.bootstrap for node in nodes)
-        self.admin = AdminClient(access.librdkafka(self.bootstrap) | RECONNECT)
+        self.admin = AdminClient(client_config.librdkafka(self.bootstrap) | FAST_RECONNECT)
 
     def create(self, topic: str, partitions: int) -> None:
         self.admin.create_topics([NewTopic(topic, partitions, REPLICAS)])[topic].result()
 
-    def is_whole(self) -> bool:
-        """All nodes are there, and all replicas in sync."""
+    def is_healthy(self) -> bool:
+        """Returns whether all brokers are listed and every partition has a leader and a full ISR."""
         try:
             metadata = self.admin.list_topics(timeout=10)
         except KafkaException:
@@ -36,32 +36,32 @@ class Cluster:
             p.leader in metadata.brokers and set(p.isrs) == set(p.replicas) for p in partitions
         )
 
-    def until_whole(self) -> None:
-        until("all replicas are in sync", self.is_whole)
+    def wait_until_healthy(self) -> None:
+        wait_until("all replicas are in sync", self.is_healthy)
 
-    def roll(self, app, ending: str) -> str:
-        """Ends each node once, and starts it again when the application has shown that it goes on without it."""
-        until("it has begun", app.sent)
-        goes_on(app)
+    def roll(self, app, stop_mode: str) -> str:
+        """Kills or stops each node in turn, and restarts it after the application has made progress without it."""
+        wait_until("the application has sent its first record", app.sent)
+        wait_for_progress(app)
         longest = 0
         for node in self.nodes:
-            {"killed": node.kill, "stopped": node.stop}[ending]()
-            longest = max(longest, goes_on(app))
+            {"killed": node.kill, "stopped": node.stop}[stop_mode]()
+            longest = max(longest, wait_for_progress(app))
             self.nodes.start()
-            self.until_whole()
-            goes_on(app)
-        self.nodes.panics()
-        return f"at most {longest:.1f} s until it went on without a node"
+            self.wait_until_healthy()
+            wait_for_progress(app)
+        self.nodes.assert_no_panics()
+        return f"progress resumed within {longest:.1f} s of losing a node"
 
 
-def goes_on(app) -> float:
-    """Waits until something has come out of every lane that went in after now, and returns after how many seconds."""
-    began, before = time.monotonic(), dict(app.sent())
+def wait_for_progress(app) -> float:
+    """Waits until, for every key, input that was sent after this call has been received. Returns the seconds taken."""
+    started, before = time.monotonic(), dict(app.sent())
 
-    def has_moved() -> bool:
-        app.must_run()
-        arrived = app.arrived()
-        return all(arrived.get(lane, -1) > last for lane, last in before.items())
+    def has_progressed() -> bool:
+        app.assert_running()
+        received = app.received()
+        return all(received.get(key, -1) > last for key, last in before.items())
 
-    until("what went in has come out", has_moved)
-    return time.monotonic() - began
+    wait_until("new input has reached the application's output", has_progressed)
+    return time.monotonic() - started

@@ -1,11 +1,11 @@
-"""Kafka Streams: sums by customer, through a repartition topic and with a changelog topic."""
+"""Runs a Kafka Streams application that sums orders by customer, using a repartition topic and a changelog topic."""
 
 import pathlib
 import shutil
 
-import access
+import client_config
 from orders import Orders, Reader
-from programs import App, Java, until
+from programs import App, Java, wait_until
 from rolling import REPLICAS, Cluster
 
 PARTITIONS = 3
@@ -13,21 +13,21 @@ SOURCE = pathlib.Path(__file__).with_name("Sums.java")
 
 
 class Streams(App):
-    owes = "each sum is at least what went in, and is found again in the changelog"
+    guarantee = "each sum covers all of its orders and can be restored from the changelog"
 
     def __init__(self, cluster: Cluster, java: Java):
         super().__init__(java)
         self.cluster = cluster
         self.state = java.work / "streams-state"
 
-    def begin(self) -> None:
+    def set_up(self) -> None:
         for topic in ("orders", "sums"):
             self.cluster.create(topic, PARTITIONS)
         self.settings = self.java.settings(
             "streams",
             {
                 "application.id": "sums",
-                **access.java(self.cluster.bootstrap),
+                **client_config.java(self.cluster.bootstrap),
                 "state.dir": self.state,
                 "processing.guarantee": "at_least_once",
                 "replication.factor": REPLICAS,
@@ -39,10 +39,10 @@ class Streams(App):
             },
         )
         self.start_sums("streams")
-        self.orders = self.ends.enter_context(Orders(self.cluster.bootstrap, "orders"))
-        self.reader = self.ends.enter_context(Reader(self.cluster.bootstrap, "sums", PARTITIONS))
+        self.orders = self.cleanup.enter_context(Orders(self.cluster.bootstrap, "orders"))
+        self.reader = self.cleanup.enter_context(Reader(self.cluster.bootstrap, "sums", PARTITIONS))
         self.sums = {}
-        """By customer, the last sum and the largest number of an order in it."""
+        """The latest sum and the highest order number that it includes, by customer."""
 
     def start_sums(self, name: str) -> None:
         self.program = self.start(name, SOURCE, self.settings, "orders", "sums")
@@ -50,36 +50,36 @@ class Streams(App):
     def sent(self) -> dict:
         return self.orders.sent()
 
-    def arrived(self) -> dict:
-        for customer, told in self.reader.new():
-            self.sums[customer] = tuple(map(int, told.split()))
+    def received(self) -> dict:
+        for customer, value in self.reader.poll():
+            self.sums[customer] = tuple(map(int, value.split()))
         return {customer: number for customer, (_, number) in self.sums.items()}
 
-    def judge(self) -> str:
-        self.orders.end()
-        owed = dict(self.orders.amounts)
-        self.until_sums(lambda customer, total: total >= owed[customer])
-        found = {customer: total for customer, (total, _) in self.sums.items()}
-        # Without its files it has to have the sums from the changelog.
+    def verify(self) -> str:
+        self.orders.stop()
+        expected = dict(self.orders.amounts)
+        self.wait_for_sums(lambda customer, total: total >= expected[customer])
+        actual = {customer: total for customer, (total, _) in self.sums.items()}
+        # Deleting the state directory forces the application to restore the sums from the changelog.
         self.stop(self.program)
         shutil.rmtree(self.state)
         self.start_sums("streams-again")
-        self.orders.one_each()
-        self.until_sums(lambda customer, total: total == found[customer] + 1)
-        return f"{sum(owed.values())} went in, {sum(found.values()) - sum(owed.values())} were counted twice"
+        self.orders.send_unit_orders()
+        self.wait_for_sums(lambda customer, total: total == actual[customer] + 1)
+        return f"total ordered {sum(expected.values())}, overcounted by {sum(actual.values()) - sum(expected.values())}"
 
-    def until_sums(self, are_right) -> None:
-        """Waits until each customer's last order is in a sum that is right."""
+    def wait_for_sums(self, is_expected) -> None:
+        """Waits until each customer's sum includes the last order and satisfies `is_expected`."""
         last = self.orders.sent()
 
-        def wrong() -> dict:
-            self.must_run()
-            self.arrived()
+        def incorrect() -> dict:
+            self.assert_running()
+            self.received()
 
-            def is_right(customer: str) -> bool:
+            def is_correct(customer: str) -> bool:
                 total, number = self.sums.get(customer, (0, -1))
-                return number == last[customer] and are_right(customer, total)
+                return number == last[customer] and is_expected(customer, total)
 
-            return {customer: self.sums.get(customer) for customer in last if not is_right(customer)}
+            return {customer: self.sums.get(customer) for customer in last if not is_correct(customer)}
 
-        until(lambda: f"sums are right, and not {wrong()}", lambda: not wrong())
+        wait_until(lambda: f"all sums are correct (incorrect: {incorrect()})", lambda: not incorrect())

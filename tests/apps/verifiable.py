@@ -1,127 +1,133 @@
-"""Apache Kafka's verifiable producer, and a group of its verifiable consumers."""
+"""Runs Apache Kafka's VerifiableProducer and a group of VerifiableConsumers."""
 
 import json
 import re
 
-import access
-from programs import LIMIT_S, App, Java, Program, until
+import client_config
+from programs import WAIT_TIMEOUT_S, App, Java, Program, wait_until
 from rolling import Cluster
 
 TOOLS = "org.apache.kafka.tools"
 PARTITIONS = 6
 MEMBERS = 2
-A_SECOND = 200
+RECORDS_PER_S = 200
 
 
 class Verifiable(App):
-    owes = "what was acknowledged is read in order, and the group has all its members"
-    patience_s = LIMIT_S
+    guarantee = "all acknowledged records are read in order, and the group has all its members"
+    timeout_s = WAIT_TIMEOUT_S
 
     def __init__(self, cluster: Cluster, java: Java, protocol: str):
         super().__init__(java)
         self.cluster, self.protocol = cluster, protocol
         self.topic = self.group = f"verifiable-{protocol}"
         self.acknowledged = {}
-        """Value by partition and offset, as the producer was told."""
-        self.wrong = []
+        """The acknowledged value, by (partition, offset)."""
+        self.failures = []
 
-    def begin(self) -> None:
+    def set_up(self) -> None:
         self.cluster.create(self.topic, PARTITIONS)
-        patient = {"retries": 2**31 - 1, "enable.idempotence": "true", "delivery.timeout.ms": LIMIT_S * 1000}
-        login = access.java(self.cluster.bootstrap)
-        self.login = self.java.settings(self.topic, login)
-        to = ("--bootstrap-server", self.cluster.bootstrap, "--topic", self.topic)
+        retry_settings = {
+            "retries": 2**31 - 1,
+            "enable.idempotence": "true",
+            "delivery.timeout.ms": WAIT_TIMEOUT_S * 1000,
+        }
+        client_settings = client_config.java(self.cluster.bootstrap)
+        self.client_settings = self.java.settings(self.topic, client_settings)
+        target = ("--bootstrap-server", self.cluster.bootstrap, "--topic", self.topic)
         self.members = [
             Member(
                 self.start(
                     f"{self.topic}-consumer-{n}",
-                    *(f"{TOOLS}.VerifiableConsumer", *to, "--group-id", self.group, "--verbose"),
-                    *("--group-protocol", self.protocol, "--command-config", self.login),
+                    *(f"{TOOLS}.VerifiableConsumer", *target, "--group-id", self.group, "--verbose"),
+                    *("--group-protocol", self.protocol, "--command-config", self.client_settings),
                 )
             )
             for n in range(MEMBERS)
         ]
         self.producer = self.start(
             f"{self.topic}-producer",
-            *(f"{TOOLS}.VerifiableProducer", *to, "--throughput", A_SECOND, "--repeating-keys", 100),
-            *("--command-config", self.java.settings(f"{self.topic}-producer", login | patient)),
+            *(f"{TOOLS}.VerifiableProducer", *target, "--throughput", RECORDS_PER_S, "--repeating-keys", 100),
+            *("--command-config", self.java.settings(f"{self.topic}-producer", client_settings | retry_settings)),
         )
 
     def sent(self) -> dict:
         for event in events(self.producer):
             if event["name"] == "producer_send_success":
-                place = event["partition"], event["offset"]
-                if place in self.acknowledged:
-                    self.wrong.append(f"{place} was acknowledged for {self.acknowledged[place]} and {event['value']}")
-                self.acknowledged[place] = int(event["value"])
+                position = event["partition"], event["offset"]
+                if position in self.acknowledged:
+                    self.failures.append(
+                        f"{position} was acknowledged for {self.acknowledged[position]} and {event['value']}"
+                    )
+                self.acknowledged[position] = int(event["value"])
             elif event["name"] == "producer_send_error":
-                self.wrong.append(f"the producer was told {event['exception']}: {event['message']}")
-        return furthest(self.acknowledged)
+                self.failures.append(f"the producer reported {event['exception']}: {event['message']}")
+        return highest_offsets(self.acknowledged)
 
-    def arrived(self) -> dict:
+    def received(self) -> dict:
         for member in self.members:
-            member.follow()
-        return furthest(self.read())
+            member.poll()
+        return highest_offsets(self.read())
 
     def read(self) -> dict:
-        return {place: value for member in self.members for place, value in member.read.items()}
+        return {position: value for member in self.members for position, value in member.read.items()}
 
-    def judge(self) -> str:
+    def verify(self) -> str:
         self.stop(self.producer)
         self.sent()
-        is_all_read = lambda: self.arrived() and self.read().keys() >= self.acknowledged.keys()  # noqa: E731
-        until("all that was acknowledged is read", is_all_read, self.patience_s)
-        # The last offsets may be committed after that.
-        until("the group has its members, and has committed everything", self.group_is_well)
+        is_all_read = lambda: self.received() and self.read().keys() >= self.acknowledged.keys()  # noqa: E731
+        wait_until("all acknowledged records are read", is_all_read, self.timeout_s)
+        # The consumers may commit their last offsets some time after reading the records.
+        wait_until("the group has all its members and no lag", self.group_is_caught_up)
         read = self.read()
-        lost = {place: value for place, value in self.acknowledged.items() if read[place] != value}
+        changed = {position: value for position, value in self.acknowledged.items() if read[position] != value}
         in_order = all(
             value < read.get((partition, offset + 1), value + 1) for (partition, offset), value in read.items()
         )
-        wrong = self.wrong + [line for member in self.members for line in member.wrong]
-        if lost or not in_order or wrong:
-            raise AssertionError(f"{len(lost)} records have another value; in order: {in_order}; {wrong[:10]}")
-        again = sum(len(member.read) for member in self.members) + sum(m.again for m in self.members) - len(read)
-        return f"{len(self.acknowledged)} acknowledged, {again} read again after a change of the group"
+        failures = self.failures + [line for member in self.members for line in member.failures]
+        if changed or not in_order or failures:
+            raise AssertionError(f"{len(changed)} records have the wrong value; in order: {in_order}; {failures[:10]}")
+        rereads = sum(len(member.read) for member in self.members) + sum(m.rereads for m in self.members) - len(read)
+        return f"{len(self.acknowledged)} acknowledged, {rereads} read again after a rebalance"
 
-    def group_is_well(self) -> bool:
-        told = self.java.run(
+    def group_is_caught_up(self) -> bool:
+        output = self.java.run(
             f"{TOOLS}.consumer.group.ConsumerGroupCommand",
             *("--bootstrap-server", self.cluster.bootstrap, "--describe", "--group", self.group),
-            *("--timeout", f"{LIMIT_S * 1000}", "--command-config", self.login),
+            *("--timeout", f"{WAIT_TIMEOUT_S * 1000}", "--command-config", self.client_settings),
         )
-        # Group, topic, partition, offset, log end, lag, member.
-        rows = re.findall(rf"^{self.group}\s+{self.topic}\s+\d+\s+\d+\s+\d+\s+(\d+)\s+(\S+)", told, re.MULTILINE)
+        # The columns are group, topic, partition, current offset, log end offset, lag and consumer ID.
+        rows = re.findall(rf"^{self.group}\s+{self.topic}\s+\d+\s+\d+\s+\d+\s+(\d+)\s+(\S+)", output, re.MULTILINE)
         lags, members = {lag for lag, _ in rows}, {member for _, member in rows}
         return len(rows) == PARTITIONS and lags == {"0"} and len(members - {"-"}) == MEMBERS
 
 
 class Member:
-    """One consumer. From an assignment on its offsets have to go up one by one."""
+    """The output of one consumer. Between assignment changes, it must read consecutive offsets from each partition."""
 
     def __init__(self, program: Program):
         self.program = program
-        self.read, self.next, self.wrong, self.again = {}, {}, [], 0
+        self.read, self.next, self.failures, self.rereads = {}, {}, [], 0
 
-    def follow(self) -> None:
+    def poll(self) -> None:
         for event in events(self.program):
             if event["name"] in ("partitions_assigned", "partitions_revoked"):
-                for place in event["partitions"]:
-                    self.next.pop(place["partition"], None)
+                for assigned in event["partitions"]:
+                    self.next.pop(assigned["partition"], None)
             elif event["name"] == "record_data":
-                partition, offset = place = event["partition"], event["offset"]
+                partition, offset = position = event["partition"], event["offset"]
                 if offset != self.next.get(partition, offset):
-                    self.wrong.append(f"{self.program.name} read {place} where {self.next[partition]} is next")
+                    self.failures.append(f"{self.program.name} read {position}, expected offset {self.next[partition]}")
                 self.next[partition] = offset + 1
-                self.again += place in self.read
-                if self.read.setdefault(place, int(event["value"])) != int(event["value"]):
-                    self.wrong.append(f"{place} has changed from {self.read[place]} to {event['value']}")
+                self.rereads += position in self.read
+                if self.read.setdefault(position, int(event["value"])) != int(event["value"]):
+                    self.failures.append(f"{position} has changed from {self.read[position]} to {event['value']}")
 
 
 def events(program: Program) -> list:
     return [json.loads(line) for line in program.lines() if line.startswith("{")]
 
 
-def furthest(places) -> dict:
-    """The largest offset by partition."""
-    return {partition: offset for partition, offset in sorted(places)}
+def highest_offsets(positions) -> dict:
+    """Returns the highest offset by partition, given (partition, offset) pairs."""
+    return {partition: offset for partition, offset in sorted(positions)}

@@ -1,4 +1,4 @@
-"""Two real clients with one face: what the load asks of a cluster, and why a client was refused it."""
+"""A common admin interface over librdkafka and kafka-python. Both report errors as `RequestFailed`."""
 
 import re
 
@@ -12,64 +12,66 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 from kafka import KafkaAdminClient, errors
-from kafka import TopicPartition as Partition
-from kafka.admin import ConfigResource as Resource
+from kafka import TopicPartition as KafkaPythonPartition
+from kafka.admin import ConfigResource as KafkaPythonResource
 from kafka.structs import OffsetAndMetadata
 
-import access
-from load import LOST_COMMITS, RECONNECT
+import client_config
+from load import COMMIT_ERRORS, FAST_RECONNECT
 
-PATIENCE_S = 5
-LASTING = "lasting"
-"""The topic that is there from the beginning to the end; offsets are committed for its first partition."""
+REQUEST_TIMEOUT_S = 5
+PERMANENT_TOPIC = "permanent"
+"""A topic that exists for the whole run. The load commits offsets for its partition 0."""
 
 
-class Refused(Exception):
-    """A client was told an error. `code` is Kafka's, `None` where no broker answered."""
+class RequestFailed(Exception):
+    """A client request failed. `code` is the Kafka error code, or `None` if no broker responded."""
 
-    def __init__(self, code: int | None, why):
-        super().__init__(str(why))
+    def __init__(self, code: int | None, reason):
+        super().__init__(str(reason))
         self.code = code
 
     def name(self) -> str:
-        return "no answer" if self.code is None else errors.for_code(self.code).__name__
+        return "no response" if self.code is None else errors.for_code(self.code).__name__
 
-    def goes_away(self) -> bool:
-        """Whether clients try again after it, as with Kafka."""
+    def is_retriable(self) -> bool:
+        """Returns whether Kafka clients retry after this error."""
         return self.code is None or errors.for_code(self.code).retriable
 
 
 class Confluent:
-    """librdkafka. It finds its way by itself for as long as it lives."""
+    """A librdkafka client. It recovers from broker failures by itself, so one admin client serves the whole run."""
 
     def __init__(self, bootstrap: str):
-        self.config = access.librdkafka(bootstrap) | {"socket.timeout.ms": PATIENCE_S * 1000} | RECONNECT
+        self.config = (
+            client_config.librdkafka(bootstrap) | {"socket.timeout.ms": REQUEST_TIMEOUT_S * 1000} | FAST_RECONNECT
+        )
         self.admin = AdminClient(self.config)
         self.consumer = self.group = None
 
     def create(self, topic: str, retention: str) -> None:
         new = NewTopic(topic, 2, 1, config={"retention.ms": retention})
-        self.wait(self.admin.create_topics([new], request_timeout=PATIENCE_S))
+        self.wait(self.admin.create_topics([new], request_timeout=REQUEST_TIMEOUT_S))
 
     def alter(self, topic: str, retention: str) -> None:
         entry = ConfigEntry("retention.ms", retention, incremental_operation=AlterConfigOpType.SET)
         resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
-        self.wait(self.admin.incremental_alter_configs([resource], request_timeout=PATIENCE_S))
+        self.wait(self.admin.incremental_alter_configs([resource], request_timeout=REQUEST_TIMEOUT_S))
 
     def delete(self, topic: str) -> None:
-        self.wait(self.admin.delete_topics([topic], request_timeout=PATIENCE_S))
+        self.wait(self.admin.delete_topics([topic], request_timeout=REQUEST_TIMEOUT_S))
 
     def commit(self, group: str, offset: int) -> None:
         if group != self.group:
-            self.forget()
+            self.close()
             self.consumer, self.group = Consumer(self.config | {"group.id": group}), group
         try:
-            (place,) = self.consumer.commit(offsets=[TopicPartition(LASTING, 0, offset)], asynchronous=False)
+            (tp,) = self.consumer.commit(offsets=[TopicPartition(PERMANENT_TOPIC, 0, offset)], asynchronous=False)
         except KafkaException as error:
-            self.check(error.args[0])
-        self.check(place.error)
+            self.raise_if_error(error.args[0])
+        self.raise_if_error(tp.error)
 
-    def forget(self) -> None:
+    def close(self) -> None:
         if self.consumer is not None:
             self.consumer.close()
         self.consumer = self.group = None
@@ -77,19 +79,19 @@ class Confluent:
     def wait(self, futures: dict):
         (future,) = futures.values()
         try:
-            return future.result(4 * PATIENCE_S)
+            return future.result(4 * REQUEST_TIMEOUT_S)
         except KafkaException as error:
-            self.check(error.args[0])
+            self.raise_if_error(error.args[0])
 
     @staticmethod
-    def check(error) -> None:
+    def raise_if_error(error) -> None:
         if error is not None:
-            # Its own errors are negative; these tell that no answer came.
-            raise Refused(None if error.code() < 0 and error.code() in LOST_COMMITS else error.code(), error)
+            # librdkafka's local errors have negative codes. Those in COMMIT_ERRORS mean that no response arrived.
+            raise RequestFailed(None if error.code() < 0 and error.code() in COMMIT_ERRORS else error.code(), error)
 
 
 class KafkaPython:
-    """kafka-python. It clings to a controller and a coordinator that are gone, so there is a new one after an error."""
+    """A kafka-python client. It keeps using a failed controller or coordinator, so it is recreated after each error."""
 
     def __init__(self, bootstrap: str):
         self.bootstrap = bootstrap
@@ -97,24 +99,24 @@ class KafkaPython:
 
     def create(self, topic: str, retention: str) -> None:
         new = {topic: {"num_partitions": 2, "replication_factor": 1, "configs": {"retention.ms": retention}}}
-        self.call(lambda admin: admin.create_topics(new, timeout_ms=PATIENCE_S * 1000))
+        self.call(lambda admin: admin.create_topics(new, timeout_ms=REQUEST_TIMEOUT_S * 1000))
 
     def alter(self, topic: str, retention: str) -> None:
-        resource = Resource("topic", topic, {"retention.ms": retention})
+        resource = KafkaPythonResource("topic", topic, {"retention.ms": retention})
 
         def alter(admin):
-            told = admin.alter_configs([resource], raise_on_unknown=False)["topic"][topic]
-            if told != "OK":
-                raise errors.for_code(int(re.match(r"\[Error (-?\d+)]", told)[1]))(told)
+            result = admin.alter_configs([resource], raise_on_unknown=False)["topic"][topic]
+            if result != "OK":
+                raise errors.for_code(int(re.match(r"\[Error (-?\d+)]", result)[1]))(result)
 
         self.call(alter)
 
     def delete(self, topic: str) -> None:
-        self.call(lambda admin: admin.delete_topics([topic], timeout_ms=PATIENCE_S * 1000))
+        self.call(lambda admin: admin.delete_topics([topic], timeout_ms=REQUEST_TIMEOUT_S * 1000))
 
     def commit(self, group: str, offset: int) -> None:
         def commit(admin):
-            offsets = {Partition(LASTING, 0): OffsetAndMetadata(offset, "", -1)}
+            offsets = {KafkaPythonPartition(PERMANENT_TOPIC, 0): OffsetAndMetadata(offset, "", -1)}
             (error,) = admin.alter_group_offsets(group, offsets).values()
             if error.errno:
                 raise error
@@ -122,33 +124,33 @@ class KafkaPython:
         self.call(commit)
 
     def committed(self, group: str) -> int:
-        place = Partition(LASTING, 0)
-        return self.call(lambda admin: admin.list_group_offsets({group: [place]}))[group][place].offset
+        tp = KafkaPythonPartition(PERMANENT_TOPIC, 0)
+        return self.call(lambda admin: admin.list_group_offsets({group: [tp]}))[group][tp].offset
 
     def remove_group(self, group: str) -> None:
         def remove(admin):
-            told = admin.delete_groups([group])[group]
-            if told != "OK":
-                raise getattr(errors, told)
+            result = admin.delete_groups([group])[group]
+            if result != "OK":
+                raise getattr(errors, result)
 
         self.call(remove)
 
     def call(self, work):
         try:
             if self.admin is None:
-                patience_ms = PATIENCE_S * 1000
-                config = access.kafka_python(self.bootstrap)
-                self.admin = KafkaAdminClient(**config, request_timeout_ms=patience_ms, bootstrap_timeout_ms=patience_ms)
+                timeout_ms = REQUEST_TIMEOUT_S * 1000
+                config = client_config.kafka_python(self.bootstrap)
+                self.admin = KafkaAdminClient(**config, request_timeout_ms=timeout_ms, bootstrap_timeout_ms=timeout_ms)
             return work(self.admin)
         except errors.KafkaError as error:
-            self.forget()
-            raise Refused(getattr(error, "errno", None), error) from error
+            self.close()
+            raise RequestFailed(getattr(error, "errno", None), error) from error
         except RuntimeError as error:
-            # That two nodes were not the controller is none of its own errors.
-            self.forget()
-            raise Refused(errors.NotControllerError.errno, error) from error
+            # kafka-python raises a plain RuntimeError after two NOT_CONTROLLER responses.
+            self.close()
+            raise RequestFailed(errors.NotControllerError.errno, error) from error
 
-    def forget(self) -> None:
+    def close(self) -> None:
         if self.admin is not None:
             self.admin.close()
             self.admin = None

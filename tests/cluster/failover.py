@@ -1,10 +1,11 @@
-"""How long it takes from the death or the pause of a node until each partition that it led has taken a record.
+"""Measures the time from killing or pausing a node until each partition that it led accepts a record.
 
     failover.py (--broker BINARY | --apache DIR) [--partitions N] [--rounds N] [--work DIR]
 
-The nodes that are left are asked directly, with `acks=all`: how soon a client looks for new leaders is its own matter. Sessions and
-heartbeats are as by default. Told is when the first of those partitions had its record, when every tenth had, and when all had:
-thousands of syncs on one disk take longer than an election.
+Produce requests with `acks=all` go directly to the surviving nodes, so client metadata refreshes do not affect the
+result. The broker session timeout and heartbeat interval have their default values. Three times are reported: until the
+first partition, every tenth partition, and all partitions have accepted a record. The last is the longest because
+thousands of fsyncs on one disk take longer than an election.
 """
 
 import argparse
@@ -29,137 +30,153 @@ sys.path += [str(HERE.parent / "kill"), str(HERE.parent / "apps")]
 from apache import ApacheNodes
 from network import Loopback
 from nodes import Node, Nodes
-from programs import LIMIT_S, Java, until
-from wire import ask, decode
+from programs import WAIT_TIMEOUT_S, Java, wait_until
+from wire import send_request, decode
 
-REPLICAS, PARTITIONS_EACH = 3, 100
-DEFAULTS = {"broker.session.timeout.ms": 9000, "broker.heartbeat.interval.ms": 2000}
-"""In place of those of the other tests."""
-AGAIN_S = 0.02
+REPLICAS, PARTITIONS_PER_TOPIC = 3, 100
+DEFAULT_TIMEOUTS = {"broker.session.timeout.ms": 9000, "broker.heartbeat.interval.ms": 2000}
+"""The broker's defaults, which override the shorter timeouts that the other tests use."""
+RETRY_INTERVAL_S = 0.02
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    whose = parser.add_mutually_exclusive_group(required=True)
-    whose.add_argument("--broker", type=pathlib.Path)
-    whose.add_argument("--apache", type=pathlib.Path, help="where `cargo xtask apps` installs: the nodes are Apache Kafka's")
+    target = parser.add_mutually_exclusive_group(required=True)
+    target.add_argument("--broker", type=pathlib.Path)
+    target.add_argument(
+        "--apache", type=pathlib.Path, help="measure Apache Kafka, as installed here by `cargo xtask apps`"
+    )
     parser.add_argument("--partitions", type=int, default=1000)
-    parser.add_argument("--rounds", type=int, default=3, help="each kills and pauses the controller and another node")
-    parser.add_argument("--work", type=pathlib.Path, help="where the nodes' data go for the time")
+    parser.add_argument(
+        "--rounds", type=int, default=3, help="each round kills and pauses the controller and another node"
+    )
+    parser.add_argument("--work", type=pathlib.Path, help="parent directory for the nodes' temporary data")
     options = parser.parse_args()
     times = defaultdict(list)
     with tempfile.TemporaryDirectory(prefix="failover-", dir=options.work) as work:
-        with nodes_of(options, pathlib.Path(work)) as nodes:
+        with create_nodes(options, pathlib.Path(work)) as nodes:
             nodes.start()
             topics = Topics(nodes, options.partitions)
-            cases = [(how, who) for how in ("killed", "paused") for who in ("the controller", "another node")]
-            for how, who in cases * options.rounds:
-                led, node = topics.until_balanced(), controller(nodes)
-                node = node if who == "the controller" else nodes.others(node)[0]
-                took = lose(nodes, node, how, led[node.number])
-                print(f"{who} is {how}: {told(took)}", flush=True)
-                times[how].append(took)
-    for how, rows in times.items():
-        print(f"{how}, {len(rows)} times. Median: {told(map(median, zip(*rows)))}. At most: {told(map(max, zip(*rows)))}")
+            cases = [(fault, victim) for fault in ("killed", "paused") for victim in ("the controller", "another node")]
+            for fault, victim in cases * options.rounds:
+                led_by, node = topics.wait_until_balanced(), controller(nodes)
+                node = node if victim == "the controller" else nodes.others(node)[0]
+                latencies = measure_failover(nodes, node, fault, led_by[node.number])
+                print(f"{victim} is {fault}: {format_latencies(latencies)}", flush=True)
+                times[fault].append(latencies)
+    for fault, rows in times.items():
+        medians, maxima = format_latencies(map(median, zip(*rows))), format_latencies(map(max, zip(*rows)))
+        print(f"{fault}, {len(rows)} runs. Median: {medians}. Max: {maxima}")
     return 0
 
 
-def told(seconds) -> str:
-    return "the first after {:.2f} s, every tenth after {:.2f} s, all after {:.2f} s".format(*seconds)
+def format_latencies(seconds) -> str:
+    return "first partition {:.2f} s, every tenth {:.2f} s, all {:.2f} s".format(*seconds)
 
 
-def nodes_of(options, work: pathlib.Path) -> Nodes:
+def create_nodes(options, work: pathlib.Path) -> Nodes:
     if options.apache:
         java = Java(options.apache.resolve(), work)
-        # With all its compilers, and the heap of its start script.
+        # For a fair comparison, enable all JIT tiers and use the heap size of Kafka's start script.
         java.command = [word for word in java.command if not word.startswith("-X")] + ["-Xmx1G", "-XX:+UseG1GC"]
-        return ApacheNodes(REPLICAS, java, DEFAULTS)
-    homes = Loopback(range(1, REPLICAS + 1)).homes()
-    nodes = Nodes({n: Node(n, homes, options.broker.resolve(), work, None) for n in homes})
+        return ApacheNodes(REPLICAS, java, DEFAULT_TIMEOUTS)
+    endpoints = Loopback(range(1, REPLICAS + 1)).endpoints()
+    nodes = Nodes({n: Node(n, endpoints, options.broker.resolve(), work, None) for n in endpoints})
     for node in nodes:
-        node.set(DEFAULTS)
+        node.set(DEFAULT_TIMEOUTS)
     return nodes
 
 
 class Topics:
-    """So many partitions, with a replica on each node."""
+    """The test topics: `partitions` partitions in total, each with a replica on every node."""
 
     def __init__(self, nodes: Nodes, partitions: int):
         self.nodes = nodes
         self.config = {"bootstrap.servers": ",".join(node.bootstrap for node in nodes), "log_level": 2}
-        self.names = [f"failover-{number}" for number in range(partitions // PARTITIONS_EACH)]
+        self.topic_names = [f"failover-{number}" for number in range(partitions // PARTITIONS_PER_TOPIC)]
         admin = AdminClient(self.config)
-        until("all nodes serve", lambda: len(admin.list_topics(timeout=LIMIT_S).brokers) == REPLICAS)
-        for name in self.names:
-            new = NewTopic(name, PARTITIONS_EACH, REPLICAS, config={"min.insync.replicas": "2"})
+        wait_until("all brokers are listed", lambda: len(admin.list_topics(timeout=WAIT_TIMEOUT_S).brokers) == REPLICAS)
+        for name in self.topic_names:
+            new = NewTopic(name, PARTITIONS_PER_TOPIC, REPLICAS, config={"min.insync.replicas": "2"})
             admin.create_topics([new])[name].result()
 
-    def until_balanced(self) -> dict:
-        """Waits until all replicas are in sync, the first of each partition leads, and each has taken a record. What each node leads."""
+    def wait_until_balanced(self) -> dict:
+        """Waits until every partition has a full ISR, is led by its preferred replica and has accepted a record.
+
+        Returns the partitions that each node leads, by node ID.
+        """
         admin = AdminClient(self.config)
 
-        def look():
-            topics = admin.list_topics(timeout=LIMIT_S).topics
-            known = {(name, p.id): p for name in self.names if name in topics for p in topics[name].partitions.values()}
-            if sum(len(p.isrs) == REPLICAS for p in known.values()) < len(self.names) * PARTITIONS_EACH:
+        def poll():
+            topics = admin.list_topics(timeout=WAIT_TIMEOUT_S).topics
+            states = {
+                (name, p.id): p for name in self.topic_names if name in topics for p in topics[name].partitions.values()
+            }
+            if sum(len(p.isrs) == REPLICAS for p in states.values()) < len(self.topic_names) * PARTITIONS_PER_TOPIC:
                 return None
-            if any(p.leader != p.replicas[0] for p in known.values()):
-                # The next look tells what has come of it.
+            if any(p.leader != p.replicas[0] for p in states.values()):
+                # The result is ignored because the next poll shows whether the election succeeded.
                 admin.elect_leaders(ElectionType.PREFERRED).exception()
                 return None
-            led = {node.number: [place for place, p in known.items() if p.leader == node.number] for node in self.nodes}
-            # A node that was paused tells at first what it knew before.
-            return led if all(not offer([node], led[node.number])[0] for node in self.nodes) else None
+            led_by = {node.number: [tp for tp, p in states.items() if p.leader == node.number] for node in self.nodes}
+            # A node that was just resumed may return stale metadata, so confirm each leader with a write.
+            return led_by if all(not try_produce([node], led_by[node.number])[0] for node in self.nodes) else None
 
-        return until("the first replicas lead, and all are in sync", look)
+        return wait_until("the preferred replicas lead and all replicas are in sync", poll)
 
 
 def controller(nodes: Nodes):
     request = DescribeQuorumRequest[2](topics=[DescribeQuorumRequest.TopicData("__cluster_metadata", [(0,)])])
-    return nodes[decode(request, ask(nodes[1].bootstrap, request, LIMIT_S)).topics[0].partitions[0].leader_id]
+    return nodes[
+        decode(request, send_request(nodes[1].bootstrap, request, WAIT_TIMEOUT_S)).topics[0].partitions[0].leader_id
+    ]
 
 
-def lose(nodes: Nodes, node, how: str, places: list) -> list:
-    """After how many seconds without the node the first of the partitions has taken a record, every tenth, and all. Then it is back."""
-    stages = places[:1], places[10::10], [place for at, place in enumerate(places) if at % 10]
-    began = time.monotonic()
-    node.process.send_signal(signal.SIGKILL if how == "killed" else signal.SIGSTOP)
-    took = [until_taken(nodes.others(node), some) - began for some in stages]
-    if how == "killed":
+def measure_failover(nodes: Nodes, node, fault: str, tps: list) -> list:
+    """Kills or pauses `node`, measures the failover of its partitions `tps`, and brings the node back.
+
+    Returns the seconds until the first partition, every tenth partition, and all partitions accepted a record.
+    """
+    stages = tps[:1], tps[10::10], [tp for index, tp in enumerate(tps) if index % 10]
+    started = time.monotonic()
+    node.process.send_signal(signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
+    latencies = [wait_for_acks(nodes.others(node), stage) - started for stage in stages]
+    if fault == "killed":
         node.kill()
         nodes.start()
     else:
         node.process.send_signal(signal.SIGCONT)
-    return took
+    return latencies
 
 
-def until_taken(nodes: list, places: list) -> float:
-    """When the last of the partitions has acknowledged a record."""
-    end = time.monotonic() + LIMIT_S
-    while time.monotonic() < end:
-        places, answered = offer(nodes, places)
-        if not places:
-            return answered
-        time.sleep(AGAIN_S)
-    raise AssertionError(f"{len(places)} partitions take no record within {LIMIT_S} s")
+def wait_for_acks(nodes: list, tps: list) -> float:
+    """Produces until every partition has acknowledged a record. Returns the monotonic time of the last response."""
+    deadline = time.monotonic() + WAIT_TIMEOUT_S
+    while time.monotonic() < deadline:
+        tps, responded_at = try_produce(nodes, tps)
+        if not tps:
+            return responded_at
+        time.sleep(RETRY_INTERVAL_S)
+    raise AssertionError(f"{len(tps)} partitions accepted no record within {WAIT_TIMEOUT_S} s")
 
 
-def offer(nodes: list, places: list) -> tuple:
-    """Sends each node a record for each partition. The partitions for which none of them took it, and when they had answered."""
+def try_produce(nodes: list, tps: list) -> tuple:
+    """Sends every node one record per partition. Returns the partitions that no node accepted, and the response
+    time."""
     batch = MemoryRecordsBuilder(magic=2, compression_type=0, batch_size=1024)
     batch.append(timestamp=None, key=None, value=b"x" * 100)
     batch.close()
     data, records, by_topic = ProduceRequest.TopicProduceData, bytes(batch.buffer()), defaultdict(list)
-    for topic, index in places:
+    for topic, index in tps:
         by_topic[topic].append(data.PartitionProduceData(index=index, records=records))
     topics = [data(name=name, partition_data=partitions) for name, partitions in by_topic.items()]
     request = ProduceRequest[9](transactional_id=None, acks=-1, timeout_ms=30_000, topic_data=topics)
     with ThreadPoolExecutor() as threads:
-        answers = list(threads.map(lambda node: ask(node.bootstrap, request, LIMIT_S), nodes))
-    answered = time.monotonic()
-    told = [topic for answer in answers for topic in decode(request, answer).responses]
-    taken = {(topic.name, p.index) for topic in told for p in topic.partition_responses if not p.error_code}
-    return [place for place in places if place not in taken], answered
+        responses = list(threads.map(lambda node: send_request(node.bootstrap, request, WAIT_TIMEOUT_S), nodes))
+    responded_at = time.monotonic()
+    results = [topic for response in responses for topic in decode(request, response).responses]
+    accepted = {(topic.name, p.index) for topic in results for p in topic.partition_responses if not p.error_code}
+    return [tp for tp in tps if tp not in accepted], responded_at
 
 
 if __name__ == "__main__":

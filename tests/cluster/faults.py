@@ -1,6 +1,6 @@
-"""What is done to the nodes while clients change things.
+"""The faults that are injected while clients produce records and change metadata.
 
-When a fault is over everything runs and is connected again; what is then owed is judged by the scene.
+Each fault function returns with all nodes running and connected. `Fixture.round` then checks the invariants.
 """
 
 import contextlib
@@ -9,233 +9,245 @@ import time
 from dataclasses import dataclass
 
 import disks
-import stranded
-from agreement import META, Disagreement, cluster, eventually, whole
-from load import PLACES, TOPICS
-from scene import Scene, brokers, is_committed, names
-from wire import Question, Unanswered, repeat
+import isolated_leader
+from consistency import META_TOPIC, Inconsistency, healthy_metadata, eventually, assert_healthy
+from load import ALL_PARTITIONS, TOPICS
+from fixture import Fixture, list_brokers, is_committed, list_topics
+from wire import NodeConnection, NoResponse, repeat
 
-HALT_S = 4.0
-"""Longer than the sessions of brokers and of members of groups."""
-STORM_S = 6.0
-ENTRIES = 110_000
-"""More than the metadata log has when it is cut."""
-AT_ONCE = 1_000
-GIVEN_UP_S = 7.0
-"""Longer than nodes wait for each other."""
-RESENT_S = 17.0
-"""By then TCP has sent again whatever it still had."""
-CHECKSUM, HEADER = 17, 61
-"""Where a batch has its checksum, and how long its header is."""
+FAULT_DURATION_S = 4.0
+"""Longer than the session timeouts of both brokers and consumer group members."""
+RANDOM_FAULTS_S = 6.0
+SNAPSHOT_ENTRIES = 110_000
+"""Enough metadata entries to make the nodes write a snapshot and trim their metadata logs."""
+PIPELINED_COMMITS = 1_000
+ABANDONED_AFTER_S = 7.0
+"""Longer than the timeout of requests between nodes."""
+RETRANSMITTED_AFTER_S = 17.0
+"""The time by which TCP has retransmitted any data that was still queued."""
+CRC_OFFSET, HEADER_BYTES = 17, 61
+"""The offset of the CRC in a record batch, and the size of the batch header, in bytes."""
 
 
 @dataclass(frozen=True)
 class Fault:
     name: str
-    make: object
-    is_peaceful: bool = False
-    """Clients may be told of nothing but what goes away when they try again."""
+    inject: object
+    is_graceful: bool = False
+    """Whether clients may receive only retriable errors during this fault."""
     cuts_links: bool = False
     needs_disks: bool = False
-    takes_long: bool = False
-    """Too long for a run in which each fault comes once."""
+    is_slow: bool = False
+    """Whether the fault is too slow for the short run that injects each fault once."""
 
 
-def kill_controller(scene: Scene) -> None:
-    node = scene.controller()
+def kill_controller(fixture: Fixture) -> None:
+    node = fixture.controller()
     node.kill()
-    scene.until_changes("after the controller was killed", scene.nodes.others(node))
+    fixture.measure_write_recovery("after the controller was killed", fixture.nodes.others(node))
     node.start()
 
 
-def kill_follower(scene: Scene) -> None:
-    node = scene.follower()
+def kill_follower(fixture: Fixture) -> None:
+    node = fixture.follower()
     node.kill()
-    scene.until_gone(node, scene.nodes.others(node))
+    fixture.wait_until_fenced(node, fixture.nodes.others(node))
     node.start()
 
 
-def miss_a_snapshot(scene: Scene) -> None:
-    """While a node is away the metadata log becomes so long that the others cut it: the node needs what replaces it."""
-    node = scene.rng.choice(list(scene.nodes))
+def force_snapshot_install(fixture: Fixture) -> None:
+    """Grows the metadata log while a node is down until the other nodes trim it, so that the node needs a snapshot."""
+    node = fixture.rng.choice(list(fixture.nodes))
     node.kill()
-    others = scene.nodes.others(node)
-    scene.until_gone(node, others)
-    made = 0
-    while made < ENTRIES:
-        coordinator = scene.rng.choice(others)
-        if (commit := scene.offset_commit(coordinator)) is None:
+    others = fixture.nodes.others(node)
+    fixture.wait_until_fenced(node, others)
+    committed = 0
+    while committed < SNAPSHOT_ENTRIES:
+        coordinator = fixture.rng.choice(others)
+        if (commit := fixture.offset_commit(coordinator)) is None:
             continue
-        with contextlib.suppress(Unanswered):
-            made += sum(is_committed(commit, answer) for answer in repeat(coordinator.bootstrap, commit, AT_ONCE))
+        with contextlib.suppress(NoResponse):
+            committed += sum(
+                is_committed(commit, response) for response in repeat(coordinator.bootstrap, commit, PIPELINED_COMMITS)
+            )
     node.start()
 
 
-def empty_disk(scene: Scene) -> None:
-    """It comes back as another member, and its predecessor's vote has to go."""
-    node = scene.rng.choice(list(scene.nodes))
+def wipe_disk(fixture: Fixture) -> None:
+    """Deletes a node's data. The node rejoins as a new quorum member, which must replace its old voter entry."""
+    node = fixture.rng.choice(list(fixture.nodes))
     node.kill()
     shutil.rmtree(node.data)
     node.start()
 
 
-def flip_a_bit(scene: Scene) -> None:
-    """In records that the others have as well, which give them back before anybody reads them here."""
-    eventually(scene.limit_s, lambda: cluster(scene.nodes, [META, *TOPICS]))
-    node = scene.rng.choice(list(scene.nodes))
+def flip_bit(fixture: Fixture) -> None:
+    """Corrupts a fully replicated batch on one node, which must repair it from another replica without a client
+    read."""
+    eventually(fixture.converge_timeout_s, lambda: healthy_metadata(fixture.nodes, [META_TOPIC, *TOPICS]))
+    node = fixture.rng.choice(list(fixture.nodes))
     node.kill()
-    scene.until_gone(node, scene.nodes.others(node))
-    logs = [log for topic, p in PLACES for log in (node.data / f"{topic}-{p}").glob("*.log") if log.stat().st_size]
-    log = scene.rng.choice(sorted(logs))
-    start, end = scene.rng.choice(old_batches(log))
-    position = scene.rng.randrange(start, end)
+    fixture.wait_until_fenced(node, fixture.nodes.others(node))
+    logs = [
+        log for topic, p in ALL_PARTITIONS for log in (node.data / f"{topic}-{p}").glob("*.log") if log.stat().st_size
+    ]
+    log = fixture.rng.choice(sorted(logs))
+    start, end = fixture.rng.choice(old_batches(log))
+    position = fixture.rng.randrange(start, end)
     with log.open("r+b") as file:
         file.seek(position)
-        (good,) = file.read(1)
+        (original,) = file.read(1)
         file.seek(position)
-        file.write(bytes([good ^ 1 << scene.rng.randrange(8)]))
+        file.write(bytes([original ^ 1 << fixture.rng.randrange(8)]))
     node.start()
 
-    def mended():
+    def assert_repaired():
         with log.open("rb") as file:
             file.seek(position)
-            if file.read(1) != bytes([good]):
-                raise Disagreement(f"{log} is still damaged at byte {position}")
+            if file.read(1) != bytes([original]):
+                raise Inconsistency(f"{log} is still corrupt at byte {position}")
 
-    eventually(scene.limit_s, mended)
+    eventually(fixture.converge_timeout_s, assert_repaired)
 
 
 def old_batches(log) -> list:
-    """Where the checksums, and what they cover, of those batches lie that were there for longest."""
-    data, at, found = log.read_bytes(), 0, []
-    while at + HEADER <= len(data) and (not found or at < len(data) // 2):
-        size = 12 + int.from_bytes(data[at + 8 : at + 12])
-        found.append((at + CHECKSUM, at + size))
-        at += size
-    return found
+    """Returns the byte range from CRC to batch end for each batch that starts in the first half of a segment."""
+    data, position, ranges = log.read_bytes(), 0, []
+    while position + HEADER_BYTES <= len(data) and (not ranges or position < len(data) // 2):
+        size = 12 + int.from_bytes(data[position + 8 : position + 12])
+        ranges.append((position + CRC_OFFSET, position + size))
+        position += size
+    return ranges
 
 
-def kill_all(scene: Scene) -> None:
-    for node in scene.nodes:
+def kill_all(fixture: Fixture) -> None:
+    for node in fixture.nodes:
         node.kill()
-    scene.nodes.start()
+    fixture.nodes.start()
 
 
-def cut_power(scene: Scene) -> None:
-    node = scene.rng.choice(list(scene.nodes))
-    scene.nodes.cut_power([node])
-    scene.until_gone(node, scene.nodes.others(node))
+def cut_power(fixture: Fixture) -> None:
+    node = fixture.rng.choice(list(fixture.nodes))
+    fixture.nodes.cut_power([node])
+    fixture.wait_until_fenced(node, fixture.nodes.others(node))
     node.start()
 
 
-def cut_all_power(scene: Scene) -> None:
-    scene.nodes.cut_power(list(scene.nodes))
-    scene.nodes.start()
+def cut_all_power(fixture: Fixture) -> None:
+    fixture.nodes.cut_power(list(fixture.nodes))
+    fixture.nodes.start()
 
 
-def halt(scene: Scene, node) -> None:
-    """The node is asked while it stands still: it takes up the question with what it knew before."""
-    began, topic = time.monotonic(), next(scene.names)
-    scene.may_be_stale = True
-    # Later it could not let anybody in.
-    question = Question(node.bootstrap)
-    node.halt()
-    scene.until_changes("while a node stands still", scene.nodes.others(node))
-    scene.until_gone(node, scene.nodes.others(node))
-    scene.ask_for(question, topic)
-    scene.hold(began + HALT_S)
-    node.go_on()
-    with contextlib.suppress(Unanswered):
-        scene.is_acknowledged(topic, question)
+def suspend(fixture: Fixture, node) -> None:
+    """Suspends a node and sends it a request, which it handles with stale metadata when it resumes."""
+    started, topic = time.monotonic(), next(fixture.topic_names)
+    fixture.allow_stale_reads = True
+    # Connect first, because a suspended node cannot complete the TLS and SASL handshakes.
+    connection = NodeConnection(node.bootstrap)
+    node.suspend()
+    fixture.measure_write_recovery("while a node is suspended", fixture.nodes.others(node))
+    fixture.wait_until_fenced(node, fixture.nodes.others(node))
+    fixture.send_create_topic(connection, topic)
+    fixture.sleep_until(started + FAULT_DURATION_S)
+    node.resume()
+    with contextlib.suppress(NoResponse):
+        fixture.is_acknowledged(topic, connection)
 
 
-def halt_controller(scene: Scene) -> None:
-    halt(scene, scene.controller())
+def suspend_controller(fixture: Fixture) -> None:
+    suspend(fixture, fixture.controller())
 
 
-def halt_follower(scene: Scene) -> None:
-    halt(scene, scene.follower())
+def suspend_follower(fixture: Fixture) -> None:
+    suspend(fixture, fixture.follower())
 
 
-def cut_off(scene: Scene, node, directions) -> None:
-    """Parts a node from the others, in one direction or in both."""
-    others = scene.nodes.others(node)
-    scene.may_be_stale = True
+def isolate(fixture: Fixture, node, directions) -> None:
+    """Isolates a node from all other nodes. `directions` returns the (sender, receiver) pairs whose traffic is
+    dropped."""
+    others = fixture.nodes.others(node)
+    fixture.allow_stale_reads = True
     for other in others:
         for sender, receiver in directions(node.number, other.number):
-            scene.network.cut(sender, receiver)
-    scene.until_changes("after a node was cut off", others)
-    scene.until_gone(node, others)
-    scene.check_cut_off(node)
-    scene.network.heal()
+            fixture.network.cut(sender, receiver)
+    fixture.measure_write_recovery("after a node was isolated", others)
+    fixture.wait_until_fenced(node, others)
+    fixture.check_isolated_node(node)
+    fixture.network.heal()
 
 
-def cut_off_controller(scene: Scene) -> None:
-    cut_off(scene, scene.controller(), lambda node, other: [(node, other), (other, node)])
+def isolate_controller(fixture: Fixture) -> None:
+    isolate(fixture, fixture.controller(), lambda node, other: [(node, other), (other, node)])
 
 
-def cut_off_follower(scene: Scene) -> None:
-    cut_off(scene, scene.follower(), lambda node, other: [(node, other), (other, node)])
+def isolate_follower(fixture: Fixture) -> None:
+    isolate(fixture, fixture.follower(), lambda node, other: [(node, other), (other, node)])
 
 
-def mute(scene: Scene) -> None:
-    """Nobody hears the node; it hears all."""
-    cut_off(scene, scene.rng.choice([scene.controller(), scene.follower()]), lambda node, other: [(node, other)])
+def drop_outbound(fixture: Fixture) -> None:
+    """Drops all traffic from one node to the other nodes. The node still receives their traffic."""
+    isolate(
+        fixture, fixture.rng.choice([fixture.controller(), fixture.follower()]), lambda node, other: [(node, other)]
+    )
 
 
-def give_up(scene: Scene) -> None:
-    """What a node has sent in vain, and has given up, must not arrive once it is heard again. Other clients pause: what
-    they ask of the node afterwards would make it known that this is old."""
-    scene.load.pause()
-    scene.wait(scene.load.is_idle, "the clients pause")
-    node = scene.follower()
-    scene.create(node, next(scene.names))
-    for other in scene.nodes.others(node):
-        scene.network.cut(node.number, other.number)
-    topic, began = next(scene.names), time.monotonic()
-    if scene.create(node, topic):
-        raise AssertionError(f"node {node.number}, which nobody hears, acknowledges {topic}")
-    scene.hold(began + GIVEN_UP_S)
-    scene.network.heal()
-    eventually(scene.limit_s, lambda: whole(scene.nodes))
-    known = names(node)
-    scene.hold(began + RESENT_S)
-    if late := names(node) - known:
-        raise AssertionError(f"{late} came after its client was told an error, and after all nodes had agreed")
-    scene.load.resume()
+def delay_forwarded_request(fixture: Fixture) -> None:
+    """Checks that a forwarded request that timed out in a network partition is not applied after the partition heals.
+
+    The metadata load is paused, because a newer request through the same node would reveal the old one as stale.
+    """
+    fixture.load.pause()
+    fixture.wait(fixture.load.is_idle, "the metadata clients are idle")
+    node = fixture.follower()
+    fixture.create(node, next(fixture.topic_names))
+    for other in fixture.nodes.others(node):
+        fixture.network.cut(node.number, other.number)
+    topic, started = next(fixture.topic_names), time.monotonic()
+    if fixture.create(node, topic):
+        raise AssertionError(f"node {node.number} acknowledged topic {topic} although it cannot reach any other node")
+    fixture.sleep_until(started + ABANDONED_AFTER_S)
+    fixture.network.heal()
+    eventually(fixture.converge_timeout_s, lambda: assert_healthy(fixture.nodes))
+    known = list_topics(node)
+    fixture.sleep_until(started + RETRANSMITTED_AFTER_S)
+    if late := list_topics(node) - known:
+        raise AssertionError(f"topics {late} appeared after their creation had failed and the cluster had recovered")
+    fixture.load.resume()
 
 
-def deafen(scene: Scene) -> None:
-    """All hear the node; it hears nobody."""
-    cut_off(scene, scene.rng.choice([scene.controller(), scene.follower()]), lambda node, other: [(other, node)])
+def drop_inbound(fixture: Fixture) -> None:
+    """Drops all traffic from the other nodes to one node. They still receive its traffic."""
+    isolate(
+        fixture, fixture.rng.choice([fixture.controller(), fixture.follower()]), lambda node, other: [(other, node)]
+    )
 
 
-def cut_one_link(scene: Scene) -> None:
-    """Two nodes do not reach each other, the third one reaches both."""
-    one, other, began = scene.controller(), scene.follower(), time.monotonic()
-    scene.may_be_stale = True
-    scene.network.cut(one.number, other.number)
-    scene.network.cut(other.number, one.number)
-    scene.hold(began + HALT_S)
-    scene.until_changes("through the node that still reaches both", scene.nodes.others(one, other))
-    scene.network.heal()
+def cut_one_link(fixture: Fixture) -> None:
+    """Cuts the link between the controller and one follower. The third node can still reach both."""
+    one, other, started = fixture.controller(), fixture.follower(), time.monotonic()
+    fixture.allow_stale_reads = True
+    fixture.network.cut(one.number, other.number)
+    fixture.network.cut(other.number, one.number)
+    fixture.sleep_until(started + FAULT_DURATION_S)
+    fixture.measure_write_recovery("through the node that can still reach both", fixture.nodes.others(one, other))
+    fixture.network.heal()
 
 
-def cut_clients(scene: Scene) -> None:
-    """No client reaches the node, every other node does: it stays what it is."""
-    node = scene.rng.choice(list(scene.nodes))
-    others, began = scene.nodes.others(node), time.monotonic()
-    scene.network.cut_clients(node.number)
-    scene.hold(began + HALT_S)
-    scene.until_changes("while clients do not reach a node", others)
+def cut_clients(fixture: Fixture) -> None:
+    """Cuts a node off from its clients but not from the other nodes. It must not be fenced."""
+    node = fixture.rng.choice(list(fixture.nodes))
+    others, started = fixture.nodes.others(node), time.monotonic()
+    fixture.network.cut_clients(node.number)
+    fixture.sleep_until(started + FAULT_DURATION_S)
+    fixture.measure_write_recovery("while clients cannot reach a node", others)
     for other in others:
-        if node.number not in brokers(other):
-            raise AssertionError(f"node {other.number} takes node {node.number} for dead, which it can reach")
-    scene.network.heal()
+        if node.number not in list_brokers(other):
+            raise AssertionError(f"node {other.number} no longer lists node {node.number}, although it can reach it")
+    fixture.network.heal()
 
 
-def disturb(nodes, network, rng, seconds: float, may_empty: bool) -> None:
-    """Nodes are killed, started and halted, and links are cut, at any moment: in the middle of a recovery too."""
+def inject_random_faults(nodes, network, rng, seconds: float, may_wipe: bool) -> None:
+    """Kills, starts, suspends and wipes nodes and cuts links at random times, including during recovery."""
 
     def kill_or_start(node) -> None:
         if node.process:
@@ -243,9 +255,9 @@ def disturb(nodes, network, rng, seconds: float, may_empty: bool) -> None:
         else:
             node.spawn()
 
-    def halt_or_go_on(node) -> None:
+    def suspend_or_resume(node) -> None:
         if node.process:
-            rng.choice([node.halt, node.go_on])()
+            rng.choice([node.suspend, node.resume])()
 
     def cut_or_heal(node) -> None:
         if rng.random() < 0.5:
@@ -253,70 +265,75 @@ def disturb(nodes, network, rng, seconds: float, may_empty: bool) -> None:
         else:
             network.heal()
 
-    def empty(node) -> None:
-        # Once: a second disk might have the last copy of something.
-        acts.remove(empty)
+    def wipe(node) -> None:
+        # Only one disk is wiped, because a second one might have the last copy of some data.
+        actions.remove(wipe)
         if node.process:
             node.kill()
         shutil.rmtree(node.data, ignore_errors=True)
 
-    acts = [kill_or_start, kill_or_start, halt_or_go_on] + [cut_or_heal] * network.can_cut + [empty] * may_empty
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        rng.choice(acts)(rng.choice(list(nodes)))
-        nodes.check()
+    actions = [kill_or_start, kill_or_start, suspend_or_resume] + [cut_or_heal] * network.can_cut + [wipe] * may_wipe
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        rng.choice(actions)(rng.choice(list(nodes)))
+        nodes.assert_running()
         time.sleep(rng.uniform(0, 0.7))
     network.heal()
     for node in nodes:
         if node.process:
-            node.go_on()
+            node.resume()
     nodes.start()
 
 
-def anything(scene: Scene) -> None:
-    scene.may_be_stale = True
-    disturb(scene.nodes, scene.network, scene.rng, STORM_S, may_empty=True)
+def random_faults(fixture: Fixture) -> None:
+    fixture.allow_stale_reads = True
+    inject_random_faults(fixture.nodes, fixture.network, fixture.rng, RANDOM_FAULTS_S, may_wipe=True)
 
 
-def restart_one_by_one(scene: Scene) -> None:
-    for node in scene.nodes:
+def rolling_restart(fixture: Fixture) -> None:
+    for node in fixture.nodes:
         node.stop()
         node.start()
 
 
 def upgrade_to(binary) -> Fault:
-    """Nodes that run an older program go on with this one, one after the other."""
+    """Returns a fault that performs a rolling upgrade to `binary`."""
 
-    def upgrade(scene: Scene) -> None:
-        for node in scene.nodes:
-            node.run_from_now_on(binary)
-        restart_one_by_one(scene)
+    def upgrade(fixture: Fixture) -> None:
+        for node in fixture.nodes:
+            node.set_binary(binary)
+        rolling_restart(fixture)
 
-    return Fault("nodes are upgraded one by one", upgrade, is_peaceful=True)
+    return Fault("rolling upgrade", upgrade, is_graceful=True)
 
 
 FAULTS = [
-    Fault("the controller is killed", kill_controller),
-    Fault("the controller is cut off", cut_off_controller, cuts_links=True),
-    Fault("the controller stands still", halt_controller),
-    Fault("all nodes are killed at once", kill_all),
-    Fault("the power of all nodes fails at once", cut_all_power, needs_disks=True),
-    Fault("the power of a node fails", cut_power, needs_disks=True),
-    Fault("nodes are restarted one by one", restart_one_by_one, is_peaceful=True),
-    Fault("a node is heard by no other", mute, cuts_links=True),
-    Fault("anything happens at any moment", anything),
-    Fault("two nodes do not reach each other", cut_one_link, cuts_links=True),
-    Fault("clients do not reach a node", cut_clients, cuts_links=True),
-    Fault("a node is heard again after it has given up", give_up, cuts_links=True, takes_long=True),
-    Fault("a node hears no other", deafen, cuts_links=True),
-    Fault("a follower is killed", kill_follower),
-    Fault("a node loses its disk", empty_disk),
-    Fault("the disk of a node runs short", disks.run_short, needs_disks=True),
-    Fault("the disk of a node is full", disks.fill, needs_disks=True),
-    Fault("the disk of a node fails", disks.fail, needs_disks=True),
-    Fault("a bit of one node's records flips", flip_a_bit),
-    Fault("a node misses what the log was cut by", miss_a_snapshot, takes_long=True),
-    Fault("a follower stands still", halt_follower),
-    Fault("a follower is cut off", cut_off_follower, cuts_links=True),
-    Fault("a node stays cut off with its clients", stranded.go_on, cuts_links=True, takes_long=True),
+    Fault("kill the controller", kill_controller),
+    Fault("isolate the controller", isolate_controller, cuts_links=True),
+    Fault("suspend the controller", suspend_controller),
+    Fault("kill all nodes", kill_all),
+    Fault("power loss on all nodes", cut_all_power, needs_disks=True),
+    Fault("power loss on one node", cut_power, needs_disks=True),
+    Fault("rolling restart", rolling_restart, is_graceful=True),
+    Fault("drop a node's outbound traffic", drop_outbound, cuts_links=True),
+    Fault("random faults", random_faults),
+    Fault("cut the link between two nodes", cut_one_link, cuts_links=True),
+    Fault("cut a node off from its clients", cut_clients, cuts_links=True),
+    Fault("delay a forwarded request past its timeout", delay_forwarded_request, cuts_links=True, is_slow=True),
+    Fault("drop a node's inbound traffic", drop_inbound, cuts_links=True),
+    Fault("kill a follower", kill_follower),
+    Fault("wipe a node's disk", wipe_disk),
+    Fault("low disk space on one node", disks.exhaust_free_space, needs_disks=True),
+    Fault("full disk on one node", disks.fill, needs_disks=True),
+    Fault("disk failure on one node", disks.fail, needs_disks=True),
+    Fault("flip a bit in a log segment", flip_bit),
+    Fault("force a metadata snapshot install", force_snapshot_install, is_slow=True),
+    Fault("suspend a follower", suspend_follower),
+    Fault("isolate a follower", isolate_follower, cuts_links=True),
+    Fault(
+        "isolate a leader while its clients stay connected",
+        isolated_leader.isolate_with_clients,
+        cuts_links=True,
+        is_slow=True,
+    ),
 ]

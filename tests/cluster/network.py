@@ -1,7 +1,7 @@
-"""A network of our own: each node in a namespace on one bridge, and links between them that can be cut.
+"""A test network: one network namespace per node on a shared bridge, with links that can be cut.
 
-The namespaces have no names. They live as long as somebody is in them or holds them open, so that nothing is left of
-them however this program ends.
+The namespaces are anonymous. They exist only while a process is in them or has them open, so they are cleaned up
+however this program exits.
 """
 
 import contextlib
@@ -14,48 +14,48 @@ from broker import free_ports
 
 CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
-US = 254
-"""The last number of our own addresses; a node's is its id."""
-NOWHERE = "02:00:00:00:00:00"
-"""A hardware address that nobody has: frames for it go and never arrive, and their sender learns nothing."""
+CLIENT_OCTET = 254
+"""The last octet of the test program's IP address. A node's last octet is its node ID."""
+BLACKHOLE_MAC = "02:00:00:00:00:00"
+"""An unused MAC address. Frames sent to it are dropped without any error for the sender."""
 
 
 @dataclass(frozen=True)
-class Home:
-    """Where a node lives: `namespace` is entered to start it, and to reach what it serves on its loopback."""
+class Endpoint:
+    """A node's network addresses. Enter `namespace` to start the node or to reach its loopback HTTP port."""
 
     namespace: object
     listener: str
     peer_listener: str
-    """What other nodes use; the clients' listener where there is no other."""
+    """The address for traffic between nodes. Equal to `listener` if the node has only one listener."""
     http_port: int
     secure: object = None
-    """Where the node finds its settings and certificates, if it is secured."""
+    """The `SecureDir` with the node's settings and certificates, or `None` if the node is not secured."""
 
 
 class Namespace:
-    """A network namespace. Within `with`, this thread and what it starts are in it."""
+    """A network namespace. Inside a `with` block, the calling thread and any process it starts run in it."""
 
     def __init__(self):
-        outside = open_current()
+        previous = open_current()
         try:
             call(LIBC.unshare, CLONE_NEWNET)
             self.descriptor = open_current()
-            call(LIBC.setns, outside, CLONE_NEWNET)
+            call(LIBC.setns, previous, CLONE_NEWNET)
         finally:
-            os.close(outside)
+            os.close(previous)
 
     @property
     def path(self) -> str:
         return f"/proc/{os.getpid()}/fd/{self.descriptor}"
 
     def __enter__(self):
-        self.outside = open_current()
+        self.previous = open_current()
         call(LIBC.setns, self.descriptor, CLONE_NEWNET)
 
     def __exit__(self, *_):
-        call(LIBC.setns, self.outside, CLONE_NEWNET)
-        os.close(self.outside)
+        call(LIBC.setns, self.previous, CLONE_NEWNET)
+        os.close(self.previous)
 
 
 def open_current() -> int:
@@ -69,27 +69,28 @@ def call(function, *arguments) -> None:
 
 
 def ip(*lines: str) -> None:
-    """Runs `ip` with each of the lines, in the namespace of this thread."""
-    done = subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, capture_output=True, check=False)
-    if done.returncode:
-        raise OSError(f"ip: {done.stderr.strip()}")
+    """Runs each line as an `ip` command in the calling thread's namespace."""
+    result = subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, capture_output=True, check=False)
+    if result.returncode:
+        raise OSError(f"ip: {result.stderr.strip()}")
 
 
 class Bridge:
-    """Nodes that reach each other and us over a bridge. Clients use one of their addresses, other nodes the other one.
+    """A bridge between the nodes and this program. Clients use 10.0.0.0/24, and traffic between nodes uses 10.0.1.0/24.
 
-    Making it takes this process out of the machine's own network, with every thread that is started from then on."""
+    Creating it moves the calling thread, and every thread that it starts later, out of the host's network namespace.
+    """
 
     def __init__(self, ids):
-        self.ours = Namespace()
+        self.client_namespace = Namespace()
         self.namespaces = {node: Namespace() for node in ids}
         self.cuts = set()
-        with self.ours:
-            ip("link set lo up", "link add bridge type bridge", f"address add 10.0.0.{US}/24 dev bridge")
+        with self.client_namespace:
+            ip("link set lo up", "link add bridge type bridge", f"address add 10.0.0.{CLIENT_OCTET}/24 dev bridge")
             ip("link set bridge up")
             for node, namespace in self.namespaces.items():
                 self.connect(node, namespace)
-        call(LIBC.setns, self.ours.descriptor, CLONE_NEWNET)
+        call(LIBC.setns, self.client_namespace.descriptor, CLONE_NEWNET)
 
     @staticmethod
     def connect(node: int, namespace: Namespace) -> None:
@@ -101,32 +102,35 @@ class Bridge:
 
     can_cut = True
 
-    def homes(self) -> dict:
-        return {n: Home(at, f"10.0.0.{n}:9092", f"10.0.1.{n}:9093", 9644) for n, at in self.namespaces.items()}
+    def endpoints(self) -> dict:
+        return {
+            n: Endpoint(namespace, f"10.0.0.{n}:9092", f"10.0.1.{n}:9093", 9644)
+            for n, namespace in self.namespaces.items()
+        }
 
     def cut(self, sender: int, receiver: int) -> None:
-        """Has nothing arrive that one node sends to the other."""
-        self.lose(self.namespaces[sender], f"10.0.1.{receiver} dev eth0")
+        """Drops all traffic from node `sender` to node `receiver`."""
+        self.blackhole(self.namespaces[sender], f"10.0.1.{receiver} dev eth0")
 
     def cut_clients(self, node: int) -> None:
-        """Parts a node from its clients, and from no other node."""
-        self.lose(self.namespaces[node], f"10.0.0.{US} dev eth0")
-        self.lose(self.ours, f"10.0.0.{node} dev bridge")
+        """Drops all traffic between a node and the clients. Traffic between nodes is not affected."""
+        self.blackhole(self.namespaces[node], f"10.0.0.{CLIENT_OCTET} dev eth0")
+        self.blackhole(self.client_namespace, f"10.0.0.{node} dev bridge")
 
-    def lose(self, at, neighbour: str) -> None:
-        with at:
-            ip(f"neighbour replace {neighbour} lladdr {NOWHERE} nud permanent")
-        self.cuts.add((at, neighbour))
+    def blackhole(self, namespace, neighbor: str) -> None:
+        with namespace:
+            ip(f"neighbour replace {neighbor} lladdr {BLACKHOLE_MAC} nud permanent")
+        self.cuts.add((namespace, neighbor))
 
     def heal(self) -> None:
         while self.cuts:
-            at, neighbour = self.cuts.pop()
-            with at:
-                ip(f"neighbour delete {neighbour}")
+            namespace, neighbor = self.cuts.pop()
+            with namespace:
+                ip(f"neighbour delete {neighbor}")
 
 
 class Loopback:
-    """Nodes on the machine's loopback, for where no namespaces can be made. Nothing can be cut."""
+    """Nodes on the host's loopback interface, without namespaces. Links cannot be cut."""
 
     can_cut = False
 
@@ -134,19 +138,19 @@ class Loopback:
         self.ids = list(ids)
 
     def heal(self) -> None:
-        """There is nothing that could be cut."""
+        """Does nothing, because no link can be cut."""
 
-    def homes(self) -> dict:
+    def endpoints(self) -> dict:
         ports = free_ports(2 * len(self.ids))
         listeners = {node: f"127.0.0.1:{port}" for node, port in zip(self.ids, ports)}
         pairs = zip(self.ids, ports[len(self.ids) :])
-        return {n: Home(contextlib.nullcontext(), listeners[n], listeners[n], port) for n, port in pairs}
+        return {n: Endpoint(contextlib.nullcontext(), listeners[n], listeners[n], port) for n, port in pairs}
 
 
-def make(ids):
-    """A bridge, or the loopback where this machine allows no more, and says why."""
+def create(ids):
+    """Returns a `Bridge`, or prints the reason and returns a `Loopback` if namespaces are unavailable."""
     try:
         return Bridge(ids)
     except OSError as error:
-        print(f"     no links are cut, because there are no network namespaces here: {error}", flush=True)
+        print(f"     skipping network faults because network namespaces are unavailable: {error}", flush=True)
         return Loopback(ids)

@@ -1,4 +1,4 @@
-"""The nodes of one cluster: started, stopped, killed and halted by their process ids."""
+"""Starts, stops, kills and suspends the nodes of a cluster. Signals are sent by process ID."""
 
 import contextlib
 import dataclasses
@@ -7,8 +7,8 @@ import pathlib
 import signal
 import time
 
-import access
-from broker import READY_S, Broker, BrokerFailed, ends_with_us, free_ports
+import client_config
+from broker import READY_TIMEOUT_S, Broker, BrokerFailed, die_with_parent, free_ports
 from mounts import LoopExt4, PowerCut
 from tally import Skipped
 
@@ -21,22 +21,22 @@ SETTINGS = [
     "group.min.session.timeout.ms=1000",
     "log.dirs.min.free.bytes=16777216",
 ]
-"""Nodes that are gone are noticed sooner than by default, and their disks are small."""
+"""Shorter timeouts than the defaults, to detect failures quickly, and a free space threshold for small disks."""
 
 
-def secured(homes: dict, binary: pathlib.Path, work: pathlib.Path) -> dict:
-    """The homes, for nodes as `chronik secure init` makes them. Clients log in there from now on."""
-    addresses = {address for home in homes.values() for address in (home.listener, home.peer_listener)}
-    secure = access.Secure(binary, work / "secure", set(map(host, addresses)))
-    taken = addresses | {f"127.0.0.1:{home.http_port}" for home in homes.values()}
-    spare = {f"127.0.0.1:{port}" for port in free_ports(len(taken) + len(homes))} - taken
-    found = {}
-    for number, home in homes.items():
-        access.SECURED[home.listener] = secure
-        # Such nodes do not come in where clients do.
-        peers = spare.pop() if home.peer_listener == home.listener else home.peer_listener
-        found[number] = dataclasses.replace(home, peer_listener=peers, secure=secure)
-    return found
+def secure_endpoints(endpoints: dict, binary: pathlib.Path, work: pathlib.Path) -> dict:
+    """Runs `chronik secure init` and returns secured endpoints. From then on, test clients authenticate to them."""
+    addresses = {address for endpoint in endpoints.values() for address in (endpoint.listener, endpoint.peer_listener)}
+    secure = client_config.SecureDir(binary, work / "secure", set(map(host, addresses)))
+    in_use = addresses | {f"127.0.0.1:{endpoint.http_port}" for endpoint in endpoints.values()}
+    spare = {f"127.0.0.1:{port}" for port in free_ports(len(in_use) + len(endpoints))} - in_use
+    result = {}
+    for number, endpoint in endpoints.items():
+        client_config.SECURE_DIRS[endpoint.listener] = secure
+        # Secured nodes need an inter-node listener that is separate from the client listener.
+        peers = spare.pop() if endpoint.peer_listener == endpoint.listener else endpoint.peer_listener
+        result[number] = dataclasses.replace(endpoint, peer_listener=peers, secure=secure)
+    return result
 
 
 def host(address: str) -> str:
@@ -44,43 +44,45 @@ def host(address: str) -> str:
 
 
 class Node(Broker):
-    def __init__(self, number: int, homes: dict, binary: pathlib.Path, work: pathlib.Path, power: PowerCut | None):
+    def __init__(self, number: int, endpoints: dict, binary: pathlib.Path, work: pathlib.Path, power: PowerCut | None):
         disk = power.disk.root if power else work
         super().__init__(binary, disk / f"data-{number}", work / f"node-{number}.log")
         self.power = power
-        home = homes[number]
-        self.number, self.namespace, self.http_port = number, home.namespace, home.http_port
-        self.bootstrap = home.listener
-        listeners = [f"PLAINTEXT://{home.listener}"]
+        endpoint = endpoints[number]
+        self.number, self.namespace, self.http_port = number, endpoint.namespace, endpoint.http_port
+        self.bootstrap = endpoint.listener
+        listeners = [f"PLAINTEXT://{endpoint.listener}"]
         settings = list(SETTINGS)
         security = ["--insecure"]
-        if home.secure:
-            # A certificate is for one host, and clients may know a node as another one than nodes do.
-            of_clients, of_peers = (home.secure.path / host(at) for at in (home.listener, home.peer_listener))
-            security = ["--config", f"{of_peers}/server.properties"]
-            listeners = [f"SASL_SSL://{home.listener}", f"SSL://{home.peer_listener}"]
+        if endpoint.secure:
+            # Each certificate is for one host, and the client and inter-node listeners may be on different hosts.
+            client_dir, peer_dir = (
+                endpoint.secure.path / host(address) for address in (endpoint.listener, endpoint.peer_listener)
+            )
+            security = ["--config", f"{peer_dir}/server.properties"]
+            listeners = [f"SASL_SSL://{endpoint.listener}", f"SSL://{endpoint.peer_listener}"]
             settings.append(f"advertised.listeners={','.join(listeners)}")
-            settings.append(f"listener.name.sasl_ssl.ssl.keystore.location={of_clients}/keystore.pem")
-        elif home.peer_listener != home.listener:
-            listeners.append(f"PEERS://{home.peer_listener}")
+            settings.append(f"listener.name.sasl_ssl.ssl.keystore.location={client_dir}/keystore.pem")
+        elif endpoint.peer_listener != endpoint.listener:
+            listeners.append(f"PEERS://{endpoint.peer_listener}")
             settings.append("controller.listener.names=PEERS")
         settings.append(f"listeners={','.join(listeners)}")
         self.arguments = ["start", "--node-id", f"{number}", "--data-dir", f"{self.data}", *security]
         self.arguments += ["--http", f"127.0.0.1:{self.http_port}"]
-        self.arguments += ["--join", ",".join(home.peer_listener for home in homes.values())]
+        self.arguments += ["--join", ",".join(endpoint.peer_listener for endpoint in endpoints.values())]
         for setting in settings:
             self.arguments += ["--set", setting]
-        self.run_from_now_on(binary)
+        self.set_binary(binary)
 
-    def run_from_now_on(self, binary: pathlib.Path) -> None:
-        """The program of the next start."""
-        self.command = [*ends_with_us(), f"{binary}", *self.arguments]
+    def set_binary(self, binary: pathlib.Path) -> None:
+        """Sets the binary to run at the next start."""
+        self.command = [*die_with_parent(), f"{binary}", *self.arguments]
 
     def set(self, settings: dict) -> None:
-        """More settings for the next start, over those that it has."""
-        words = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
-        self.arguments += words
-        self.command += words
+        """Adds or overrides settings for the next start."""
+        flags = [flag for key, value in settings.items() for flag in ("--set", f"{key}={value}")]
+        self.arguments += flags
+        self.command += flags
 
     def spawn(self) -> None:
         with self.namespace:
@@ -98,22 +100,22 @@ class Node(Broker):
         super().stop()
         self.process = None
 
-    def halt(self) -> None:
-        """Returns once none of its threads runs any more."""
+    def suspend(self) -> None:
+        """Sends SIGSTOP and waits until all of the node's threads have stopped."""
         os.kill(self.pid, signal.SIGSTOP)
-        end = time.monotonic() + READY_S
+        deadline = time.monotonic() + READY_TIMEOUT_S
         threads = pathlib.Path(f"/proc/{self.pid}/task")
         while any("State:\tT" not in status.read_text() for status in threads.glob("*/status")):
-            if time.monotonic() > end:
-                raise BrokerFailed(f"node {self.number} does not halt")
+            if time.monotonic() > deadline:
+                raise BrokerFailed(f"node {self.number} did not stop after SIGSTOP")
             time.sleep(0.005)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         os.kill(self.pid, signal.SIGCONT)
 
 
 class Nodes:
-    """All of them, by number. They end with the `with`."""
+    """The nodes of a cluster, by node ID. Running nodes are killed when the `with` block exits."""
 
     def __init__(self, by_number: dict):
         self.by_number = by_number
@@ -136,57 +138,57 @@ class Nodes:
         return [node for node in self if node not in without]
 
     def start(self) -> None:
-        """Starts all that are down, and waits until every node is ready."""
+        """Starts the nodes that are down, and waits until every node is ready."""
         for node in self:
             if not node.process:
                 node.spawn()
         for node in self:
-            node.until_ready()
+            node.wait_until_ready()
 
-    def panics(self) -> None:
-        """A thread of a node may end without the node."""
+    def assert_no_panics(self) -> None:
+        """Searches the node logs for panics, because a thread can panic without terminating the process."""
         for node in self:
             lines = [line for line in node.log.read_text(errors="replace").splitlines() if "panicked at" in line]
             if lines:
                 raise BrokerFailed(f"node {node.number}: {lines[0]}, and {len(lines) - 1} more")
 
-    def check(self) -> None:
-        """None has ended that nobody has ended."""
+    def assert_running(self) -> None:
+        """Raises if a node has exited without being stopped or killed by the test."""
         for node in self:
             if node.process:
-                node.must_run()
+                node.assert_running()
 
 
 class NodesOnDisks(Nodes):
-    """Each with a disk of its own, where this machine allows it."""
+    """Nodes that each have their own ext4 file system, if this machine can mount one and shut it down."""
 
-    def __init__(self, homes: dict, binary: pathlib.Path, work: pathlib.Path):
+    def __init__(self, endpoints: dict, binary: pathlib.Path, work: pathlib.Path):
         self.work = work
         self.disks = contextlib.ExitStack()
-        powers = dict.fromkeys(homes)
+        powers = dict.fromkeys(endpoints)
         try:
-            for number in homes:
+            for number in endpoints:
                 powers[number] = PowerCut(self.disks.enter_context(LoopExt4(work / f"disk-{number}", DISK_MIB)))
-                # Not every kernel shuts a file system down.
-                powers[number].begin()
-                powers[number].end()
+                # Try one power cut, because some kernels cannot shut down a file system.
+                powers[number].power_off()
+                powers[number].power_on()
         except Skipped as reason:
-            print(f"     no power is cut: {reason}", flush=True)
+            print(f"     skipping power and disk faults: {reason}", flush=True)
             self.disks.close()
-            powers = dict.fromkeys(homes)
+            powers = dict.fromkeys(endpoints)
         self.can_cut_power = None not in powers.values()
-        super().__init__({number: Node(number, homes, binary, work, powers[number]) for number in homes})
+        super().__init__({number: Node(number, endpoints, binary, work, powers[number]) for number in endpoints})
 
     def __exit__(self, *_):
         super().__exit__()
         self.disks.close()
 
     def cut_power(self, nodes: list) -> None:
-        """Of all of them at once: what they have not synced is gone."""
+        """Cuts the power of all `nodes` together, discarding their unflushed data."""
         for node in nodes:
-            node.power.begin()
+            node.power.power_off()
         for node in nodes:
             node.kill()
         for node in nodes:
-            node.power.end()
-            node.power.proof()
+            node.power.power_on()
+            node.power.verify_effect()

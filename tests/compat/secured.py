@@ -1,9 +1,9 @@
-"""Runs a command among librdkafka's tests against new brokers that ask who a client is, and ends as it does.
+"""Runs a librdkafka test command against newly started secured brokers, and exits with the command's status.
 
     secured.py --broker BINARY [--nodes N | --apache DIR] --work DIR {SSL,SASL_SSL} COMMAND...
 
-The brokers are as `chronik secure init` makes them, but that all is allowed of which no ACL speaks, and that ACLs hold for
-the administrator too: the tests expect both. Needs `openssl`.
+The brokers are configured by `chronik secure init`, with two changes that the tests expect: resources without ACLs are
+open to all principals, and the administrator is not a super user. Requires `openssl`.
 """
 
 import argparse
@@ -16,11 +16,11 @@ import sys
 
 sys.path += [str(pathlib.Path(__file__).resolve().parent.parent / name) for name in ("kill", "cluster", "apps")]
 
-import access
+import client_config
 from apache import ApacheNode
 from broker import free_ports
 from network import Loopback
-from nodes import Node, Nodes, secured
+from nodes import Node, Nodes, secure_endpoints
 from programs import Java
 
 SETTINGS = {
@@ -31,7 +31,7 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": 3_000,
     "broker.session.timeout.ms": 9_000,
 }
-KEY_PASSWORD = "of-the-client"
+KEY_PASSWORD = "client-key-password"
 
 
 def main() -> int:
@@ -39,49 +39,64 @@ def main() -> int:
     parser.add_argument("--broker", type=pathlib.Path, required=True)
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument("--nodes", type=int, default=1)
-    kind.add_argument("--apache", type=pathlib.Path, help="one broker of Apache Kafka, from where `cargo xtask apps` installs")
-    parser.add_argument("--work", type=pathlib.Path, required=True, help="for data and logs, which a failure leaves")
+    kind.add_argument(
+        "--apache", type=pathlib.Path, help="use one Apache Kafka broker, installed here by `cargo xtask apps`"
+    )
+    parser.add_argument(
+        "--work", type=pathlib.Path, required=True, help="directory for data and logs, kept after a failure"
+    )
     parser.add_argument("protocol", choices=["SSL", "SASL_SSL"])
     parser.add_argument("command", nargs=argparse.REMAINDER)
     options = parser.parse_args()
     binary, work = options.broker.resolve(), options.work.resolve()
     shutil.rmtree(work, ignore_errors=True)
     work.mkdir(parents=True)
-    homes = secured(Loopback(range(1, options.nodes + 1)).homes(), binary, work)
-    home = homes[1]
-    config = access.librdkafka(home.listener)
+    endpoints = secure_endpoints(Loopback(range(1, options.nodes + 1)).endpoints(), binary, work)
+    endpoint = endpoints[1]
+    config = client_config.librdkafka(endpoint.listener)
     if options.protocol == "SSL":
-        config = {"bootstrap.servers": home.peer_listener, "security.protocol": "SSL", "ssl.ca.location": home.secure.authority}
-    files = certificate(home.secure)
+        config = {
+            "bootstrap.servers": endpoint.peer_listener,
+            "security.protocol": "SSL",
+            "ssl.ca.location": endpoint.secure.ca_file,
+        }
+    files = create_client_certificate(endpoint.secure)
     config |= {"ssl.key.location": files["SSL_priv_pem"], "ssl.key.password": KEY_PASSWORD}
     config |= {"ssl.certificate.location": files["SSL_pub_pem"]}
     (work / "test.conf").write_text("".join(f"{key}={value}\n" for key, value in config.items()))
-    told = files | {"SSL_password": KEY_PASSWORD, "RDKAFKA_TEST_CONF": work / "test.conf"}
-    with apache(home, binary, Java(options.apache, work)) if options.apache else own(homes, binary, work):
-        code = subprocess.run(options.command, env=dict(os.environ) | told, check=False).returncode
+    environment = files | {"SSL_password": KEY_PASSWORD, "RDKAFKA_TEST_CONF": work / "test.conf"}
+    with (
+        apache_node(endpoint, binary, Java(options.apache, work))
+        if options.apache
+        else chronik_nodes(endpoints, binary, work)
+    ):
+        code = subprocess.run(options.command, env=dict(os.environ) | environment, check=False).returncode
     if not code:
         shutil.rmtree(work)
     return code
 
 
 @contextlib.contextmanager
-def own(homes: dict, binary: pathlib.Path, work: pathlib.Path):
-    with Nodes({number: Node(number, homes, binary, work, None) for number in homes}) as nodes:
+def chronik_nodes(endpoints: dict, binary: pathlib.Path, work: pathlib.Path):
+    with Nodes({number: Node(number, endpoints, binary, work, None) for number in endpoints}) as nodes:
         for node in nodes:
             node.set(SETTINGS)
         nodes.start()
         yield
-        nodes.check()
-        nodes.panics()
+        nodes.assert_running()
+        nodes.assert_no_panics()
 
 
 @contextlib.contextmanager
-def apache(home, binary: pathlib.Path, java: Java):
-    """With the settings of a node of ours. It speaks plainly to itself, and so it is told of its user."""
-    secure, (plain, controller) = home.secure, free_ports(2)
+def apache_node(endpoint, binary: pathlib.Path, java: Java):
+    """Runs an Apache Kafka broker with a Chronik node's settings.
+
+    Its inter-broker listener is PLAINTEXT, which is also used to create the SCRAM user.
+    """
+    secure, (plain, controller) = endpoint.secure, free_ports(2)
     directory = secure.path / "127.0.0.1"
-    settings = access.properties(directory / "server.properties") | SETTINGS
-    listeners = f"SASL_SSL://{home.listener},SSL://{home.peer_listener},PLAINTEXT://127.0.0.1:{plain}"
+    settings = client_config.read_properties(directory / "server.properties") | SETTINGS
+    listeners = f"SASL_SSL://{endpoint.listener},SSL://{endpoint.peer_listener},PLAINTEXT://127.0.0.1:{plain}"
     settings |= {
         "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}",
         "advertised.listeners": listeners,
@@ -101,8 +116,8 @@ def apache(home, binary: pathlib.Path, java: Java):
         yield
 
 
-def certificate(secure: access.Secure) -> dict:
-    """One for a client, in each form that the tests read: the files by the variables in which they look for them."""
+def create_client_certificate(secure: client_config.SecureDir) -> dict:
+    """Creates a client certificate in every format that the tests read. Returns the paths by environment variable."""
     password = f"pass:{KEY_PASSWORD}"
     for line in (
         f"req -x509 -CA ca.crt -CAkey ca.key -subj /CN=client -addext basicConstraints=CA:FALSE -newkey rsa:2048"

@@ -1,4 +1,5 @@
-// Floods a broker on the loopback. For each line on its standard input it prints its counts as JSON, and ends with that input.
+// Command flood floods a broker on the loopback interface with connections. It prints its counters as JSON for each
+// line on standard input, and exits when standard input is closed.
 package main
 
 import (
@@ -17,108 +18,109 @@ import (
 )
 
 var (
-	port      = flag.Int("port", 0, "of a SASL_SSL listener at 127.0.0.1")
-	user      = flag.String("user", "", "who may read the topic")
-	password  = flag.String("password", "", "the user's")
-	topic     = flag.String("topic", "", "one with some MiB in its first partition")
-	addresses = flag.Uint64("addresses", 1, "from so many the connections come")
-	idle      = flag.Int("idle", 0, "connections that log in, and say no more")
-	slow      = flag.Int("slow", 0, "connections that say a byte a second of TLS or of SASL")
-	unread    = flag.Int("unread", 0, "connections that ask, and read no answer")
-	rate      = flag.Int("rate", 0, "new connections a second")
+	port      = flag.Int("port", 0, "port of a SASL_SSL listener on 127.0.0.1")
+	user      = flag.String("user", "", "user with read access to the topic")
+	password  = flag.String("password", "", "password of the user")
+	topic     = flag.String("topic", "", "topic with a few MiB in partition 0")
+	addresses = flag.Uint64("addresses", 1, "number of source IP addresses")
+	idle      = flag.Int("idle", 0, "connections that authenticate and then stay idle")
+	slow      = flag.Int("slow", 0, "connections that send a TLS or SASL handshake at one byte per second")
+	unread    = flag.Int("unread", 0, "connections that send requests but never read the responses")
+	rate      = flag.Int("rate", 0, "new connections per second")
 )
 
 const (
-	patience = 20 * time.Second
-	// New connections that are under way. Beyond it the rate falls, which the counts show.
-	mostNew = 2000
-	// Lasting connections that are being made.
-	mostOpening = 32
+	setupTimeout = 20 * time.Second
+	// Maximum number of short-lived connections in progress. At this limit the rate drops, which the counters show.
+	maxPendingNew = 2000
+	// Maximum number of persistent connections that are making their first connection attempt at the same time.
+	maxOpening = 32
 )
 
 var (
-	counts   = map[string]int{}
-	counting sync.Mutex
-	dialed   atomic.Uint64
-	opening  = make(chan struct{}, mostOpening)
+	counts      = map[string]int{}
+	countsMutex sync.Mutex
+	dialed      atomic.Uint64
+	opening     = make(chan struct{}, maxOpening)
 )
 
-func count(what string, more int) {
-	counting.Lock()
-	defer counting.Unlock()
-	counts[what] += more
+func count(name string, delta int) {
+	countsMutex.Lock()
+	defer countsMutex.Unlock()
+	counts[name] += delta
 }
 
 func main() {
 	flag.Parse()
 	go func() {
-		keep("idle", *idle, loggedIn, untilClosed)
-		keep("unread", *unread, reading, repeat(fetch(*topic)))
-		// The broker ends these at once, so they do not count among those that last.
-		keep("strangers", *unread, encrypted, repeat(frame(versionsKey, 0)))
-		keep("slow", *slow/2, bare, drip(hello))
-		keep("slow", *slow/2, encrypted, drip(frame(handshakeKey, 1, string(make([]byte, 1000)))))
-		count("begun", 1)
-		arrive()
+		maintain("idle", *idle, completeLogin, waitForClose)
+		maintain("unread", *unread, verifyLargeFetch, repeat(fetch(*topic)))
+		// The broker closes these connections immediately, so they are not counted as a persistent kind.
+		maintain("unauthenticated", *unread, handshakeTLS, repeat(frame(versionsKey, 0)))
+		maintain("slow", *slow/2, noSetup, drip(clientHello))
+		maintain("slow", *slow/2, handshakeTLS, drip(frame(handshakeKey, 1, string(make([]byte, 1000)))))
+		count("started", 1)
+		openAtRate()
 	}()
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		counting.Lock()
+		countsMutex.Lock()
 		json.NewEncoder(os.Stdout).Encode(counts)
-		counting.Unlock()
+		countsMutex.Unlock()
 	}
 }
 
-// How far a connection goes at once. Returns what is spoken through from then on.
-type beginning func(net.Conn) (net.Conn, error)
+// setupFunc performs the first steps on a new connection and returns the connection to use afterward.
+type setupFunc func(net.Conn) (net.Conn, error)
 
-func bare(c net.Conn) (net.Conn, error) {
+func noSetup(c net.Conn) (net.Conn, error) {
 	return c, nil
 }
 
-func greeted(c net.Conn) (net.Conn, error) {
-	_, err := c.Write(hello)
+func sendClientHello(c net.Conn) (net.Conn, error) {
+	_, err := c.Write(clientHello)
 	if err == nil {
 		_, err = c.Read(make([]byte, 1))
 	}
 	return c, err
 }
 
-func encrypted(c net.Conn) (net.Conn, error) {
+func handshakeTLS(c net.Conn) (net.Conn, error) {
 	secure := tls.Client(c, cheapTLS)
 	return secure, secure.Handshake()
 }
 
-func refused(c net.Conn) (net.Conn, error) {
+func failLogin(c net.Conn) (net.Conn, error) {
 	switch err := logIn(tls.Client(c, cheapTLS), "not "+*password); err {
 	case nil:
-		panic("a wrong password is taken")
-	case errRefused:
+		panic("the broker accepted a wrong password")
+	case errAuthFailed:
 		return c, nil
 	default:
 		return c, err
 	}
 }
 
-func loggedIn(c net.Conn) (net.Conn, error) {
+func completeLogin(c net.Conn) (net.Conn, error) {
 	c = tls.Client(c, cheapTLS)
 	return c, logIn(c, *password)
 }
 
-// Has seen that the answers are large which it will not read.
-func reading(c net.Conn) (net.Conn, error) {
-	c, err := loggedIn(c)
+// verifyLargeFetch authenticates and checks that the fetch responses, which will be left unread, are large.
+func verifyLargeFetch(c net.Conn) (net.Conn, error) {
+	c, err := completeLogin(c)
 	if err != nil {
 		return c, err
 	}
-	answer, err := ask(c, fetch(*topic))
-	if err == nil && len(answer) < 1<<18 {
-		err = errors.New("the answer is small")
+	response, err := roundTrip(c, fetch(*topic))
+	if err == nil && len(response) < 1<<18 {
+		err = errors.New("the fetch response is smaller than 256 KiB")
 	}
 	return c, err
 }
 
-// One connection from the next address, from its beginning to its end. Returns whether it came so far as to be used.
-func connect(begin beginning, use func(net.Conn)) bool {
+// connect dials from the next source address, runs setup and use, and closes the connection. It reports whether setup
+// succeeded.
+func connect(setup setupFunc, use func(net.Conn)) bool {
 	n := 1<<16 + dialed.Add(1)%*addresses
 	from := &net.TCPAddr{IP: net.IPv4(127, byte(n>>16), byte(n>>8), byte(n))}
 	socket, err := net.DialTCP("tcp", from, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: *port})
@@ -126,13 +128,13 @@ func connect(begin beginning, use func(net.Conn)) bool {
 		return false
 	}
 	defer socket.Close()
-	// No port is left waiting, and little of what is not read stays on this side.
+	// Close with a reset to avoid TIME_WAIT, and use small buffers so that unread data backs up on the broker's side.
 	socket.SetLinger(0)
 	socket.SetKeepAlive(false)
 	socket.SetWriteBuffer(1 << 16)
 	socket.SetReadBuffer(1 << 16)
-	socket.SetDeadline(time.Now().Add(patience))
-	c, err := begin(socket)
+	socket.SetDeadline(time.Now().Add(setupTimeout))
+	c, err := setup(socket)
 	if err != nil {
 		return false
 	}
@@ -141,12 +143,13 @@ func connect(begin beginning, use func(net.Conn)) bool {
 	return true
 }
 
-// Keeps so many connections, each made again when the broker has closed it. Returns when each has been tried.
-func keep(kind string, many int, begin beginning, use func(net.Conn)) {
-	for range many {
+// maintain keeps the given number of connections open, and reconnects each one that the broker closes. It returns once
+// every connection's first attempt has started.
+func maintain(kind string, connections int, setup setupFunc, use func(net.Conn)) {
+	for range connections {
 		opening <- struct{}{}
 		tried := sync.OnceFunc(func() { <-opening })
-		held := func(c net.Conn) {
+		useAndCount := func(c net.Conn) {
 			tried()
 			count(kind, 1)
 			use(c)
@@ -156,9 +159,9 @@ func keep(kind string, many int, begin beginning, use func(net.Conn)) {
 		go func() {
 			for {
 				next := time.Now().Add(time.Second)
-				if !connect(begin, held) {
+				if !connect(setup, useAndCount) {
 					tried()
-					count(kind+" turned away", 1)
+					count(kind+" rejected", 1)
 				}
 				time.Sleep(time.Until(next))
 			}
@@ -166,25 +169,25 @@ func keep(kind string, many int, begin beginning, use func(net.Conn)) {
 	}
 }
 
-func untilClosed(c net.Conn) {
+func waitForClose(c net.Conn) {
 	io.ReadFull(c, make([]byte, 1))
 }
 
 func repeat(request []byte) func(net.Conn) {
-	many := bytes.Repeat(request, 100)
+	batch := bytes.Repeat(request, 100)
 	return func(c net.Conn) {
 		for {
-			if _, err := c.Write(many); err != nil {
+			if _, err := c.Write(batch); err != nil {
 				return
 			}
 		}
 	}
 }
 
-func drip(words []byte) func(net.Conn) {
+func drip(data []byte) func(net.Conn) {
 	return func(c net.Conn) {
-		for at := range words {
-			c.Write(words[at : at+1])
+		for i := range data {
+			c.Write(data[i : i+1])
 			c.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 				return
@@ -193,26 +196,31 @@ func drip(words []byte) func(net.Conn) {
 	}
 }
 
-// New connections by the clock, of each kind in turn.
-func arrive() {
+// openAtRate opens short-lived connections at the configured rate, cycling through four kinds.
+func openAtRate() {
 	kinds := []struct {
 		name  string
-		begin beginning
-	}{{"silent", bare}, {"half a handshake", greeted}, {"wrong password", refused}, {"logged in", loggedIn}}
-	underWay, began := make(chan struct{}, mostNew), time.Now()
+		setup setupFunc
+	}{
+		{"silent", noSetup},
+		{"partial handshake", sendClientHello},
+		{"wrong password", failLogin},
+		{"authenticated", completeLogin},
+	}
+	pending, started := make(chan struct{}, maxPendingNew), time.Now()
 	for n := 0; *rate > 0; n++ {
-		time.Sleep(time.Until(began.Add(time.Duration(n) * time.Second / time.Duration(*rate))))
-		underWay <- struct{}{}
+		time.Sleep(time.Until(started.Add(time.Duration(n) * time.Second / time.Duration(*rate))))
+		pending <- struct{}{}
 		go func() {
 			kind := kinds[n%len(kinds)]
 			counted := func(c net.Conn) (net.Conn, error) {
 				count("new", 1)
-				return kind.begin(c)
+				return kind.setup(c)
 			}
 			if !connect(counted, func(net.Conn) { count("new, "+kind.name, 1) }) {
-				count("new, turned away", 1)
+				count("new, rejected", 1)
 			}
-			<-underWay
+			<-pending
 		}()
 	}
 }

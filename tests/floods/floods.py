@@ -1,4 +1,4 @@
-"""Idle connections, new ones, slow handshakes and unread answers, all at once, while a client that belongs goes on."""
+"""Floods a broker with idle, new, slow and non-reading connections while measuring a legitimate client's latency."""
 
 import json
 import pathlib
@@ -11,91 +11,95 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import Producer
 from kafka.protocol.consumer import FetchRequest
 
-import access
-from broker import ends_with_us
-from programs import LIMIT_S, until
-from watched import Watched, percentile, processor_s
-from wire import Question
+import client_config
+from broker import die_with_parent
+from programs import WAIT_TIMEOUT_S, wait_until
+from monitored_broker import MonitoredBroker, percentile, cpu_seconds
+from wire import NodeConnection
 
 SIZES = {
-    "idle": (10_000, "connections that log in, and say no more"),
-    "slow": (1_000, "connections that say a byte a second"),
-    "unread": (100, "connections that log in, ask, and read no answer; as many try it without a login"),
-    "rate": (1_000, "new connections a second"),
-    "addresses": (65_536, "from so many they come"),
+    "idle": (10_000, "connections that authenticate and then stay idle"),
+    "slow": (1_000, "connections that send a handshake at one byte per second"),
+    "unread": (100, "connections that authenticate and send fetches but never read; as many do so unauthenticated"),
+    "rate": (1_000, "new connections per second"),
+    "addresses": (65_536, "number of source IP addresses"),
 }
-LASTING = ("idle", "slow", "unread")
-USER, PASSWORD, LARGE, SMALL = "flood", "of-the-flood", "large", "small"
+PERSISTENT_KINDS = ("idle", "slow", "unread")
+USER, PASSWORD, LARGE, SMALL = "flood", "flood-password", "large", "small"
 VALUE = b"x" * 100
-ROWS = 20
-PAUSE_S = 0.01
-LOG_IN_EVERY_S = 0.5
-REACHED = 0.9
-"""So much of a flood has to come about, or nothing is shown."""
-SLOWER = 3
-GROWTH = 1.2
-"""Of memory, from its most in the first half to its most in the second."""
-MOST_MIB = 1024
-OTHER_FILES = 20
-"""So many the broker may have opened meanwhile that are no connections."""
+SAMPLES = 20
+REQUEST_INTERVAL_S = 0.01
+LOGIN_INTERVAL_S = 0.5
+MIN_FLOOD_RATIO = 0.9
+"""The fraction of each requested flood size that must be reached for the run to be meaningful."""
+MAX_SLOWDOWN = 3
+MAX_MEMORY_GROWTH = 1.2
+"""The maximum ratio of peak memory in the second half of the flood to peak memory in the first half."""
+MAX_MEMORY_MIB = 1024
+MAX_EXTRA_FILES = 20
+"""The number of files other than connections that the broker may have opened during the flood."""
 
 
-def arguments(parser) -> None:
-    parser.add_argument("minutes", type=float, nargs="?", default=10, help="of the flood; a fifth of it without comes first")
-    parser.add_argument("--flood", type=pathlib.Path, required=True, help="the program of flood.go")
-    for name, (default, what) in SIZES.items():
-        parser.add_argument(f"--{name}", type=int, default=default, help=f"{what} [default: {default}]")
+def add_arguments(parser) -> None:
+    parser.add_argument(
+        "minutes", type=float, nargs="?", default=10, help="flood duration; a baseline a fifth as long runs first"
+    )
+    parser.add_argument("--flood", type=pathlib.Path, required=True, help="path to the binary built from flood.go")
+    for name, (default, description) in SIZES.items():
+        parser.add_argument(f"--{name}", type=int, default=default, help=f"{description} [default: {default}]")
 
 
 class Client:
-    """Has a record acknowledged and fetches one, which waits for no disk, in turns; now and then it logs in anew."""
+    """A legitimate client that alternates a produce and a fetch that waits for no disk I/O, and periodically
+    reconnects."""
 
     def __init__(self, bootstrap: str):
-        self.bootstrap, self.question = bootstrap, Question(bootstrap, patience_s=LIMIT_S)
-        self.producer = Producer(access.librdkafka(bootstrap) | {"linger.ms": 0, "retries": 0})
+        self.bootstrap, self.connection = bootstrap, NodeConnection(bootstrap, timeout_s=WAIT_TIMEOUT_S)
+        self.producer = Producer(client_config.librdkafka(bootstrap) | {"linger.ms": 0, "retries": 0})
         self.produce()
         first = FetchRequest.FetchTopic.FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1)
         request = FetchRequest[4](min_bytes=1, topics=[FetchRequest.FetchTopic(topic=SMALL, partitions=[first])])
-        self.question.send(request).answer()
+        self.connection.send(request).receive()
         self.frame = request.encode(header=True, framed=True)
 
     def produce(self) -> None:
-        told = []
-        self.producer.produce(SMALL, VALUE, partition=0, on_delivery=lambda error, _: told.append(error))
-        while not told:
+        reports = []
+        self.producer.produce(SMALL, VALUE, partition=0, on_delivery=lambda error, _: reports.append(error))
+        while not reports:
             self.producer.poll(1)
-        if told != [None]:
-            raise AssertionError(f"a record failed: {told}")
+        if reports != [None]:
+            raise AssertionError(f"produce failed: {reports}")
 
     def fetch(self) -> None:
-        self.question.connection.sendall(self.frame)
-        if VALUE not in self.question.answer():
-            raise AssertionError("a fetch has not brought its record")
+        self.connection.sock.sendall(self.frame)
+        if VALUE not in self.connection.receive():
+            raise AssertionError("the fetch response does not contain the expected record")
 
     def login(self) -> None:
-        with Question(self.bootstrap, patience_s=LIMIT_S):
+        with NodeConnection(self.bootstrap, timeout_s=WAIT_TIMEOUT_S):
             pass
 
     def measure(self, is_over) -> dict:
-        """By what it did, the milliseconds that it took each time."""
-        taken, start = defaultdict(list), time.monotonic()
-        while not is_over(passed := time.monotonic() - start):
-            is_due = len(taken["login"]) <= passed / LOG_IN_EVERY_S
-            for act in [self.produce, self.fetch] + [self.login] * is_due:
-                time.sleep(PAUSE_S / 2)
-                began = time.perf_counter()
-                act()
-                taken[act.__name__].append(1000 * (time.perf_counter() - began))
-        return taken
+        """Sends requests until `is_over(elapsed)`. Returns the latencies in milliseconds, by operation."""
+        latencies, start = defaultdict(list), time.monotonic()
+        while not is_over(elapsed := time.monotonic() - start):
+            is_due = len(latencies["login"]) <= elapsed / LOGIN_INTERVAL_S
+            for action in [self.produce, self.fetch] + [self.login] * is_due:
+                time.sleep(REQUEST_INTERVAL_S / 2)
+                started = time.perf_counter()
+                action()
+                latencies[action.__name__].append(1000 * (time.perf_counter() - started))
+        return latencies
 
 
 class Flood(subprocess.Popen):
-    """It has the processors only when nobody else wants them, as if it were on other machines. Ends with the `with`."""
+    """The flood process. It runs at idle CPU priority to approximate a remote attacker, and exits with the `with`
+    block."""
 
-    def __init__(self, broker: Watched, options):
-        told = {"port": broker.bootstrap.split(":")[1], "user": USER, "password": PASSWORD, "topic": LARGE}
-        told |= {name: getattr(options, name) for name in SIZES}
-        command = [*ends_with_us(), "chrt", "--idle", "0", options.flood, *(f"-{k}={v}" for k, v in told.items())]
+    def __init__(self, broker: MonitoredBroker, options):
+        flags = {"port": broker.bootstrap.split(":")[1], "user": USER, "password": PASSWORD, "topic": LARGE}
+        flags |= {name: getattr(options, name) for name in SIZES}
+        command = [*die_with_parent(), "chrt", "--idle", "0", options.flood, *(f"-{k}={v}" for k, v in flags.items())]
         super().__init__(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def counts(self) -> Counter:
@@ -103,7 +107,7 @@ class Flood(subprocess.Popen):
         return Counter(json.loads(self.stdout.readline()))
 
 
-def run(tally, broker: Watched, options) -> None:
+def run(tally, broker: MonitoredBroker, options) -> None:
     broker.start()
     for topic in (LARGE, SMALL):
         broker.call("topic", "create", topic, "--partitions", 1)
@@ -111,71 +115,89 @@ def run(tally, broker: Watched, options) -> None:
     broker.call("user", "add", USER, text=PASSWORD)
     broker.call("acl", "add", "read", "--topic", LARGE, "--allow", USER)
     client, seconds = Client(broker.bootstrap), 60 * options.minutes
-    calm, files = client.measure(lambda passed: passed > seconds / 5), broker.open_files()
-    print(f"     before the flood the broker has {broker.resident_mib():.0f} MiB", flush=True)
+    baseline, files = client.measure(lambda elapsed: elapsed > seconds / 5), broker.open_files()
+    print(f"     broker memory before the flood: {broker.resident_mib():.0f} MiB", flush=True)
     with Flood(broker, options) as flood:
-        until(lambda: f"the flood has risen: {flood.counts()}", lambda: flood.counts()["begun"])
-        looks, flooded = watch(broker, flood, client, seconds)
+        wait_until(lambda: f"the flood is at full size: {flood.counts()}", lambda: flood.counts()["started"])
+        samples, flooded = watch(broker, flood, client, seconds)
 
-    def judge(name: str, holds: bool, said: str) -> None:
-        (tally.ok if holds else tally.fail)(name, said)
+    def report(name: str, is_ok: bool, detail: str) -> None:
+        (tally.ok if is_ok else tally.fail)(name, detail)
 
-    reached = {kind: statistics.mean(look[kind] for look in looks) for kind in LASTING}
-    reached["rate"] = a_second("new", looks[0], looks[-1])
-    said = ", ".join(f"{kind} {many:.0f}" for kind, many in reached.items())
-    judge("the flood is as large as asked for", all(n >= REACHED * getattr(options, k) for k, n in reached.items()), said)
-    early, late = (max(look["MiB"] for look in half) for half in (looks[: ROWS // 2 + 1], looks[ROWS // 2 + 1 :]))
-    said = f"at most {early:.0f} MiB in the first half, {late:.0f} in the second"
-    judge("memory is bounded", late <= GROWTH * early and max(early, late) <= MOST_MIB, said)
-    for what in calm:
-        slower = percentile(flooded[what], 99) / percentile(calm[what], 99)
-        said = f"{slower:.1f} times; without the flood {spread(calm[what])}; with it {spread(flooded[what])}"
-        if what == "login":
-            # Until it is in, nothing tells a client from the flood.
-            print(f"     p99 of a new login: {said}", flush=True)
+    reached = {kind: statistics.mean(sample[kind] for sample in samples) for kind in PERSISTENT_KINDS}
+    reached["rate"] = per_second("new", samples[0], samples[-1])
+    detail = ", ".join(f"{kind} {count:.0f}" for kind, count in reached.items())
+    report(
+        "the flood reaches the requested size",
+        all(n >= MIN_FLOOD_RATIO * getattr(options, k) for k, n in reached.items()),
+        detail,
+    )
+    early, late = (
+        max(sample["MiB"] for sample in half) for half in (samples[: SAMPLES // 2 + 1], samples[SAMPLES // 2 + 1 :])
+    )
+    detail = f"peak {early:.0f} MiB in the first half, {late:.0f} MiB in the second"
+    report("memory is bounded", late <= MAX_MEMORY_GROWTH * early and max(early, late) <= MAX_MEMORY_MIB, detail)
+    for operation in baseline:
+        slowdown = percentile(flooded[operation], 99) / percentile(baseline[operation], 99)
+        detail = f"{slowdown:.1f}x; baseline {summarize(baseline[operation])}; flooded {summarize(flooded[operation])}"
+        if operation == "login":
+            # Login latency is not checked: until a client authenticates, the broker cannot tell it from the flood.
+            print(f"     p99 of a new login: {detail}", flush=True)
         else:
-            judge(f"p99 of {what} is at most {SLOWER} times as long", slower <= SLOWER, said)
+            report(
+                f"p99 latency of {operation} is at most {MAX_SLOWDOWN}x the baseline", slowdown <= MAX_SLOWDOWN, detail
+            )
 
-    def lets_go() -> str:
-        until("the broker closes its files", lambda: broker.open_files() <= files + OTHER_FILES)
-        return f"it has {broker.resident_mib():.0f} MiB, and has logged {broker.log.stat().st_size / 2**20:.1f}"
+    def releases_connections() -> str:
+        wait_until(
+            "the broker has closed the flood's connections", lambda: broker.open_files() <= files + MAX_EXTRA_FILES
+        )
+        return f"memory {broker.resident_mib():.0f} MiB, log size {broker.log.stat().st_size / 2**20:.1f} MiB"
 
-    tally.check("no connection outlasts the flood", lets_go)
+    tally.check("all flood connections are closed afterward", releases_connections)
 
 
-def watch(broker: Watched, flood: Flood, client: Client, seconds: float) -> tuple:
-    """Prints how things go. Returns each look at them, and the client's times."""
+def watch(broker: MonitoredBroker, flood: Flood, client: Client, seconds: float) -> tuple:
+    """Samples the flood and the broker for `seconds`, printing one row each. Returns the samples and client
+    latencies."""
 
-    def look(after_s: float = 0) -> Counter:
+    def take_sample(after_s: float = 0) -> Counter:
         time.sleep(after_s)
-        seen = flood.counts()
-        seen.update(s=time.monotonic(), MiB=broker.resident_mib(), broker=processor_s(broker.pid), flood=processor_s(flood.pid))
-        return seen
+        values = flood.counts()
+        values.update(
+            s=time.monotonic(), MiB=broker.resident_mib(), broker=cpu_seconds(broker.pid), flood=cpu_seconds(flood.pid)
+        )
+        return values
 
-    looks, taken = [look()], defaultdict(list)
-    heads = ("s", "MiB", *LASTING, "new/s", "broker %", "flood %", "produce", "fetch")
-    print("".join(f"{head:>10}" for head in heads), "(p99, ms)")
-    for _ in range(ROWS):
-        # The flood may be slow to answer, and the client does not pause for that.
-        with ThreadPoolExecutor() as beside:
-            looking = beside.submit(look, seconds / ROWS)
-            times = client.measure(lambda _, looking=looking: looking.done())
-        for what, more in times.items():
-            taken[what] += more
-        before, now = looks[-1], looking.result()
-        looks.append(now)
-        row = [now["s"] - looks[0]["s"], now["MiB"], *(now[kind] for kind in LASTING), a_second("new", before, now)]
-        row += [100 * a_second(who, before, now) for who in ("broker", "flood")]
-        p99 = "".join(f"{percentile(times[what], 99):10.2f}" for what in heads[-2:])
+    samples, latencies = [take_sample()], defaultdict(list)
+    headings = ("s", "MiB", *PERSISTENT_KINDS, "new/s", "broker %", "flood %", "produce", "fetch")
+    print("".join(f"{heading:>10}" for heading in headings), "(p99, ms)")
+    for _ in range(SAMPLES):
+        # Sample on another thread, so that the client keeps running if the flood process is slow to respond.
+        with ThreadPoolExecutor() as pool:
+            pending = pool.submit(take_sample, seconds / SAMPLES)
+            times = client.measure(lambda _, pending=pending: pending.done())
+        for operation, more in times.items():
+            latencies[operation] += more
+        before, now = samples[-1], pending.result()
+        samples.append(now)
+        row = [
+            now["s"] - samples[0]["s"],
+            now["MiB"],
+            *(now[kind] for kind in PERSISTENT_KINDS),
+            per_second("new", before, now),
+        ]
+        row += [100 * per_second(process, before, now) for process in ("broker", "flood")]
+        p99 = "".join(f"{percentile(times[operation], 99):10.2f}" for operation in headings[-2:])
         print("".join(f"{cell:10.0f}" for cell in row) + p99, flush=True)
-    for event in sorted(key for key in looks[-1] if " " in key):
-        print(f"     {event}: {a_second(event, looks[0], looks[-1]):.1f} a second")
-    return looks, taken
+    for event in sorted(key for key in samples[-1] if " " in key):
+        print(f"     {event}: {per_second(event, samples[0], samples[-1]):.1f} per second")
+    return samples, latencies
 
 
-def a_second(what: str, before: Counter, after: Counter) -> float:
+def per_second(what: str, before: Counter, after: Counter) -> float:
     return (after[what] - before[what]) / (after["s"] - before["s"])
 
 
-def spread(ms: list) -> str:
-    return f"p50 {percentile(ms, 50):.2f} ms, p99 {percentile(ms, 99):.2f}, at most {max(ms):.0f}, of {len(ms)}"
+def summarize(ms: list) -> str:
+    return f"p50 {percentile(ms, 50):.2f} ms, p99 {percentile(ms, 99):.2f} ms, max {max(ms):.0f} ms (n={len(ms)})"

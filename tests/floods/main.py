@@ -1,8 +1,11 @@
-"""A secured broker under floods, and two measurements of it.
+"""Runs a connection flood test, or one of two security measurements, against a secured broker.
 
     main.py {floods,tls-cost,refusals} --broker BINARY --work DIR [--set KEY=VALUE] ...
 
-Needs confluent-kafka and kafka-python. Ends with `N passed, N failed`; the exit code is 1 when a check failed.
+`cargo xtask auth-timing` runs the `refusals` subcommand.
+
+Requires confluent-kafka and kafka-python. The last line of output is `N passed, N failed`. Exits with status 1 if a
+check failed.
 """
 
 import argparse
@@ -17,7 +20,7 @@ import floods
 import refusals
 import tls_cost
 from tally import Tally
-from watched import Watched
+from monitored_broker import MonitoredBroker
 
 
 def main() -> int:
@@ -25,25 +28,29 @@ def main() -> int:
     commands = parser.add_subparsers(required=True)
     for name, module in {"floods": floods, "tls-cost": tls_cost, "refusals": refusals}.items():
         command = commands.add_parser(name, description=module.__doc__)
-        command.add_argument("--broker", type=pathlib.Path, required=True, help="its binary")
-        command.add_argument("--work", type=pathlib.Path, required=True, help="for data and logs, which a failure leaves")
-        command.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the broker")
+        command.add_argument("--broker", type=pathlib.Path, required=True, help="path to the chronik binary")
+        command.add_argument(
+            "--work", type=pathlib.Path, required=True, help="directory for data and logs, kept after a failure"
+        )
+        command.add_argument(
+            "--set", action="append", default=[], metavar="KEY=VALUE", help="override a broker setting"
+        )
         command.set_defaults(run=module.run)
-        module.arguments(command)
+        module.add_arguments(command)
     options = parser.parse_args()
-    # An ending by signal passes through every `finally`, so that nothing stays started.
+    # Turn SIGTERM into SystemExit so that cleanup code stops all child processes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     work, tally = options.work.resolve(), Tally()
     shutil.rmtree(work, ignore_errors=True)
     work.mkdir(parents=True)
     print(f"     logs in {work}", flush=True)
-    with Watched(options.broker.resolve(), work) as broker:
+    with MonitoredBroker(options.broker.resolve(), work) as broker:
         broker.set(dict(pair.split("=", 1) for pair in options.set))
         options.run(tally, broker, options)
-        tally.check("the broker stops cleanly, and no thread of it has panicked", broker.end)
+        tally.check("the broker shuts down cleanly and has not panicked", broker.shut_down)
     if not tally.failed:
         shutil.rmtree(work)
-    return tally.end()
+    return tally.finish()
 
 
 if __name__ == "__main__":

@@ -23,23 +23,24 @@ const (
 	authenticationFailed                                 = 58
 )
 
-var errRefused = errors.New("the password is refused")
+var errAuthFailed = errors.New("authentication failed")
 
-// The cheapest for this side: one share of a key, and no look at who vouches for the broker.
+// cheapTLS minimizes the client's CPU time: it offers one key share and does not verify the broker's certificate.
 var cheapTLS = &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.CurveP256}}
 
-// The first words of a client of TLS. Saying them again costs us nothing, and the broker all the arithmetic of a handshake.
-var hello = func() []byte {
+// clientHello is a recorded TLS ClientHello. Replaying it is free for the client but makes the broker do the
+// cryptographic work of a handshake.
+var clientHello = func() []byte {
 	client, server := net.Pipe()
 	defer server.Close()
 	go tls.Client(client, cheapTLS).Handshake()
-	said := make([]byte, 4096)
-	size, _ := server.Read(said)
-	return said[:size]
+	buffer := make([]byte, 4096)
+	size, _ := server.Read(buffer)
+	return buffer[:size]
 }()
 
-// Numbers, texts and bytes as versions without tagged fields have them.
-func encoded(fields ...any) (out []byte) {
+// encode serializes integers, strings and byte arrays in Kafka's non-flexible wire format.
+func encode(fields ...any) (out []byte) {
 	for _, field := range fields {
 		switch field := field.(type) {
 		case string:
@@ -54,17 +55,17 @@ func encoded(fields ...any) (out []byte) {
 }
 
 func frame(key, version int16, fields ...any) []byte {
-	return encoded(append(encoded(key, version, int32(1), "flood"), encoded(fields...)...))
+	return encode(append(encode(key, version, int32(1), "flood"), encode(fields...)...))
 }
 
-// Asks for a MiB from the beginning of a topic's first partition.
+// fetch returns a Fetch request for 1 MiB from offset 0 of the topic's partition 0.
 func fetch(topic string) []byte {
-	const consumer, none, one, most = int32(-1), int32(0), int32(1), int32(1 << 20)
-	return frame(fetchKey, 4, consumer, none, one, most, int8(0), one, topic, one, none, int64(0), most)
+	const consumer, none, one, maxBytes = int32(-1), int32(0), int32(1), int32(1 << 20)
+	return frame(fetchKey, 4, consumer, none, one, maxBytes, int8(0), one, topic, one, none, int64(0), maxBytes)
 }
 
-// The answer behind its correlation id.
-func ask(c net.Conn, request []byte) ([]byte, error) {
+// roundTrip sends a request and returns the response without its correlation ID.
+func roundTrip(c net.Conn, request []byte) ([]byte, error) {
 	if _, err := c.Write(request); err != nil {
 		return nil, err
 	}
@@ -72,33 +73,33 @@ func ask(c net.Conn, request []byte) ([]byte, error) {
 	if err := binary.Read(c, binary.BigEndian, &size); err != nil {
 		return nil, err
 	}
-	answer := make([]byte, size)
-	_, err := io.ReadFull(c, answer)
-	return answer[4:], err
+	response := make([]byte, size)
+	_, err := io.ReadFull(c, response)
+	return response[4:], err
 }
 
-// What the broker says to a token.
+// authenticate sends a SASL token and returns the broker's token.
 func authenticate(c net.Conn, token string) (string, error) {
-	answer, err := ask(c, frame(authenticateKey, 0, []byte(token)))
+	response, err := roundTrip(c, frame(authenticateKey, 0, []byte(token)))
 	if err != nil {
 		return "", err
 	}
-	switch code := binary.BigEndian.Uint16(answer); code {
+	switch code := binary.BigEndian.Uint16(response); code {
 	case 0:
-		message := max(0, int16(binary.BigEndian.Uint16(answer[2:])))
-		return string(answer[8+message:]), nil
+		message := max(0, int16(binary.BigEndian.Uint16(response[2:])))
+		return string(response[8+message:]), nil
 	case authenticationFailed:
-		return "", errRefused
+		return "", errAuthFailed
 	default:
 		return "", fmt.Errorf("error %d", code)
 	}
 }
 
-// SCRAM's client key by password. There is one user, and so one salt.
-var keys sync.Map
+// clientKeys caches the SCRAM ClientKey by password. There is only one user, and therefore only one salt.
+var clientKeys sync.Map
 
 func logIn(c net.Conn, password string) error {
-	if _, err := ask(c, frame(handshakeKey, 1, "SCRAM-SHA-512")); err != nil {
+	if _, err := roundTrip(c, frame(handshakeKey, 1, "SCRAM-SHA-512")); err != nil {
 		return err
 	}
 	first := "n=" + *user + ",r=" + rand.Text()
@@ -108,22 +109,23 @@ func logIn(c net.Conn, password string) error {
 	}
 	var nonce, salt string
 	var iterations int
-	if _, err := fmt.Sscanf(strings.ReplaceAll(challenge, ",", " "), "r=%s s=%s i=%d", &nonce, &salt, &iterations); err != nil {
+	fields := strings.ReplaceAll(challenge, ",", " ")
+	if _, err := fmt.Sscanf(fields, "r=%s s=%s i=%d", &nonce, &salt, &iterations); err != nil {
 		return err
 	}
-	once, _ := keys.LoadOrStore(password, sync.OnceValue(func() []byte {
+	once, _ := clientKeys.LoadOrStore(password, sync.OnceValue(func() []byte {
 		raw, _ := base64.StdEncoding.DecodeString(salt)
 		salted, _ := pbkdf2.Key(sha512.New, password, raw, iterations, sha512.Size)
-		return signed(salted, "Client Key")
+		return hmacSHA512(salted, "Client Key")
 	}))
 	proof := bytes.Clone(once.(func() []byte)())
 	stored, last := sha512.Sum512(proof), "c=biws,r="+nonce
-	subtle.XORBytes(proof, proof, signed(stored[:], first+","+challenge+","+last))
+	subtle.XORBytes(proof, proof, hmacSHA512(stored[:], first+","+challenge+","+last))
 	_, err = authenticate(c, last+",p="+base64.StdEncoding.EncodeToString(proof))
 	return err
 }
 
-func signed(key []byte, text string) []byte {
+func hmacSHA512(key []byte, text string) []byte {
 	mac := hmac.New(sha512.New, key)
 	mac.Write([]byte(text))
 	return mac.Sum(nil)

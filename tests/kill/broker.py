@@ -1,4 +1,4 @@
-"""The broker's process: started, killed and stopped by its process id, never by its name."""
+"""Starts, kills and stops a broker process. Signals are sent by process ID, never by process name."""
 
 import http.client
 import os
@@ -9,17 +9,17 @@ import socket
 import subprocess
 import time
 
-READY_S = 60
-"""How long a start may take, recovery included."""
-STOP_S = 60
+READY_TIMEOUT_S = 60
+"""Maximum time from process start to readiness, including log recovery."""
+STOP_TIMEOUT_S = 60
 
 
 class BrokerFailed(AssertionError):
-    """The broker did not start, was not ready in time, or ended by itself."""
+    """The broker failed to start, was not ready in time, or exited unexpectedly."""
 
 
 def free_ports(count: int) -> list:
-    """Loopback ports that are free, chosen while all are bound."""
+    """Returns `count` free loopback ports. They are distinct because all of them are bound at the same time."""
     sockets = [socket.socket() for _ in range(count)]
     for s in sockets:
         s.bind(("127.0.0.1", 0))
@@ -29,26 +29,25 @@ def free_ports(count: int) -> list:
     return ports
 
 
-def ends_with_us() -> list:
-    """What to put before a command so that the kernel kills it when this program is itself killed."""
+def die_with_parent() -> list:
+    """Returns a command prefix that makes the kernel kill the child if this process dies. Empty without `setpriv`."""
     return ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
 
 
 class Broker:
-    """One broker with one data directory; it keeps its ports over restarts. `settings` are
-    `key=value` texts."""
+    """A broker with one data directory. Its ports stay the same across restarts. `settings` are `key=value` strings."""
 
     def __init__(self, binary: pathlib.Path, data: pathlib.Path, log: pathlib.Path, settings=()):
         self.port, self.http_port = free_ports(2)
         self.bootstrap = f"127.0.0.1:{self.port}"
         self.data, self.log = data, log
-        self.command = ends_with_us() + [str(binary), "start", "--data-dir", str(data), "--listen", self.bootstrap]
+        self.command = die_with_parent() + [str(binary), "start", "--data-dir", str(data), "--listen", self.bootstrap]
         self.command += ["--http", f"127.0.0.1:{self.http_port}"]
         for setting in settings:
             self.command += ["--set", setting]
         self.process = None
         self.recovery_s = []
-        """Seconds from each start to ready."""
+        """Seconds from process start to readiness, one entry per start."""
 
     def __enter__(self):
         return self
@@ -67,17 +66,17 @@ class Broker:
 
     def start(self) -> None:
         self.spawn()
-        self.until_ready()
+        self.wait_until_ready()
 
-    def until_ready(self) -> None:
-        """For a process that was just spawned."""
-        began = time.monotonic()
+    def wait_until_ready(self) -> None:
+        """Polls `/readyz` until a newly spawned broker is ready, and records how long that took."""
+        started = time.monotonic()
         while not self.is_ready():
-            self.must_run()
-            if time.monotonic() > began + READY_S:
-                raise BrokerFailed(f"the broker was not ready within {READY_S} s{self.last_lines()}")
+            self.assert_running()
+            if time.monotonic() > started + READY_TIMEOUT_S:
+                raise BrokerFailed(f"the broker was not ready within {READY_TIMEOUT_S} s{self.log_tail()}")
             time.sleep(0.005)
-        self.recovery_s.append(time.monotonic() - began)
+        self.recovery_s.append(time.monotonic() - started)
 
     def is_ready(self) -> bool:
         try:
@@ -86,37 +85,39 @@ class Broker:
             return False
 
     def readiness(self) -> tuple:
-        """Status and text of the probe."""
+        """Returns the HTTP status and body of `/readyz`."""
         connection = http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=5)
         try:
             connection.request("GET", "/readyz")
-            answer = connection.getresponse()
-            return answer.status, answer.read().decode().strip()
+            response = connection.getresponse()
+            return response.status, response.read().decode().strip()
         finally:
             connection.close()
 
-    def must_run(self) -> None:
+    def assert_running(self) -> None:
         code = self.process.poll()
         if code is not None:
-            raise BrokerFailed(f"the broker ended by itself with {code}{self.last_lines()}")
+            raise BrokerFailed(f"the broker exited unexpectedly with status {code}{self.log_tail()}")
 
     def kill(self) -> None:
-        """`kill -9`; that it still ran is the caller's to check."""
+        """Sends SIGKILL and waits for the exit. Does not check that the process was still running."""
         if self.process.poll() is None:
             os.kill(self.process.pid, signal.SIGKILL)
-        self.process.wait(STOP_S)
+        self.process.wait(STOP_TIMEOUT_S)
 
     def stop(self) -> None:
-        """As an operator stops it: SIGTERM, and exit code 0."""
-        self.must_run()
+        """Sends SIGTERM and requires exit status 0."""
+        self.assert_running()
         os.kill(self.process.pid, signal.SIGTERM)
         try:
-            code = self.process.wait(STOP_S)
+            code = self.process.wait(STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
-            raise BrokerFailed(f"SIGTERM did not end the broker within {STOP_S} s{self.last_lines()}") from None
+            raise BrokerFailed(
+                f"the broker did not exit within {STOP_TIMEOUT_S} s of SIGTERM{self.log_tail()}"
+            ) from None
         if code != 0:
-            raise BrokerFailed(f"after SIGTERM the broker ended with {code}{self.last_lines()}")
+            raise BrokerFailed(f"the broker exited with status {code} after SIGTERM{self.log_tail()}")
 
-    def last_lines(self) -> str:
+    def log_tail(self) -> str:
         lines = self.log.read_bytes().decode(errors="replace").splitlines()[-15:]
         return "".join(f"\n    | {line}" for line in lines)

@@ -1,7 +1,6 @@
-"""File systems of our own: an ext4 in a file whose power can be cut, and a small one to fill.
+"""Test file systems: an ext4 image that can simulate a power loss, and a small tmpfs to fill up.
 
-Whatever is mounted is unmounted when its `with` ends; `unmount_below` clears up after a run that
-was itself killed.
+Each is unmounted when its `with` block exits. `unmount_below` cleans up after a test run that was killed.
 """
 
 import errno
@@ -13,26 +12,26 @@ import struct
 import subprocess
 import time
 
-from load import DISK_GONE, LOST_ANSWERS
+from load import DISK_FAILURE_ERRORS, LOST_RESPONSE_ERRORS
 from tally import Skipped
 
 EXT4_IOC_SHUTDOWN = 0x8004587D
 NO_LOG_FLUSH = 2
-"""The journal is not written out: only what was synced before is on the disk."""
-UNMOUNT_S = 30
+"""The shutdown flag that skips flushing the journal, so that only data that was already flushed survives."""
+UNMOUNT_TIMEOUT_S = 30
 
 
-def tool(*command) -> None:
-    """Runs a program to its end; raises with what it said when it fails."""
+def run_tool(*command) -> None:
+    """Runs a command. Raises `Skipped` if it is not installed, or `OSError` with its stderr if it fails."""
     if shutil.which(command[0]) is None:
         raise Skipped(f"{command[0]} is not installed")
-    done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=60, check=False)
-    if done.returncode != 0:
-        raise OSError(f"{' '.join(map(str, command))}: {done.stderr.strip() or done.returncode}")
+    result = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=60, check=False)
+    if result.returncode != 0:
+        raise OSError(f"{' '.join(map(str, command))}: {result.stderr.strip() or result.returncode}")
 
 
 def mounted_below(directory: pathlib.Path) -> list:
-    """Mount points at or below a directory, the innermost first."""
+    """Returns the mount points at or below `directory`, innermost first."""
     lines = pathlib.Path("/proc/self/mounts").read_text().splitlines()
     points = [pathlib.Path(line.split(" ")[1].replace("\\040", " ")) for line in lines]
     return sorted((p for p in points if p.is_relative_to(directory.resolve())), reverse=True)
@@ -44,19 +43,19 @@ def unmount_below(directory: pathlib.Path) -> None:
 
 
 def unmount(point: pathlib.Path) -> None:
-    """A process that has just been killed may hold the mount a moment longer."""
-    end = time.monotonic() + UNMOUNT_S
+    """Unmounts `point`. Retries because a process that was just killed can keep the mount busy briefly."""
+    deadline = time.monotonic() + UNMOUNT_TIMEOUT_S
     while True:
         try:
-            return tool("umount", point)
+            return run_tool("umount", point)
         except OSError:
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise
             time.sleep(0.05)
 
 
 class Mount:
-    """Something mounted at `root`, a fresh directory below `directory`."""
+    """A file system mounted at `root`, a subdirectory of `directory`."""
 
     def __init__(self, directory: pathlib.Path):
         self.directory = directory
@@ -64,27 +63,27 @@ class Mount:
 
     def __enter__(self):
         if os.geteuid() != 0:
-            raise Skipped("only root may mount")
+            raise Skipped("mounting requires root")
         self.root.mkdir(parents=True, exist_ok=True)
         try:
             self.prepare()
             self.mount()
         except OSError as error:
-            raise Skipped(f"this machine does not let us mount: {error}") from error
+            raise Skipped(f"cannot mount a file system on this machine: {error}") from error
         return self
 
     def __exit__(self, *_):
         unmount_below(self.directory)
 
     def prepare(self) -> None:
-        """What comes before the first mount."""
+        """Does any setup that is needed before the first mount."""
 
     def mount(self) -> None:
         raise NotImplementedError
 
 
 class LoopExt4(Mount):
-    """An ext4 of `mebibytes` in a file on a loop device."""
+    """An ext4 file system of `mebibytes` MiB in an image file on a loop device."""
 
     def __init__(self, directory: pathlib.Path, mebibytes: int):
         super().__init__(directory)
@@ -94,67 +93,71 @@ class LoopExt4(Mount):
     def prepare(self) -> None:
         with open(self.image, "wb") as image:
             image.truncate(self.mebibytes << 20)
-        tool("mkfs.ext4", "-q", "-F", self.image)
+        run_tool("mkfs.ext4", "-q", "-F", self.image)
 
     def mount(self) -> None:
-        tool("mount", "-o", "loop", self.image, self.root)
+        run_tool("mount", "-o", "loop", self.image, self.root)
 
     def shutdown(self) -> None:
-        """The file system stops as it is; every later call on it fails."""
+        """Shuts the file system down without flushing it. All later operations on it fail."""
         fd = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.ioctl(fd, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
         except OSError as error:
             if error.errno in (errno.ENOTTY, errno.EOPNOTSUPP, errno.EPERM):
-                raise Skipped(f"this kernel does not shut an ext4 down: {error}") from error
+                raise Skipped(f"this kernel does not support EXT4_IOC_SHUTDOWN: {error}") from error
             raise
         finally:
             os.close(fd)
 
 
 class SmallTmpfs(Mount):
-    """A tmpfs of `mebibytes`."""
+    """A tmpfs of `mebibytes` MiB."""
 
     def __init__(self, directory: pathlib.Path, mebibytes: int):
         super().__init__(directory)
         self.mebibytes = mebibytes
 
     def mount(self) -> None:
-        tool("mount", "-t", "tmpfs", "-o", f"size={self.mebibytes}m", "tmpfs", self.root)
+        run_tool("mount", "-t", "tmpfs", "-o", f"size={self.mebibytes}m", "tmpfs", self.root)
 
 
 class PowerCut:
-    """The fault of losing all that was not synced: shut down, kill, mount again."""
+    """A simulated power loss that discards unflushed data: shuts down the file system, kills the broker and
+    remounts."""
 
     name = "power cut"
-    excuses = LOST_ANSWERS | DISK_GONE
-    CANARY = b"not synced, so it has to be gone" * 1000
+    allowed_errors = LOST_RESPONSE_ERRORS | DISK_FAILURE_ERRORS
+    CANARY = b"never flushed, so must be lost. " * 1000
 
     def __init__(self, disk: LoopExt4):
         self.disk = disk
         self.cuts = 0
-        self.bites = 0
+        self.effective_cuts = 0
 
-    def cut(self, broker) -> None:
-        self.begin()
+    def inject(self, broker) -> None:
+        self.power_off()
         broker.kill()
-        self.end()
+        self.power_on()
 
-    def begin(self) -> None:
+    def power_off(self) -> None:
+        """Writes a canary file without flushing it, then shuts the file system down."""
         (self.disk.root / "canary").write_bytes(self.CANARY)
         self.disk.shutdown()
 
-    def end(self) -> None:
-        """Once nobody uses the disk any more."""
+    def power_on(self) -> None:
+        """Remounts the file system and records whether the canary was lost. No process may still be using the disk."""
         unmount(self.disk.root)
         self.disk.mount()
         self.cuts += 1
         canary = self.disk.root / "canary"
         if not canary.exists() or canary.read_bytes() != self.CANARY:
-            self.bites += 1
+            self.effective_cuts += 1
         canary.unlink(missing_ok=True)
 
-    def proof(self) -> str:
-        if self.bites < self.cuts:
-            raise AssertionError(f"only {self.bites} of {self.cuts} cuts took a file that was not synced")
-        return f"each of {self.cuts} cuts took a file that was not synced"
+    def verify_effect(self) -> str:
+        if self.effective_cuts < self.cuts:
+            raise AssertionError(
+                f"only {self.effective_cuts} of {self.cuts} power cuts discarded the unflushed canary file"
+            )
+        return f"all {self.cuts} power cuts discarded the unflushed canary file"

@@ -1,239 +1,249 @@
-"""Proves the checker: it is given histories with one planted violation each and must find it."""
+"""Tests the checker: each case injects one violation into a valid history, and the checker must report it."""
 
 import check
-import contents
-from check import History, Read, Violation
-from contents import CHANGED, KEYS, id_of
+import payloads
+from check import History, RecordList, Violation
+from payloads import CORRUPT_ID, KEYS, id_of
 
-IDEMPOTENT, PLAIN = 0, 1
+IDEMPOTENT, NON_IDEMPOTENT = 0, 1
 RECORDS = 12
-DELETED = 4
+DELETED_KEY = 4
 """A key whose second value is a tombstone."""
 
 
-def clean() -> History:
-    """Two streams of which the plain one was retried once: its numbers 2 and 3 are there twice."""
+def valid_history() -> History:
+    """Returns a valid history of two streams. Records 2 and 3 of the non-idempotent one were retried and appear
+    twice."""
     ids = []
     for number in range(RECORDS // 2):
-        ids += [id_of(IDEMPOTENT, number), id_of(PLAIN, number)]
-    retried = [id_of(PLAIN, 2), id_of(PLAIN, 3)]
+        ids += [id_of(IDEMPOTENT, number), id_of(NON_IDEMPOTENT, number)]
+    retried = [id_of(NON_IDEMPOTENT, 2), id_of(NON_IDEMPOTENT, 3)]
     ids = ids[:8] + retried + ids[8:]
     last = {record_id: offset for offset, record_id in enumerate(ids)}
     acknowledged = [(offset, record_id) for record_id, offset in last.items()]
-    sent = {IDEMPOTENT: RECORDS // 2, PLAIN: RECORDS // 2}
-    history = History("planted", {IDEMPOTENT}, sent, acknowledged, reading(ids), reading(ids))
-    history.before = reading(ids[:9])
+    sent = {IDEMPOTENT: RECORDS // 2, NON_IDEMPOTENT: RECORDS // 2}
+    history = History("self-test", {IDEMPOTENT}, sent, acknowledged, record_list(ids), record_list(ids))
+    history.previous = record_list(ids[:9])
     history.complete = True
     return history
 
 
-def reading(ids, first=0) -> Read:
-    read = Read()
+def record_list(ids, first=0) -> RecordList:
+    read = RecordList()
     for offset, record_id in enumerate(ids, first):
         read.add(offset, record_id)
     return read
 
 
-def relog(history: History, ids) -> None:
-    """Puts a log in place that every reader saw alike, so that only the other rules can object."""
-    history.log, history.followed, history.before = reading(ids), reading(ids), Read()
+def replace_log(history: History, ids) -> None:
+    """Replaces the log and makes all reads agree with it, so that the read consistency checks pass."""
+    history.log, history.tailed, history.previous = record_list(ids), record_list(ids), RecordList()
 
 
 def reacknowledge(history: History, ids) -> None:
-    """Acknowledges exactly what stands in the log, the last copy of each."""
-    relog(history, ids)
+    """Replaces the log and acknowledges exactly the last copy of each record in it."""
+    replace_log(history, ids)
     last = {record_id: offset for offset, record_id in enumerate(ids)}
     history.acknowledged = [(offset, record_id) for record_id, offset in last.items()]
 
 
-def lose_the_tail(history):
-    relog(history, list(history.log.ids)[:-1])
+def lose_last_record(history):
+    replace_log(history, list(history.log.ids)[:-1])
 
 
-def lose_from_the_middle(history):
+def lose_middle_record(history):
     ids = list(history.log.ids)
-    relog(history, ids[:4] + ids[5:])
+    replace_log(history, ids[:4] + ids[5:])
 
 
-def lose_one_without_an_offset(history):
+def lose_record_acknowledged_without_offset(history):
     history.acknowledged[-1] = (check.UNKNOWN_OFFSET, history.acknowledged[-1][1])
-    relog(history, list(history.log.ids)[:-1])
+    replace_log(history, list(history.log.ids)[:-1])
 
 
-def leave_one_unacknowledged(history):
+def leave_record_unacknowledged(history):
     history.acknowledged.pop()
 
 
-def duplicate_an_idempotent(history):
+def duplicate_idempotent_record(history):
     reacknowledge(history, [*history.log.ids, id_of(IDEMPOTENT, 5)])
 
 
-def duplicate_behind_the_acknowledged(history):
-    relog(history, [*history.log.ids, id_of(PLAIN, 2)])
+def duplicate_after_acknowledged_copy(history):
+    replace_log(history, [*history.log.ids, id_of(NON_IDEMPOTENT, 2)])
 
 
-def duplicate_an_unacknowledged(history):
-    """A retry of an idempotent producer that was stored both times, not yet answered."""
+def duplicate_unacknowledged_record(history):
+    """Stores an idempotent producer's unacknowledged record twice, as if a retry had not been deduplicated."""
     history.complete = False
     ids = list(history.log.ids)
     ids += [id_of(IDEMPOTENT, 6), id_of(IDEMPOTENT, 6)]
     history.sent[IDEMPOTENT] = 7
-    relog(history, ids)
+    replace_log(history, ids)
 
 
-def reorder_an_idempotent(history):
+def reorder_idempotent_stream(history):
     ids = list(history.log.ids)
     ids[2], ids[4] = ids[4], ids[2]
     reacknowledge(history, ids)
 
 
-def reorder_a_plain(history):
+def reorder_non_idempotent_stream(history):
     ids = list(history.log.ids)
     ids[1], ids[3] = ids[3], ids[1]
     reacknowledge(history, ids)
 
 
-def reorder_acknowledgements(history):
-    """First copies in order, acknowledged ones not."""
+def reorder_acknowledgments(history):
+    """Reorders the acknowledged copies but leaves the first copies in order."""
     ids = list(history.log.ids)
     ids[8], ids[9] = ids[9], ids[8]
     reacknowledge(history, ids)
 
 
-def leave_out_an_unacknowledged(history):
+def skip_unacknowledged_record(history):
     history.complete = False
-    history.sent[PLAIN] = 8
-    relog(history, [*history.log.ids, id_of(PLAIN, 7)])
+    history.sent[NON_IDEMPOTENT] = 8
+    replace_log(history, [*history.log.ids, id_of(NON_IDEMPOTENT, 7)])
 
 
-def change_bytes(history):
+def corrupt_record(history):
     ids = list(history.log.ids)
-    ids[5] = CHANGED
-    relog(history, ids)
+    ids[5] = CORRUPT_ID
+    replace_log(history, ids)
 
 
-def invent_a_record(history):
-    relog(history, [*history.log.ids, id_of(PLAIN, 1000)])
+def add_record_never_sent(history):
+    replace_log(history, [*history.log.ids, id_of(NON_IDEMPOTENT, 1000)])
 
 
-def reuse_an_offset(history):
-    """The same offset acknowledged for two records; both are there."""
+def reuse_offset(history):
+    """Acknowledges the same offset for two records that are both in the log."""
     offset, _ = history.acknowledged[3]
     history.acknowledged[4] = (offset, history.acknowledged[4][1])
 
 
-def move_an_acknowledged(history):
+def move_acknowledged_record(history):
     offset, record_id = history.acknowledged[-1]
     history.acknowledged[-1] = (offset + 1, record_id)
 
 
-def leave_a_hole(history):
+def leave_offset_gap(history):
     ids = list(history.log.ids)
-    history.log = reading(ids[:6])
+    history.log = record_list(ids[:6])
     for offset, record_id in enumerate(ids[6:], 7):
         history.log.add(offset, record_id)
 
 
-def begin_late(history):
-    history.log = reading(list(history.log.ids), 1)
+def start_at_offset_one(history):
+    history.log = record_list(list(history.log.ids), 1)
 
 
-def show_the_follower_another(history):
-    history.followed.ids[4] = id_of(PLAIN, 0)
+def give_consumer_wrong_record(history):
+    history.tailed.ids[4] = id_of(NON_IDEMPOTENT, 0)
 
 
-def show_the_follower_too_much(history):
-    history.followed.add(len(history.log), id_of(PLAIN, 5))
+def give_consumer_extra_record(history):
+    history.tailed.add(len(history.log), id_of(NON_IDEMPOTENT, 5))
 
 
-def hide_from_the_follower(history):
-    history.followed = reading(list(history.log.ids)[:-1])
+def hide_record_from_consumer(history):
+    history.tailed = record_list(list(history.log.ids)[:-1])
 
 
-def take_back_what_was_read(history):
-    """An unacknowledged tail that an earlier reading saw is gone."""
-    history.before = reading([*history.log.ids, id_of(PLAIN, 5)])
+def remove_previously_read_record(history):
+    """Makes the previous full read include a last record that is no longer in the log."""
+    history.previous = record_list([*history.log.ids, id_of(NON_IDEMPOTENT, 5)])
 
 
-PLANTED = [
-    (lose_the_tail, check.LOST),
-    (lose_from_the_middle, check.LOST),
-    (lose_one_without_an_offset, check.LOST),
-    (leave_one_unacknowledged, check.LOST),
-    (duplicate_an_idempotent, check.DUPLICATED),
-    (duplicate_behind_the_acknowledged, check.DUPLICATED),
-    (duplicate_an_unacknowledged, check.DUPLICATED),
-    (reorder_an_idempotent, check.REORDERED),
-    (reorder_a_plain, check.REORDERED),
-    (reorder_acknowledgements, check.REORDERED),
-    (leave_out_an_unacknowledged, check.REORDERED),
-    (change_bytes, check.CHANGED_BYTES),
-    (invent_a_record, check.NEVER_SENT),
-    (reuse_an_offset, check.REUSED),
-    (move_an_acknowledged, check.REUSED),
-    (leave_a_hole, check.GAP),
-    (begin_late, check.GAP),
-    (show_the_follower_another, check.UNSTABLE),
-    (show_the_follower_too_much, check.UNSTABLE),
-    (hide_from_the_follower, check.UNSEEN),
-    (take_back_what_was_read, check.UNSTABLE),
+MUTATIONS = [
+    (lose_last_record, check.LOST),
+    (lose_middle_record, check.LOST),
+    (lose_record_acknowledged_without_offset, check.LOST),
+    (leave_record_unacknowledged, check.LOST),
+    (duplicate_idempotent_record, check.DUPLICATED),
+    (duplicate_after_acknowledged_copy, check.DUPLICATED),
+    (duplicate_unacknowledged_record, check.DUPLICATED),
+    (reorder_idempotent_stream, check.REORDERED),
+    (reorder_non_idempotent_stream, check.REORDERED),
+    (reorder_acknowledgments, check.REORDERED),
+    (skip_unacknowledged_record, check.REORDERED),
+    (corrupt_record, check.CORRUPTED),
+    (add_record_never_sent, check.NEVER_SENT),
+    (reuse_offset, check.REUSED),
+    (move_acknowledged_record, check.REUSED),
+    (leave_offset_gap, check.GAP),
+    (start_at_offset_one, check.GAP),
+    (give_consumer_wrong_record, check.UNSTABLE),
+    (give_consumer_extra_record, check.UNSTABLE),
+    (hide_record_from_consumer, check.UNSEEN),
+    (remove_previously_read_record, check.UNSTABLE),
 ]
 
 
 def compacted() -> list:
-    """The second value of each key of one stream; the first tombstone among them is gone already."""
-    return [id_of(IDEMPOTENT, number) for number in range(KEYS, 2 * KEYS) if number != KEYS + DELETED]
+    """Returns a valid compacted log: the second value of each key of one stream, with one tombstone already removed."""
+    return [id_of(IDEMPOTENT, number) for number in range(KEYS, 2 * KEYS) if number != KEYS + DELETED_KEY]
 
 
-PLANTED_IN_TABLE = [
-    ("lose a key", lambda ids: ids[1:], check.LOST),
-    ("leave a key its first value", lambda ids: [id_of(IDEMPOTENT, 0), *ids[1:]], check.LOST),
-    ("bring back a deleted key", lambda ids: [id_of(IDEMPOTENT, DELETED), *ids], check.LOST),
-    ("keep a row twice", lambda ids: [*ids, ids[-1]], check.REORDERED),
-    ("change a row", lambda ids: [*ids, CHANGED], check.CHANGED_BYTES),
+COMPACTED_MUTATIONS = [
+    ("detects: lose a compacted key", lambda ids: ids[1:], check.LOST),
+    ("detects: revert a key to its first value", lambda ids: [id_of(IDEMPOTENT, 0), *ids[1:]], check.LOST),
+    ("detects: restore a deleted key", lambda ids: [id_of(IDEMPOTENT, DELETED_KEY), *ids], check.LOST),
+    ("detects: duplicate a row", lambda ids: [*ids, ids[-1]], check.REORDERED),
+    ("detects: corrupt a row", lambda ids: [*ids, CORRUPT_ID], check.CORRUPTED),
 ]
 
 
 def run(tally) -> None:
-    """A clean history passes, and each planted violation is found by its kind."""
-    tally.check("a clean history passes", lambda: tally.expect(check.check(clean()), []))
-    for plant, kind in PLANTED:
-        tally.check(plant.__name__.replace("_", " "), lambda plant=plant, kind=kind: planted(plant, kind))
-    tally.check("an unordered stream may be reordered", lambda: tally.expect(unordered(reorder_a_plain), set()))
-    found = {check.DUPLICATED}
-    tally.check("and not doubled", lambda: tally.expect(unordered(duplicate_behind_the_acknowledged), found))
+    """Checks that valid histories pass and that each injected violation is reported with the right kind."""
+    tally.check("a valid history passes", lambda: tally.expect(check.check(valid_history()), []))
+    for mutate, kind in MUTATIONS:
+        tally.check(
+            "detects: " + mutate.__name__.replace("_", " "),
+            lambda mutate=mutate, kind=kind: assert_detected(mutate, kind),
+        )
+    tally.check(
+        "an unordered stream may be reordered",
+        lambda: tally.expect(unordered_violations(reorder_non_idempotent_stream), set()),
+    )
+    duplicated = {check.DUPLICATED}
+    tally.check(
+        "an unordered stream may not be duplicated",
+        lambda: tally.expect(unordered_violations(duplicate_after_acknowledged_copy), duplicated),
+    )
     acknowledged = {(IDEMPOTENT, key): KEYS + key for key in range(KEYS)}
-    table = lambda ids: {violation.kind for violation in check.check_table(acknowledged, reading(ids))}
-    tally.check("a clean table passes", lambda: tally.expect(table(compacted()), set()))
-    for name, plant, kind in PLANTED_IN_TABLE:
-        tally.check(name, lambda plant=plant, kind=kind: tally.expect(table(plant(compacted())), {kind}))
-    tally.check("each part of a record is compared", changed_parts)
-    tally.check("a long list of violations is cut", cut)
+    table = lambda ids: {violation.kind for violation in check.check_compacted(acknowledged, record_list(ids))}
+    tally.check("a valid compacted log passes", lambda: tally.expect(table(compacted()), set()))
+    for name, mutate, kind in COMPACTED_MUTATIONS:
+        tally.check(name, lambda mutate=mutate, kind=kind: tally.expect(table(mutate(compacted())), {kind}))
+    tally.check("a change to any part of a record is detected", check_corruption_detection)
+    tally.check("a long list of violations is truncated", check_truncation)
 
 
-def unordered(plant) -> set:
-    history = clean()
-    history.unordered = frozenset([PLAIN])
-    plant(history)
+def unordered_violations(mutate) -> set:
+    history = valid_history()
+    history.unordered = frozenset([NON_IDEMPOTENT])
+    mutate(history)
     return {violation.kind for violation in check.check(history)}
 
 
-def planted(plant, kind) -> None:
-    history = clean()
-    plant(history)
+def assert_detected(mutate, kind) -> None:
+    history = valid_history()
+    mutate(history)
     kinds = {violation.kind for violation in check.check(history)}
     if kind not in kinds:
-        raise AssertionError(f"found {sorted(kinds) or 'nothing'}, not {kind!r}")
+        raise AssertionError(f"expected a {kind!r} violation, got {sorted(kinds) or 'none'}")
 
 
-def changed_parts() -> None:
+def check_corruption_detection() -> None:
     for number in range(200):
         record_id = id_of(3, number)
-        key, value, headers, timestamp = contents.record(record_id, 5)
-        if contents.identify(key, value, headers, timestamp, 5) != record_id:
-            raise AssertionError(f"record {number} is not recognised")
+        key, value, headers, timestamp = payloads.record(record_id, 5)
+        if payloads.identify(key, value, headers, timestamp, 5) != record_id:
+            raise AssertionError(f"unmodified record {number} was not recognized")
         longer = (value or b"") + b"x"
-        others = [
+        variants = [
             (b"" if key is None else None, value, headers, timestamp, 5),
             (key, longer, headers, timestamp, 5),
             (key, value, [("n", b"0x")], timestamp, 5),
@@ -243,13 +253,13 @@ def changed_parts() -> None:
         if value:
             at = number * 7919 % len(value)
             flipped = value[:at] + bytes([value[at] ^ 1 << number % 8]) + value[at + 1 :]
-            others.append((key, flipped, headers, timestamp, 5))
-        for other in others:
-            if contents.identify(*other) == record_id:
-                raise AssertionError(f"a change of record {number} is not seen")
+            variants.append((key, flipped, headers, timestamp, 5))
+        for variant in variants:
+            if payloads.identify(*variant) == record_id:
+                raise AssertionError(f"a change to record {number} was not detected")
 
 
-def cut() -> None:
-    text = check.tell([Violation(check.LOST, str(n)) for n in range(1000)])
-    if len(text.splitlines()) > check.MOST_TOLD + 1 or "980 more" not in text:
+def check_truncation() -> None:
+    text = check.format_violations([Violation(check.LOST, str(n)) for n in range(1000)])
+    if len(text.splitlines()) > check.MAX_REPORTED + 1 or "980 more" not in text:
         raise AssertionError(text)

@@ -1,4 +1,4 @@
-"""Counts and prints checks; the last line of a program is `N passed, N failed`."""
+"""Counts and prints check results. The last line of a test program's output is `N passed, N failed`."""
 
 import sys
 import threading
@@ -6,7 +6,7 @@ import traceback
 
 
 class Skipped(Exception):
-    """This machine does not allow what the check needs; the text says what is missing."""
+    """The check cannot run on this machine. The message says what is missing."""
 
 
 class Tally:
@@ -17,39 +17,39 @@ class Tally:
         self.lock = threading.Lock()
 
     def check(self, name: str, body) -> bool:
-        """Runs `body`; any exception is this check's failure, `Skipped` is neither pass nor failure."""
+        """Runs `body` as a check and returns whether it passed. `Skipped` skips it; any other exception fails it."""
         try:
-            said = body()
+            detail = body()
         except Skipped as reason:
             with self.lock:
                 self.skipped += 1
             print(f"SKIP {name}: {reason}", flush=True)
             return False
-        except Exception as error:  # clients raise what they like: each is this check's failure
+        except Exception as error:  # Client libraries raise many exception types.
             self.fail(name, f"{type(error).__name__}: {error}" if not isinstance(error, AssertionError) else str(error))
             if not isinstance(error, AssertionError):
                 traceback.print_exc(file=sys.stderr)
             return False
-        self.ok(name, said)
+        self.ok(name, detail)
         return True
 
-    def ok(self, name: str, said=None) -> None:
+    def ok(self, name: str, detail=None) -> None:
         with self.lock:
             self.passed += 1
-        print(f"ok   {name}" + (f": {said}" if isinstance(said, str) else ""), flush=True)
+        print(f"ok   {name}" + (f": {detail}" if isinstance(detail, str) else ""), flush=True)
 
-    def fail(self, name: str, why: str) -> None:
+    def fail(self, name: str, reason: str) -> None:
         with self.lock:
             self.failed += 1
-        print(f"FAIL {name}: {why}", flush=True)
+        print(f"FAIL {name}: {reason}", flush=True)
 
     @staticmethod
-    def expect(got, wanted) -> None:
-        if got != wanted:
-            raise AssertionError(f"got {got!r}, wanted {wanted!r}")
+    def expect(actual, expected) -> None:
+        if actual != expected:
+            raise AssertionError(f"expected {expected!r}, got {actual!r}")
 
-    def end(self) -> int:
-        """Prints the counts; the exit code. A run that checked nothing has not passed."""
+    def finish(self) -> int:
+        """Prints the totals and returns the exit status: 1 if a check failed or if there were no checks."""
         if self.skipped:
             print(f"{self.skipped} skipped", flush=True)
         print(f"{self.passed} passed, {self.failed} failed", flush=True)

@@ -1,17 +1,17 @@
-"""Every client, in every way that it has to log in."""
+"""Tests every client with every authentication method that it supports."""
 
 import re
 from typing import NamedTuple
 
 from confluent_kafka import ConsumerGroupTopicPartitions
 
-from judging import expect
-from scene import Client, ClientError, Scene, side_by_side
-from secured_nodes import WAYS, results
+from assertions import expect
+from fixture import Client, ClientError, Fixture, in_parallel
+from secured_nodes import AUTH_METHODS, results
 
 
-class Errors(NamedTuple):
-    """What a client says, as patterns."""
+class ErrorPatterns(NamedTuple):
+    """Regular expressions for a client's errors on a rejected certificate, a SASL failure and a denied topic."""
 
     certificate: str
     sasl: str
@@ -19,63 +19,71 @@ class Errors(NamedTuple):
 
 
 CLIENTS = {
-    "kcat": Errors("alert", "SASL authentication error", "Topic authorization failed"),
-    "confluent": Errors("alert", "code=_AUTHENTICATION", "TOPIC_AUTHORIZATION_FAILED"),
-    "kafka-python": Errors("ALERT", "SaslAuthenticationFailedError", "Topic .* is not authorized"),
-    "aiokafka": Errors("ALERT", "SaslAuthenticationFailed", "Topic .* is not authorized"),
-    "kafkajs": Errors("alert", "KafkaJSSASLAuthenticationError", "Topic authorization failed"),
-    "java": Errors("SslAuthenticationException", "SaslAuthenticationException", "TopicAuthorizationException"),
-    "franz-go": Errors("remote error: tls", "SASL_AUTHENTICATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"),
+    "kcat": ErrorPatterns("alert", "SASL authentication error", "Topic authorization failed"),
+    "confluent": ErrorPatterns("alert", "code=_AUTHENTICATION", "TOPIC_AUTHORIZATION_FAILED"),
+    "kafka-python": ErrorPatterns("ALERT", "SaslAuthenticationFailedError", "Topic .* is not authorized"),
+    "aiokafka": ErrorPatterns("ALERT", "SaslAuthenticationFailed", "Topic .* is not authorized"),
+    "kafkajs": ErrorPatterns("alert", "KafkaJSSASLAuthenticationError", "Topic authorization failed"),
+    "java": ErrorPatterns("SslAuthenticationException", "SaslAuthenticationException", "TopicAuthorizationException"),
+    "franz-go": ErrorPatterns("remote error: tls", "SASL_AUTHENTICATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"),
 }
 WITH_DELEGATION_TOKENS = ("java", "franz-go")
 
 
-def run(scene: Scene, names=tuple(CLIENTS)) -> None:
-    closed = scene.cluster.topic("closed-")
+def run(fixture: Fixture, names=tuple(CLIENTS)) -> None:
+    forbidden = fixture.cluster.topic("closed-")
 
-    def each_way(name: str) -> None:
-        with scene.client(name) as client:
-            for way in WAYS:
-                if (name, way) == ("kcat", "OAUTHBEARER"):
-                    scene.check("kcat: the unsigned JWT that it makes", lambda: unsigned_is_refused(client, closed))
-                elif way != "delegation token" or name in WITH_DELEGATION_TOKENS:
-                    scene.check(f"{name}, {way}: writes, and reads in a group", lambda: is_served(client, way))
-                    scene.check(f"{name}, {way}: a wrong credential", lambda: is_refused(client, way, closed))
-                    scene.check(f"{name}, {way}: a topic without an ACL", lambda: is_denied(client, way, closed))
+    def check_client(name: str) -> None:
+        with fixture.client(name) as client:
+            for method in AUTH_METHODS:
+                if (name, method) == ("kcat", "OAUTHBEARER"):
+                    fixture.check("kcat: an unsigned JWT is rejected", lambda: check_unsigned_jwt(client, forbidden))
+                elif method != "delegation token" or name in WITH_DELEGATION_TOKENS:
+                    fixture.check(
+                        f"{name}, {method}: produces, consumes and commits", lambda: check_round_trip(client, method)
+                    )
+                    fixture.check(
+                        f"{name}, {method}: a wrong credential is rejected",
+                        lambda: check_wrong_credential(client, method, forbidden),
+                    )
+                    fixture.check(
+                        f"{name}, {method}: a topic without an ACL is denied",
+                        lambda: check_topic_denied(client, method, forbidden),
+                    )
 
-    side_by_side(each_way, names)
+    in_parallel(check_client, names)
 
 
-def is_served(client: Client, way: str) -> None:
+def check_round_trip(client: Client, method: str) -> None:
     cluster = client.cluster
-    login, topic, value = cluster.login(way), cluster.topic(), f"by {way}"
-    client.do("produce", login, topic, value=value)
-    expect("what is read", client.do("consume", login, topic, group=topic), value)
+    login, topic, value = cluster.login(method), cluster.topic(), f"by {method}"
+    client.execute("produce", login, topic, value=value)
+    expect("consumed value", client.execute("consume", login, topic, group=topic), value)
     (group,) = results(cluster.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(topic)]))
-    expect("what is committed", [place.offset for place in group.topic_partitions], [1])
+    expect("committed offsets", [tp.offset for tp in group.topic_partitions], [1])
 
 
-def is_refused(client: Client, way: str, topic: str) -> None:
+def check_wrong_credential(client: Client, method: str, topic: str) -> None:
     errors = CLIENTS[client.name]
-    wanted = errors.certificate if way == "certificate" else errors.sasl
-    fails(client, "produce", client.cluster.forged(way), topic, wanted)
+    expected = errors.certificate if method == "certificate" else errors.sasl
+    assert_fails(client, "produce", client.cluster.forged(method), topic, expected)
 
 
-def unsigned_is_refused(client: Client, topic: str) -> None:
-    """Debian's librdkafka is built without OIDC, so that kcat has no other JWTs."""
-    fails(client, "produce", {"mechanism": "OAUTHBEARER", "user": "admin"}, topic, CLIENTS[client.name].sasl)
+def check_unsigned_jwt(client: Client, topic: str) -> None:
+    """Checks the only kind of JWT that kcat can send, because Debian's librdkafka is built without OIDC."""
+    assert_fails(client, "produce", {"mechanism": "OAUTHBEARER", "user": "admin"}, topic, CLIENTS[client.name].sasl)
 
 
-def is_denied(client: Client, way: str, topic: str) -> None:
-    login = client.cluster.login(way)
+def check_topic_denied(client: Client, method: str, topic: str) -> None:
+    login = client.cluster.login(method)
     for action in ("produce", "consume"):
-        fails(client, action, login, topic, CLIENTS[client.name].topic)
+        assert_fails(client, action, login, topic, CLIENTS[client.name].topic)
 
 
-def fails(client: Client, action: str, login: dict, topic: str, pattern: str) -> None:
+def assert_fails(client: Client, action: str, login: dict, topic: str, pattern: str) -> None:
     try:
-        client.do(action, login, topic)
+        client.execute(action, login, topic)
     except ClientError as error:
-        assert re.search(pattern, str(error)), f"{pattern!r} is not in: {error}"
+        assert re.search(pattern, str(error)), f"the error does not match {pattern!r}: {error}"
     else:
-        raise AssertionError(f"{client.name} could {action}")
+        raise AssertionError(f"{client.name}: {action} succeeded but should have failed")

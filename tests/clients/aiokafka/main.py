@@ -1,4 +1,4 @@
-"""aiokafka: each call of the suite is one asyncio run with its own connections."""
+"""The adapter for aiokafka. Each adapter call runs in its own event loop with its own connections."""
 
 import asyncio
 import pathlib
@@ -12,14 +12,14 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.abc import ConsumerRebalanceListener
 from aiokafka.errors import MessageSizeTooLargeError, RecordListTooLargeError, for_code
-from contents import LARGE_BATCH, TOPIC_LIMIT, Record
-from groups import SESSION_S, Member
-from suite import DEADLINE_S, Adapter, TooLarge, main
+from dataset import LARGE_BATCH, TOPIC_LIMIT, Record
+from groups import SESSION_TIMEOUT_S, Member
+from suite import TIMEOUT_S, Adapter, RecordTooLarge, main
 
 
 class AioKafka(Adapter):
     name = "aiokafka"
-    cannot = frozenset({"null pairs", "cooperative"})
+    unsupported = frozenset({"null pairs", "cooperative"})
 
     @staticmethod
     def first_record(bootstrap, topic):
@@ -34,9 +34,9 @@ class AioKafka(Adapter):
             finally:
                 await admin.close()
 
-        return asyncio.run(asyncio.wait_for(run(), DEADLINE_S))
+        return asyncio.run(asyncio.wait_for(run(), TIMEOUT_S))
 
-    def reader(self, call):
+    def with_consumer(self, call):
         async def run():
             consumer = AIOKafkaConsumer(
                 bootstrap_servers=self.bootstrap,
@@ -51,30 +51,27 @@ class AioKafka(Adapter):
             finally:
                 await consumer.stop()
 
-        return asyncio.run(asyncio.wait_for(run(), DEADLINE_S + 10))
+        return asyncio.run(asyncio.wait_for(run(), TIMEOUT_S + 10))
 
     def create_topic(self, topic, partitions, config):
         new = NewTopic(topic, partitions, 1, topic_configs=config)
-        # As the broker has it by default, for which there is no argument.
+        # -1 selects the broker's default replication factor, but the constructor does not accept it.
         new.replication_factor = -1
-        answer = self.admin(lambda admin: admin.create_topics([new]))
-        raise_for([error[1] for error in answer.topic_errors])
+        response = self.admin(lambda admin: admin.create_topics([new]))
+        raise_for([error[1] for error in response.topic_errors])
 
     def delete_topic(self, topic):
-        answer = self.admin(lambda admin: admin.delete_topics([topic]))
-        raise_for([error[1] for error in answer.topic_error_codes])
+        response = self.admin(lambda admin: admin.delete_topics([topic]))
+        raise_for([error[1] for error in response.topic_error_codes])
 
     def topics(self):
         async def listed(admin):
             return await admin.describe_topics(await admin.list_topics())
 
-        return {
-            topic["topic"]: sum(1 for p in topic["partitions"] if p["leader"] >= 0)
-            for topic in self.admin(listed)
-        }
+        return {topic["topic"]: sum(1 for p in topic["partitions"] if p["leader"] >= 0) for topic in self.admin(listed)}
 
     def produce(self, topic, records, codec="none", acks="all", idempotent=True):
-        answers = self.send(
+        results = self.send(
             topic,
             records,
             codec,
@@ -82,12 +79,12 @@ class AioKafka(Adapter):
             enable_idempotence=idempotent,
             linger_ms=5,
             max_request_size=TOPIC_LIMIT,
-            request_timeout_ms=DEADLINE_S * 1000,
+            request_timeout_ms=TIMEOUT_S * 1000,
         )
-        return [-1] * len(records) if acks == "0" else [a.offset for a in answers]
+        return [-1] * len(records) if acks == "0" else [a.offset for a in results]
 
     def produce_text(self, topic, records, codec):
-        # No batch has to wait: while there is room in one, sending gives way to no other task, nor to the one that takes it.
+        # No linger is needed: `send` does not yield to the sender task until the batch is full.
         self.send(topic, records, codec, max_batch_size=LARGE_BATCH)
 
     def send(self, topic, records, codec, **settings):
@@ -112,43 +109,41 @@ class AioKafka(Adapter):
                 await producer.stop()
 
         try:
-            return asyncio.run(asyncio.wait_for(run(), 2 * DEADLINE_S))
+            return asyncio.run(asyncio.wait_for(run(), 2 * TIMEOUT_S))
         except (MessageSizeTooLargeError, RecordListTooLargeError) as error:
-            raise TooLarge(str(error)) from error
+            raise RecordTooLarge(str(error)) from error
 
     def read(self, topic, partition, start, count):
         return self.read_following(topic, partition, start, count, None)
 
     def read_following(self, topic, partition, start, count, first_read):
-        at = TopicPartition(topic, partition)
+        tp = TopicPartition(topic, partition)
 
         async def run(consumer):
-            consumer.assign([at])
-            consumer.seek(at, start)
+            consumer.assign([tp])
+            consumer.seek(tp, start)
             got = []
-            end = time.monotonic() + DEADLINE_S
+            end = time.monotonic() + TIMEOUT_S
             while len(got) < count and time.monotonic() < end:
-                batch = await consumer.getmany(
-                    at, timeout_ms=1000, max_records=count - len(got)
-                )
-                got += [(m.offset, record(m)) for m in batch.get(at, [])]
+                batch = await consumer.getmany(tp, timeout_ms=1000, max_records=count - len(got))
+                got += [(m.offset, record(m)) for m in batch.get(tp, [])]
                 if got and first_read:
                     first_read.set()
             return got
 
-        return self.reader(run)
+        return self.with_consumer(run)
 
     def beginning(self, topic, partition):
-        at = TopicPartition(topic, partition)
-        return self.reader(lambda consumer: consumer.beginning_offsets([at]))[at]
+        tp = TopicPartition(topic, partition)
+        return self.with_consumer(lambda consumer: consumer.beginning_offsets([tp]))[tp]
 
     def end(self, topic, partition):
-        at = TopicPartition(topic, partition)
-        return self.reader(lambda consumer: consumer.end_offsets([at]))[at]
+        tp = TopicPartition(topic, partition)
+        return self.with_consumer(lambda consumer: consumer.end_offsets([tp]))[tp]
 
-    def at_time(self, topic, partition, timestamp):
-        at = TopicPartition(topic, partition)
-        found = self.reader(lambda consumer: consumer.offsets_for_times({at: timestamp}))[at]
+    def offset_for_time(self, topic, partition, timestamp):
+        tp = TopicPartition(topic, partition)
+        found = self.with_consumer(lambda consumer: consumer.offsets_for_times({tp: timestamp}))[tp]
         return found.offset if found else None
 
 
@@ -159,13 +154,11 @@ def raise_for(codes):
 
 
 def record(message):
-    return Record(
-        message.partition, message.key, message.value, list(message.headers), message.timestamp
-    )
+    return Record(message.partition, message.key, message.value, list(message.headers), message.timestamp)
 
 
 class AioKafkaMember(Member):
-    """Lives in an event loop on a thread of its own, as its heartbeats must."""
+    """A member with its own event loop thread, so that heartbeats continue between calls."""
 
     def __init__(self, bootstrap, group, topic, owners, static=None, cooperative=False):
         self.topic, self.owners = topic, owners
@@ -180,7 +173,7 @@ class AioKafkaMember(Member):
                 group_instance_id=static,
                 enable_auto_commit=False,
                 auto_offset_reset="earliest",
-                session_timeout_ms=SESSION_S * 1000,
+                session_timeout_ms=SESSION_TIMEOUT_S * 1000,
                 heartbeat_interval_ms=500,
             )
             consumer.subscribe([topic], listener=Listener(self))
@@ -190,14 +183,14 @@ class AioKafkaMember(Member):
         self.consumer = self.run(start())
 
     def run(self, coroutine):
-        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(DEADLINE_S)
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(TIMEOUT_S)
 
     def poll(self):
         batch = self.run(self.consumer.getmany(timeout_ms=100))
         return [(message.partition, message.offset) for messages in batch.values() for message in messages]
 
     def assignment(self):
-        return {place.partition for place in self.consumer.assignment()}
+        return {tp.partition for tp in self.consumer.assignment()}
 
     def commit(self):
         self.run(self.consumer.commit())
@@ -215,7 +208,7 @@ class AioKafkaMember(Member):
     def close(self):
         self.run(self.consumer.stop())
         self.loop.call_soon_threadsafe(self.loop.stop)
-        self.thread.join(DEADLINE_S)
+        self.thread.join(TIMEOUT_S)
 
 
 class Listener(ConsumerRebalanceListener):
@@ -223,10 +216,10 @@ class Listener(ConsumerRebalanceListener):
         self.member = member
 
     def on_partitions_assigned(self, assigned):
-        self.member.owners.assigned(self.member, [place.partition for place in assigned])
+        self.member.owners.assigned(self.member, [tp.partition for tp in assigned])
 
     def on_partitions_revoked(self, revoked):
-        self.member.owners.revoked(self.member, [place.partition for place in revoked])
+        self.member.owners.revoked(self.member, [tp.partition for tp in revoked])
 
 
 async def first_record(bootstrap, topic):
@@ -238,7 +231,7 @@ async def first_record(bootstrap, topic):
     )
     await consumer.start()
     await consumer.getone()
-    # Told before the clients are closed.
+    # Print before closing the clients, so that their shutdown is not part of the measured time.
     print("record", flush=True)
     await consumer.stop()
     await producer.stop()

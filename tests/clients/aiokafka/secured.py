@@ -1,13 +1,13 @@
-"""The orders of `--secured` on aiokafka."""
+"""The `--secured` commands for aiokafka."""
 
 import asyncio
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
-from obey import python_settings
+from secured_mode import python_settings
 
 
-class Given(AbstractTokenProvider):
+class StaticTokenProvider(AbstractTokenProvider):
     def __init__(self, jwt):
         self.jwt = jwt
 
@@ -15,18 +15,19 @@ class Given(AbstractTokenProvider):
         return self.jwt
 
 
-def produce(order):
+def produce(command):
     async def run():
-        async with AIOKafkaProducer(**python_settings(order, Given)) as producer:
-            await producer.send_and_wait(order["topic"], order["value"].encode())
+        async with AIOKafkaProducer(**python_settings(command, StaticTokenProvider)) as producer:
+            await producer.send_and_wait(command["topic"], command["value"].encode())
 
     asyncio.run(run())
 
 
-def consume(order):
+def consume(command):
     async def run():
-        group = {"group_id": order["group"], "auto_offset_reset": "earliest"}
-        async with AIOKafkaConsumer(order["topic"], **group, **python_settings(order, Given)) as consumer:
+        group = {"group_id": command["group"], "auto_offset_reset": "earliest"}
+        settings = python_settings(command, StaticTokenProvider)
+        async with AIOKafkaConsumer(command["topic"], **group, **settings) as consumer:
             record = await consumer.getone()
             await consumer.commit()
             return record.value.decode()

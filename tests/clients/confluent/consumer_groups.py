@@ -1,7 +1,7 @@
-"""The checks of groups of the consumer protocol (KIP-848).
+"""Consumer group checks for the consumer protocol (KIP-848).
 
-The broker says how long sessions are, and how often members are heard of: the checks wait for what is theirs to be over,
-and assume no more than that a session is longer than a second.
+In this protocol the broker sets the session timeout and the heartbeat interval. The checks assume only that the
+session timeout is longer than one second, and otherwise wait for it to expire.
 """
 
 import pathlib
@@ -10,9 +10,9 @@ import sys
 import time
 
 from confluent_kafka import ConsumerGroupState, ConsumerGroupType, KafkaException
-from contents import Record
-from groups import SESSION_S, Owners
-from suite import DEADLINE_S, expect, until
+from dataset import Record
+from groups import SESSION_TIMEOUT_S, Owners
+from suite import TIMEOUT_S, expect, until
 
 PARTITIONS = 6
 
@@ -25,20 +25,20 @@ class ConsumerGroupChecks:
 
     def run(self) -> None:
         for name, body in {
-            "reads from the beginning and goes on": self.reads,
-            "members share, and one leaves": self.share,
-            "a member crashes": self.crash,
-            "a static member comes back unnoticed": self.static_back,
-            "a static member that stays away is replaced": self.static_away,
-            "a pattern takes in a new topic": self.pattern,
-            "the range assignor": self.range,
-            "listed, described and deleted": self.administered,
-            "both protocols in turn": self.in_turn,
-            "both protocols at once": self.at_once,
+            "group consumes and resumes from committed offsets": self.reads,
+            "rebalance as members join and leave": self.share,
+            "rebalance after a member crashes": self.crash,
+            "static member rejoins without a rebalance": self.static_rejoin,
+            "static member expires after the session timeout": self.static_expiry,
+            "pattern subscription matches a new topic": self.pattern,
+            "range assignor": self.range,
+            "list, describe and delete groups": self.admin_operations,
+            "empty group switches protocols": self.offline_migration,
+            "online migration between protocols": self.online_migration,
         }.items():
-            self.suite.check(f"consumer protocol: {name}", lambda body=body: self.closing(body))
+            self.suite.check(f"consumer protocol: {name}", lambda body=body: self.run_and_close(body))
 
-    def closing(self, body) -> None:
+    def run_and_close(self, body) -> None:
         try:
             body()
         finally:
@@ -64,7 +64,7 @@ class ConsumerGroupChecks:
 
     def produce(self, count, topic=None) -> None:
         records = [Record(n % PARTITIONS, None, f"{n}".encode(), [], 1_700_000_000_000 + n) for n in range(count)]
-        self.client.produce(topic or self.topic, self.client.expected(records))
+        self.client.produce(topic or self.topic, self.client.adapt(records))
 
     def reads(self) -> None:
         self.client.create_topic(self.topic, PARTITIONS, {"retention.ms": "-1"})
@@ -73,7 +73,7 @@ class ConsumerGroupChecks:
         until("all records read", lambda: read.extend(member.poll()) or len(read) >= 300)
         expect("offsets", sorted(read), [(p, n) for p in range(PARTITIONS) for n in range(50)])
         member.commit()
-        expect("committed", member.committed(), dict.fromkeys(range(PARTITIONS), 50))
+        expect("committed offsets", member.committed(), dict.fromkeys(range(PARTITIONS), 50))
         self.leave(member)
         self.produce(60)
         member, read = self.join("new-readers"), []
@@ -84,8 +84,9 @@ class ConsumerGroupChecks:
         def shared():
             for member in members:
                 member.poll()
-            parts = [member.assignment() for member in members]
-            return all(len(part) == count for part in parts) and len(set().union(*parts)) == count * len(parts)
+            assignments = [member.assignment() for member in members]
+            balanced = all(len(assignment) == count for assignment in assignments)
+            return balanced and len(set().union(*assignments)) == count * len(assignments)
 
         until(f"{count} partitions each", shared)
 
@@ -95,50 +96,53 @@ class ConsumerGroupChecks:
         self.until_each_has(6, first)
         second = self.join("new-sharers", owners)
         self.until_each_has(3, first, second)
-        expect("taken from the first", len(owners.revoked_from.get(first, ())), 3)
+        expect("partitions revoked from the first member", len(owners.revoked_from.get(first, ())), 3)
         third = self.join("new-sharers", owners)
         self.until_each_has(2, first, second, third)
         self.leave(second)
         self.until_each_has(3, first, third)
-        expect("violations", owners.violations, [])
+        expect("partition ownership violations", owners.violations, [])
 
     def crash(self) -> None:
         member = self.join("new-crashed")
         self.until_each_has(6, member)
-        program = pathlib.Path(__file__).with_name("doomed.py")
+        program = pathlib.Path(__file__).with_name("killable_member.py")
         arguments = [sys.executable, program, self.client.bootstrap, self.suite.topic("new-crashed"), self.topic]
-        with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as doomed:
+        with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as child:
             try:
                 self.until_each_has(3, member)
-                expect("partitions of the other", doomed.stdout.readline().strip(), "3")
+                expect("partitions assigned to the child process", child.stdout.readline().strip(), "3")
             finally:
-                doomed.kill()
+                child.kill()
         self.until_each_has(6, member)
 
     def static_pair(self, group):
         owners = Owners()
-        stays = self.join(group, owners, **{"group.instance.id": "stays"})
-        goes = self.join(group, owners, **{"group.instance.id": "goes"})
-        self.until_each_has(3, stays, goes)
-        return owners, stays, goes
+        staying = self.join(group, owners, **{"group.instance.id": "stays"})
+        leaving = self.join(group, owners, **{"group.instance.id": "goes"})
+        self.until_each_has(3, staying, leaving)
+        return owners, staying, leaving
 
-    def static_back(self) -> None:
-        owners, stays, goes = self.static_pair("new-static")
-        had, revoked = goes.assignment(), set(owners.revoked_from.get(stays, ()))
-        self.leave(goes)
-        back = self.join("new-static", owners, **{"group.instance.id": "goes"})
-        until("the same partitions", lambda: stays.poll() is not None and (back.poll(), back.assignment())[1] == had)
-        expect("taken from the other", set(owners.revoked_from.get(stays, ())), revoked)
-        expect("violations", owners.violations, [])
+    def static_rejoin(self) -> None:
+        owners, staying, leaving = self.static_pair("new-static")
+        previous, revoked = leaving.assignment(), set(owners.revoked_from.get(staying, ()))
+        self.leave(leaving)
+        rejoined = self.join("new-static", owners, **{"group.instance.id": "goes"})
+        until(
+            "the previous assignment",
+            lambda: staying.poll() is not None and (rejoined.poll(), rejoined.assignment())[1] == previous,
+        )
+        expect("partitions revoked from the remaining member", set(owners.revoked_from.get(staying, ())), revoked)
+        expect("partition ownership violations", owners.violations, [])
 
-    def static_away(self) -> None:
-        _, stays, goes = self.static_pair("new-away")
-        gone = time.monotonic()
-        self.leave(goes)
-        self.until_each_has(6, stays)
-        waited = time.monotonic() - gone
+    def static_expiry(self) -> None:
+        _, staying, leaving = self.static_pair("new-away")
+        left_at = time.monotonic()
+        self.leave(leaving)
+        self.until_each_has(6, staying)
+        waited = time.monotonic() - left_at
         if waited < 1:
-            raise AssertionError(f"replaced after {waited:.1f} s, before its session was over")
+            raise AssertionError(f"partitions reassigned after {waited:.1f} s, before the session timeout")
 
     def pattern(self) -> None:
         first, second = self.suite.topic("pattern-1"), self.suite.topic("pattern-2")
@@ -154,47 +158,47 @@ class ConsumerGroupChecks:
         self.until_each_has(3, *members)
         expect("ranges", sorted(sorted(member.assignment()) for member in members), [[0, 1, 2], [3, 4, 5]])
 
-    def administered(self) -> None:
+    def admin_operations(self) -> None:
         group, admin = self.suite.topic("new-administered"), self.client.admin
         member = self.join("new-administered")
         self.until_each_has(6, member)
-        listed = admin.list_consumer_groups(types={ConsumerGroupType.CONSUMER}).result(DEADLINE_S).valid
-        expect("listed", [one.state for one in listed if one.group_id == group], [ConsumerGroupState.STABLE])
-        listed = admin.list_consumer_groups(types={ConsumerGroupType.CLASSIC}).result(DEADLINE_S).valid
-        expect("listed as classic", [one for one in listed if one.group_id == group], [])
-        described = admin.describe_consumer_groups([group])[group].result(DEADLINE_S)
+        listed = admin.list_consumer_groups(types={ConsumerGroupType.CONSUMER}).result(TIMEOUT_S).valid
+        expect("listed", [entry.state for entry in listed if entry.group_id == group], [ConsumerGroupState.STABLE])
+        listed = admin.list_consumer_groups(types={ConsumerGroupType.CLASSIC}).result(TIMEOUT_S).valid
+        expect("listed as classic", [entry for entry in listed if entry.group_id == group], [])
+        described = admin.describe_consumer_groups([group])[group].result(TIMEOUT_S)
         expect("type", described.type, ConsumerGroupType.CONSUMER)
         expect("assignor", described.partition_assignor, "uniform")
-        (one,) = described.members
-        expect("described partitions", len(one.assignment.topic_partitions), 6)
+        (entry,) = described.members
+        expect("described partitions", len(entry.assignment.topic_partitions), 6)
         try:
-            admin.delete_consumer_groups([group])[group].result(DEADLINE_S)
+            admin.delete_consumer_groups([group])[group].result(TIMEOUT_S)
             raise AssertionError("a group with a member was deleted")
         except KafkaException as error:
-            expect("the error", error.args[0].name(), "NON_EMPTY_GROUP")
+            expect("error", error.args[0].name(), "NON_EMPTY_GROUP")
         self.leave(member)
-        admin.delete_consumer_groups([group])[group].result(DEADLINE_S)
+        admin.delete_consumer_groups([group])[group].result(TIMEOUT_S)
 
-    def in_turn(self) -> None:
-        """A group without members goes to the other protocol, and its offsets with it."""
+    def offline_migration(self) -> None:
+        """Checks that an empty group can switch protocols and keeps its committed offsets."""
         committed = {}
         for protocol in ("classic", "consumer", "classic"):
             member, read = self.join("new-in-turn", **{"group.protocol": protocol}), []
             self.until_each_has(PARTITIONS, member)
             expect(f"offsets in the {protocol} group", member.committed(), committed)
             self.produce(60)
-            everywhere = lambda: len({partition for partition, _ in read}) == PARTITIONS
-            until("records of all partitions", lambda: read.extend(member.poll()) or everywhere())
+            all_partitions_read = lambda: len({partition for partition, _ in read}) == PARTITIONS
+            until("records of all partitions", lambda: read.extend(member.poll()) or all_partitions_read())
             member.commit()
             committed = member.committed()
             self.leave(member)
 
-    def at_once(self) -> None:
-        """Members of the classic protocol are replaced one by one, and back again."""
+    def online_migration(self) -> None:
+        """Replaces the classic members of a live group with a consumer protocol member, then reverses the change."""
         owners = Owners()
         classic = {
             "group.protocol": "classic",
-            "session.timeout.ms": SESSION_S * 1000,
+            "session.timeout.ms": SESSION_TIMEOUT_S * 1000,
             "heartbeat.interval.ms": 500,
             "partition.assignment.strategy": "range",
         }
@@ -212,11 +216,11 @@ class ConsumerGroupChecks:
         self.leave(new)
         self.until_each_has(6, *old)
         self.expect_type("new-at-once", ConsumerGroupType.CLASSIC)
-        expect("violations", owners.violations, [])
+        expect("partition ownership violations", owners.violations, [])
 
-    def expect_type(self, group, wanted) -> None:
-        listed = self.client.admin.list_consumer_groups().result(DEADLINE_S).valid
-        expect("type", [one.type for one in listed if one.group_id == self.suite.topic(group)], [wanted])
+    def expect_type(self, group, expected) -> None:
+        listed = self.client.admin.list_consumer_groups().result(TIMEOUT_S).valid
+        expect("type", [entry.type for entry in listed if entry.group_id == self.suite.topic(group)], [expected])
 
 
 __all__ = ["ConsumerGroupChecks"]

@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka): everything the suite asks, the admin client included."""
+"""The adapter for confluent-kafka (librdkafka), which supports all shared checks."""
 
 import pathlib
 import sys
@@ -9,9 +9,9 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "common"
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from consumer_groups import ConsumerGroupChecks
-from contents import LINGER_MS, TOPIC_LIMIT, Record
-from groups import SESSION_S, Member
-from suite import DEADLINE_S, Adapter, TooLarge, main
+from dataset import LINGER_MS, TOPIC_LIMIT, Record
+from groups import SESSION_TIMEOUT_S, Member
+from suite import TIMEOUT_S, Adapter, RecordTooLarge, main
 
 
 class Confluent(Adapter):
@@ -25,13 +25,13 @@ class Confluent(Adapter):
     def first_record(bootstrap, topic):
         producer = Producer({"bootstrap.servers": bootstrap})
         producer.produce(topic, value=b"first")
-        producer.flush(DEADLINE_S)
+        producer.flush(TIMEOUT_S)
         group = {"group.id": f"{topic}-group", "auto.offset.reset": "earliest"}
         consumer = Consumer({"bootstrap.servers": bootstrap, **group})
         consumer.subscribe([topic])
-        message = consumer.poll(DEADLINE_S)
+        message = consumer.poll(TIMEOUT_S)
         while message is None or message.error():
-            message = consumer.poll(DEADLINE_S)
+            message = consumer.poll(TIMEOUT_S)
 
     def check_groups(self, suite):
         super().check_groups(suite)
@@ -39,17 +39,14 @@ class Confluent(Adapter):
 
     def create_topic(self, topic, partitions, config):
         new = NewTopic(topic, num_partitions=partitions, replication_factor=-1, config=config)
-        self.admin.create_topics([new])[topic].result(DEADLINE_S)
+        self.admin.create_topics([new])[topic].result(TIMEOUT_S)
 
     def delete_topic(self, topic):
-        self.admin.delete_topics([topic])[topic].result(DEADLINE_S)
+        self.admin.delete_topics([topic])[topic].result(TIMEOUT_S)
 
     def topics(self):
-        listed = self.admin.list_topics(timeout=DEADLINE_S).topics
-        return {
-            name: sum(1 for p in topic.partitions.values() if p.leader >= 0)
-            for name, topic in listed.items()
-        }
+        listed = self.admin.list_topics(timeout=TIMEOUT_S).topics
+        return {name: sum(1 for p in topic.partitions.values() if p.leader >= 0) for name, topic in listed.items()}
 
     def produce(self, topic, records, codec="none", acks="all", idempotent=True):
         settings = {
@@ -58,21 +55,21 @@ class Confluent(Adapter):
             "enable.idempotence": idempotent,
             "message.max.bytes": TOPIC_LIMIT,
             "queue.buffering.max.messages": 100_000,
-            "message.timeout.ms": DEADLINE_S * 1000,
+            "message.timeout.ms": TIMEOUT_S * 1000,
         }
-        answers = self.send(topic, records, settings)
-        return [-1] * len(records) if acks == "0" else answers
+        results = self.send(topic, records, settings)
+        return [-1] * len(records) if acks == "0" else results
 
     def produce_text(self, topic, records, codec):
         self.send(topic, records, {"compression.type": codec, "linger.ms": LINGER_MS})
 
     def send(self, topic, records, settings):
         producer = Producer({"bootstrap.servers": self.bootstrap, **settings})
-        answers = [None] * len(records)
-        for at, r in enumerate(records):
+        results = [None] * len(records)
+        for index, r in enumerate(records):
 
-            def report(error, message, at=at):
-                answers[at] = error or message.offset()
+            def report(error, message, index=index):
+                results[index] = error or message.offset()
 
             producer.produce(
                 topic,
@@ -83,13 +80,13 @@ class Confluent(Adapter):
                 headers=r.headers,
                 on_delivery=report,
             )
-        if producer.flush(DEADLINE_S) > 0:
-            raise TimeoutError("records not acknowledged in time")
-        for error in (a for a in answers if isinstance(a, KafkaError)):
+        if producer.flush(TIMEOUT_S) > 0:
+            raise TimeoutError("timed out waiting for the records to be acknowledged")
+        for error in (a for a in results if isinstance(a, KafkaError)):
             if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
-                raise TooLarge(error.str())
+                raise RecordTooLarge(error.str())
             raise KafkaException(error)
-        return answers
+        return results
 
     def consumer(self):
         return Consumer(
@@ -111,7 +108,7 @@ class Confluent(Adapter):
         got = []
         try:
             consumer.assign([TopicPartition(topic, partition, start)])
-            end = time.monotonic() + DEADLINE_S
+            end = time.monotonic() + TIMEOUT_S
             while len(got) < count and time.monotonic() < end:
                 for message in consumer.consume(count - len(got), timeout=1.0):
                     if message.error():
@@ -132,35 +129,31 @@ class Confluent(Adapter):
     def watermarks(self, topic, partition):
         consumer = self.consumer()
         try:
-            return consumer.get_watermark_offsets(
-                TopicPartition(topic, partition), timeout=DEADLINE_S, cached=False
-            )
+            return consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=TIMEOUT_S, cached=False)
         finally:
             consumer.close()
 
-    def at_time(self, topic, partition, timestamp):
+    def offset_for_time(self, topic, partition, timestamp):
         consumer = self.consumer()
         try:
-            asked = [TopicPartition(topic, partition, timestamp)]
-            (answer,) = consumer.offsets_for_times(asked, timeout=DEADLINE_S)
+            request = [TopicPartition(topic, partition, timestamp)]
+            (result,) = consumer.offsets_for_times(request, timeout=TIMEOUT_S)
         finally:
             consumer.close()
-        if answer.error:
-            raise KafkaException(answer.error)
-        # -1 is "end": no record is that new.
-        return answer.offset if answer.offset >= 0 else None
+        if result.error:
+            raise KafkaException(result.error)
+        # The broker returns offset -1 if no record has a timestamp at or after the requested one.
+        return result.offset if result.offset >= 0 else None
 
 
 def record(message):
     headers = message.headers() or []
-    return Record(
-        message.partition(), message.key(), message.value(), headers, message.timestamp()[1]
-    )
+    return Record(message.partition(), message.key(), message.value(), headers, message.timestamp()[1])
 
 
 class ConfluentMember(Member):
     def __init__(self, bootstrap, group, topic, owners, static=None, cooperative=False, protocol=None):
-        """With `protocol`, what it says replaces what only the classic protocol knows."""
+        """Subscribes to `topic`. The settings in `protocol`, if given, replace the classic protocol's settings."""
         config = {
             "bootstrap.servers": bootstrap,
             "group.id": group,
@@ -168,7 +161,7 @@ class ConfluentMember(Member):
             "auto.offset.reset": "earliest",
         }
         config |= protocol or {
-            "session.timeout.ms": SESSION_S * 1000,
+            "session.timeout.ms": SESSION_TIMEOUT_S * 1000,
             "heartbeat.interval.ms": 500,
             "partition.assignment.strategy": "cooperative-sticky" if cooperative else "range",
         }
@@ -176,11 +169,11 @@ class ConfluentMember(Member):
             config["group.instance.id"] = static
         self.owners = owners
         self.consumer = Consumer(config)
-        numbers = lambda places: [place.partition for place in places]
+        numbers = lambda tps: [tp.partition for tp in tps]
         self.consumer.subscribe(
             [topic],
-            on_assign=lambda _, places: self.owners.assigned(self, numbers(places)),
-            on_revoke=lambda _, places: self.owners.revoked(self, numbers(places)),
+            on_assign=lambda _, tps: self.owners.assigned(self, numbers(tps)),
+            on_revoke=lambda _, tps: self.owners.revoked(self, numbers(tps)),
         )
         self.topic = topic
 
@@ -193,17 +186,17 @@ class ConfluentMember(Member):
         return read
 
     def assignment(self):
-        return {place.partition for place in self.consumer.assignment()}
+        return {tp.partition for tp in self.consumer.assignment()}
 
     def commit(self):
-        for place in self.consumer.commit(asynchronous=False):
-            if place.error:
-                raise KafkaException(place.error)
+        for tp in self.consumer.commit(asynchronous=False):
+            if tp.error:
+                raise KafkaException(tp.error)
 
     def committed(self):
-        asked = [TopicPartition(self.topic, partition) for partition in sorted(self.assignment())]
-        found = self.consumer.committed(asked, timeout=DEADLINE_S)
-        return {place.partition: place.offset for place in found if place.offset >= 0}
+        request = [TopicPartition(self.topic, partition) for partition in sorted(self.assignment())]
+        found = self.consumer.committed(request, timeout=TIMEOUT_S)
+        return {tp.partition: tp.offset for tp in found if tp.offset >= 0}
 
     def seek(self, partition, offset):
         self.consumer.seek(TopicPartition(self.topic, partition, offset))

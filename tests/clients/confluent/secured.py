@@ -1,76 +1,78 @@
-"""The orders of `--secured` on confluent-kafka."""
+"""The `--secured` commands for confluent-kafka."""
 
 import contextlib
 import json
 
 from confluent_kafka import Consumer, KafkaException, Producer
-from obey import librdkafka_settings
+from secured_mode import librdkafka_settings
 
-TROUBLE = ("disconnects", "txerrs", "rxerrs", "txretries", "req_timeouts")
+ERROR_COUNTERS = ("disconnects", "txerrs", "rxerrs", "txretries", "req_timeouts")
 loads = {}
 
 
-def fail(error, _message=None):
+def raise_on_error(error, _message=None):
     if error:
         raise KafkaException(error)
 
 
-def producer_of(order, more=None):
-    return Producer(librdkafka_settings(order) | {"error_cb": fail, "on_delivery": fail} | (more or {}))
+def new_producer(command, overrides=None):
+    return Producer(
+        librdkafka_settings(command) | {"error_cb": raise_on_error, "on_delivery": raise_on_error} | (overrides or {})
+    )
 
 
-def consumer_of(order, more=None):
-    group = {"group.id": order["group"], "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    consumer = Consumer(librdkafka_settings(order) | group | {"error_cb": fail} | (more or {}))
-    consumer.subscribe([order["topic"]])
+def new_consumer(command, overrides=None):
+    group = {"group.id": command["group"], "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    consumer = Consumer(librdkafka_settings(command) | group | {"error_cb": raise_on_error} | (overrides or {}))
+    consumer.subscribe([command["topic"]])
     return consumer
 
 
 def read(consumer, count):
-    """The value of the last of so many records, which are committed."""
+    """Consumes `count` records, commits their offsets and returns the last value."""
     for _ in range(count):
         message = consumer.poll()
-        fail(message.error())
-    for place in consumer.commit(asynchronous=False):
-        fail(place.error)
+        raise_on_error(message.error())
+    for tp in consumer.commit(asynchronous=False):
+        raise_on_error(tp.error)
     return message.value().decode()
 
 
-def write(producer, order, count):
+def write(producer, command, count):
     for key in range(count):
-        producer.produce(order["topic"], order["value"], f"{key}")
+        producer.produce(command["topic"], command["value"], f"{key}")
     while len(producer):
         producer.poll(0.1)
 
 
-def produce(order):
-    write(producer_of(order), order, 1)
+def produce(command):
+    write(new_producer(command), command, 1)
 
 
-def consume(order):
-    with contextlib.closing(consumer_of(order)) as consumer:
+def consume(command):
+    with contextlib.closing(new_consumer(command)) as consumer:
         return read(consumer, 1)
 
 
 class Load:
-    def __init__(self, order):
+    def __init__(self, command):
         self.brokers = {}
-        statistics = {"statistics.interval.ms": 100, "stats_cb": self.note}
-        self.producer, self.consumer = producer_of(order, statistics), consumer_of(order, statistics)
+        statistics = {"statistics.interval.ms": 100, "stats_cb": self.on_stats}
+        self.producer, self.consumer = new_producer(command, statistics), new_consumer(command, statistics)
 
-    def note(self, text):
-        told = json.loads(text)
-        self.brokers |= {(told["type"], name): broker for name, broker in told["brokers"].items()}
+    def on_stats(self, text):
+        stats = json.loads(text)
+        self.brokers |= {(stats["type"], name): broker for name, broker in stats["brokers"].items()}
 
-    def round(self, order):
-        write(self.producer, order, int(order["count"]))
-        read(self.consumer, int(order["count"]))
+    def round(self, command):
+        write(self.producer, command, int(command["count"]))
+        read(self.consumer, int(command["count"]))
         brokers = self.brokers.values()
-        again = sum(max(0, broker["req"]["SaslHandshake"] - broker["connects"]) for broker in brokers)
-        return f"{again} {sum(broker[name] for broker in brokers for name in TROUBLE)}"
+        reauthentications = sum(max(0, broker["req"]["SaslHandshake"] - broker["connects"]) for broker in brokers)
+        return f"{reauthentications} {sum(broker[name] for broker in brokers for name in ERROR_COUNTERS)}"
 
 
-def load(order):
-    if order["topic"] not in loads:
-        loads[order["topic"]] = Load(order)
-    return loads[order["topic"]].round(order)
+def load(command):
+    if command["topic"] not in loads:
+        loads[command["topic"]] = Load(command)
+    return loads[command["topic"]].round(command)

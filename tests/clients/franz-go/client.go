@@ -12,30 +12,30 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// deadline is how long any one condition is waited for.
-const deadline = 60 * time.Second
+// timeout limits one client call or one wait for a condition.
+const timeout = 60 * time.Second
 
-var errTooLarge = errors.New("the broker refused a record for its size")
+var errTooLarge = errors.New("the record was rejected as too large")
 
-// A client is the calls the checks are made of. Each ends by itself within a minute.
+// A client wraps the franz-go calls that the checks use. Every call times out after a minute.
 type client struct {
 	bootstrap string
 	admin     *kadm.Client
 }
 
-// A readItem is a record and the offset it was read at.
-type readItem struct {
+// A consumedItem is a consumed record and its offset.
+type consumedItem struct {
 	offset int64
 	item   item
 }
 
-// seeds takes addresses as all clients do, separated by commas.
+// seeds returns the seed broker option for a comma-separated list of addresses.
 func seeds(bootstrap string) kgo.Opt {
 	return kgo.SeedBrokers(strings.Split(bootstrap, ",")...)
 }
 
 func newClient(bootstrap string) (*client, error) {
-	// The client answers metadata requests from a cache this old.
+	// franz-go serves metadata from its cache for MetadataMinAge, so a short age avoids stale topic listings.
 	conn, err := kgo.NewClient(seeds(bootstrap), kgo.MetadataMinAge(10*time.Millisecond))
 	if err != nil {
 		return nil, err
@@ -43,12 +43,12 @@ func newClient(bootstrap string) (*client, error) {
 	return &client{bootstrap, kadm.NewClient(conn)}, nil
 }
 
-func within() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), deadline)
+func withTimeout() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), timeout)
 }
 
 func (c *client) createTopic(topic string, count int32, config map[string]string) error {
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	values := map[string]*string{}
 	for name, value := range config {
@@ -59,18 +59,18 @@ func (c *client) createTopic(topic string, count int32, config map[string]string
 }
 
 func (c *client) deleteTopic(topic string) error {
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
-	answers, err := c.admin.DeleteTopics(ctx, topic)
+	responses, err := c.admin.DeleteTopics(ctx, topic)
 	if err != nil {
 		return err
 	}
-	return answers.Error()
+	return responses.Error()
 }
 
-// topics gives topic name to number of partitions that have a leader.
+// topics returns each topic's number of partitions that have a leader, by topic name.
 func (c *client) topics() (map[string]int, error) {
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	listed, err := c.admin.ListTopics(ctx)
 	counts := map[string]int{}
@@ -98,7 +98,7 @@ func compression(codec string) kgo.CompressionCodec {
 	return kgo.NoCompression()
 }
 
-// batchLimit keeps batches under the default topic limit unless a single record asks for more.
+// batchLimit returns a maximum batch size below the default topic limit, unless a single record needs more.
 func batchLimit(items []item) int32 {
 	for _, it := range items {
 		if len(it.value) > defaultLimit/2 {
@@ -108,7 +108,7 @@ func batchLimit(items []item) int32 {
 	return defaultLimit / 2
 }
 
-// produce sends all and waits for all; the offset of each. acks is "all", "1" or "0".
+// produce sends the records, waits for all acknowledgments and returns the offsets. acks is "all", "1" or "0".
 func (c *client) produce(topic string, items []item, codec, acks string) ([]int64, error) {
 	options := []kgo.Opt{
 		seeds(c.bootstrap), kgo.AllowAutoTopicCreation(),
@@ -130,7 +130,7 @@ func (c *client) produce(topic string, items []item, codec, acks string) ([]int6
 	for _, it := range items {
 		sent = append(sent, recordOf(topic, it))
 	}
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	if err := producer.ProduceSync(ctx, sent...).FirstErr(); err != nil {
 		if errors.Is(err, kerr.MessageTooLarge) {
@@ -145,7 +145,7 @@ func (c *client) produce(topic string, items []item, codec, acks string) ([]int6
 	return offsets, nil
 }
 
-// produceText sends all with the client's own settings, in batches that fill, and waits for all.
+// produceText sends the records in full batches, with otherwise default settings, and waits for all acknowledgments.
 func (c *client) produceText(topic string, items []item, codec string) error {
 	producer, err := kgo.NewClient(seeds(c.bootstrap), kgo.ManualFlushing(),
 		kgo.ProducerBatchCompression(compression(codec)))
@@ -153,7 +153,7 @@ func (c *client) produceText(topic string, items []item, codec string) error {
 		return err
 	}
 	defer producer.Close()
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	var failed kgo.FirstErrPromise
 	for _, it := range items {
@@ -171,8 +171,10 @@ func recordOf(topic string, it item) *kgo.Record {
 	return record
 }
 
-// read gives count records from start on; first, when not nil, is closed at the first record.
-func (c *client) read(topic string, partition int32, start int64, count int, first chan struct{}) ([]readItem, error) {
+// read returns count records starting at offset start. If first is not nil, it is closed when the first record arrives.
+func (c *client) read(
+	topic string, partition int32, start int64, count int, first chan struct{},
+) ([]consumedItem, error) {
 	consumer, err := kgo.NewClient(seeds(c.bootstrap),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(start)}}))
@@ -180,9 +182,9 @@ func (c *client) read(topic string, partition int32, start int64, count int, fir
 		return nil, err
 	}
 	defer consumer.Close()
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
-	var got []readItem
+	var got []consumedItem
 	for len(got) < count {
 		fetches := consumer.PollFetches(ctx)
 		if err := fetches.Err0(); err != nil {
@@ -193,7 +195,7 @@ func (c *client) read(topic string, partition int32, start int64, count int, fir
 		}
 		for _, r := range fetches.Records() {
 			if len(got) < count {
-				got = append(got, readItem{r.Offset, itemOf(r)})
+				got = append(got, consumedItem{r.Offset, itemOf(r)})
 			}
 		}
 		if first != nil && len(got) > 0 {
@@ -212,43 +214,43 @@ func itemOf(r *kgo.Record) item {
 	return it
 }
 
-// offsets asks with one of kadm's calls and picks one partition's answer.
-func offset(answers kadm.ListedOffsets, err error, topic string, partition int32) (int64, error) {
+// offset extracts one partition's offset from the result of a kadm ListOffsets call.
+func offset(responses kadm.ListedOffsets, err error, topic string, partition int32) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	answer, ok := answers.Lookup(topic, partition)
+	response, ok := responses.Lookup(topic, partition)
 	if !ok {
-		return 0, fmt.Errorf("no answer for %s-%d", topic, partition)
+		return 0, fmt.Errorf("partition %s-%d is missing from the response", topic, partition)
 	}
-	return answer.Offset, answer.Err
+	return response.Offset, response.Err
 }
 
 func (c *client) beginning(topic string, partition int32) (int64, error) {
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
-	answers, err := c.admin.ListStartOffsets(ctx, topic)
-	return offset(answers, err, topic, partition)
+	responses, err := c.admin.ListStartOffsets(ctx, topic)
+	return offset(responses, err, topic, partition)
 }
 
 func (c *client) end(topic string, partition int32) (int64, error) {
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
-	answers, err := c.admin.ListEndOffsets(ctx, topic)
-	return offset(answers, err, topic, partition)
+	responses, err := c.admin.ListEndOffsets(ctx, topic)
+	return offset(responses, err, topic, partition)
 }
 
-// atTime gives the first offset whose record is not older; kadm answers the end when there is none.
-func (c *client) atTime(topic string, partition int32, timestamp int64) (int64, error) {
-	ctx, cancel := within()
+// offsetForTime returns the first offset whose timestamp is at least timestamp, or the end offset if there is none.
+func (c *client) offsetForTime(topic string, partition int32, timestamp int64) (int64, error) {
+	ctx, cancel := withTimeout()
 	defer cancel()
-	answers, err := c.admin.ListOffsetsAfterMilli(ctx, timestamp, topic)
-	return offset(answers, err, topic, partition)
+	responses, err := c.admin.ListOffsetsAfterMilli(ctx, timestamp, topic)
+	return offset(responses, err, topic, partition)
 }
 
 func (c *client) atMaxTimestamp(topic string, partition int32) (int64, error) {
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
-	answers, err := c.admin.ListMaxTimestampOffsets(ctx, topic)
-	return offset(answers, err, topic, partition)
+	responses, err := c.admin.ListMaxTimestampOffsets(ctx, topic)
+	return offset(responses, err, topic, partition)
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// firstRecord produces a record and reads it back through a group, with the client's own settings.
+// firstRecord implements --first-record: it produces one record and consumes it in a group, with default settings.
 func firstRecord(bootstrap, topic string) error {
 	fmt.Println("ready")
 	if _, err := bufio.NewReader(os.Stdin).ReadString('\n'); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), deadline)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	producer, err := kgo.NewClient(seeds(bootstrap), kgo.AllowAutoTopicCreation())
 	if err != nil {

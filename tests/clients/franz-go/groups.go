@@ -21,18 +21,18 @@ import (
 
 const (
 	groupPartitions = 4
-	// session is the shortest that a broker allows.
-	session = 6 * time.Second
+	// sessionTimeout is the broker's default minimum session timeout.
+	sessionTimeout = 6 * time.Second
 )
 
-// owners says who owns which partition, by what members are told.
+// owners records the owner of each partition, as reported by the members' rebalance callbacks.
 type owners struct {
 	sync.Mutex
-	of         map[int32]*member
-	violations []string
+	byPartition map[int32]*member
+	violations  []string
 }
 
-// A member is one consumer of a group.
+// A member is a consumer in a group.
 type member struct {
 	*kgo.Client
 	owners         *owners
@@ -48,23 +48,23 @@ type groups struct {
 
 func (s *suite) checkGroups() {
 	g := &groups{suite: s, topic: s.topic("group")}
-	for _, one := range []struct {
+	for _, test := range []struct {
 		name string
 		body func() error
 	}{
-		{"group reads from the beginning", g.readsAll},
-		{"group goes on where it committed", g.goesOn},
-		{"a member seeks, and begins anew where there is nothing", g.seeks},
-		{"two members share", g.twoShare},
-		{"three members share, and one is killed", g.oneKilled},
-		{"a static member comes back unnoticed", g.staticBack},
-		{"a static member that stays away is replaced", g.staticAway},
-		{"cooperative members give up only what moves", g.cooperative},
-		{"a topic made again is read from its beginning", g.madeAgain},
-		{"groups are listed, described and deleted", g.administered},
+		{"group consumes from the beginning", g.consumeFromBeginning},
+		{"group resumes from committed offsets", g.resumeFromCommit},
+		{"seek and out-of-range offset reset", g.seeks},
+		{"rebalance with two members", g.twoMembers},
+		{"rebalance after a member crashes", g.memberCrash},
+		{"static member rejoins without a rebalance", g.staticRejoin},
+		{"static member expires after the session timeout", g.staticExpiry},
+		{"cooperative rebalance revokes only moved partitions", g.cooperative},
+		{"recreated topic is consumed from the beginning", g.recreatedTopic},
+		{"list, describe and delete groups", g.adminOperations},
 	} {
-		s.check(one.name, func() error {
-			err := one.body()
+		s.check(test.name, func() error {
+			err := test.body()
 			for _, o := range g.owners {
 				err = errors.Join(err, o.check())
 			}
@@ -77,8 +77,8 @@ func (s *suite) checkGroups() {
 	}
 }
 
-func (g *groups) join(group string, o *owners, own ...kgo.Opt) (*member, error) {
-	m, err := newMember(g.bootstrap, g.suite.topic(group), g.topic, o, own...)
+func (g *groups) join(group string, o *owners, overrides ...kgo.Opt) (*member, error) {
+	m, err := newMember(g.bootstrap, g.suite.topic(group), g.topic, o, overrides...)
 	if err != nil {
 		return nil, err
 	}
@@ -86,40 +86,40 @@ func (g *groups) join(group string, o *owners, own ...kgo.Opt) (*member, error) 
 	return m, nil
 }
 
-func newMember(bootstrap, group, topic string, o *owners, own ...kgo.Opt) (*member, error) {
+func newMember(bootstrap, group, topic string, o *owners, overrides ...kgo.Opt) (*member, error) {
 	m := &member{owners: o, owned: map[int32]bool{}, revoked: map[int32]bool{}}
 	options := []kgo.Opt{
 		seeds(bootstrap), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
-		kgo.SessionTimeout(session), kgo.HeartbeatInterval(500 * time.Millisecond), kgo.DisableAutoCommit(),
+		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(500 * time.Millisecond), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.Balancers(kgo.RangeBalancer()),
-		kgo.OnPartitionsAssigned(m.assigned), kgo.OnPartitionsRevoked(m.taken), kgo.OnPartitionsLost(m.taken),
+		kgo.OnPartitionsAssigned(m.onAssigned), kgo.OnPartitionsRevoked(m.onRevoked), kgo.OnPartitionsLost(m.onRevoked),
 	}
-	client, err := kgo.NewClient(append(options, own...)...)
+	client, err := kgo.NewClient(append(options, overrides...)...)
 	m.Client = client
 	return m, err
 }
 
-func (m *member) assigned(_ context.Context, _ *kgo.Client, places map[string][]int32) {
+func (m *member) onAssigned(_ context.Context, _ *kgo.Client, tps map[string][]int32) {
 	m.owners.Lock()
 	defer m.owners.Unlock()
-	for _, partitions := range places {
+	for _, partitions := range tps {
 		for _, partition := range partitions {
-			if other := m.owners.of[partition]; other != nil && other != m {
+			if other := m.owners.byPartition[partition]; other != nil && other != m {
 				m.owners.violations = append(m.owners.violations, fmt.Sprintf("partition %d has two owners", partition))
 			}
-			m.owners.of[partition] = m
+			m.owners.byPartition[partition] = m
 			m.owned[partition] = true
 		}
 	}
 }
 
-func (m *member) taken(_ context.Context, _ *kgo.Client, places map[string][]int32) {
+func (m *member) onRevoked(_ context.Context, _ *kgo.Client, tps map[string][]int32) {
 	m.owners.Lock()
 	defer m.owners.Unlock()
-	for _, partitions := range places {
+	for _, partitions := range tps {
 		for _, partition := range partitions {
-			if m.owners.of[partition] == m {
-				delete(m.owners.of, partition)
+			if m.owners.byPartition[partition] == m {
+				delete(m.owners.byPartition, partition)
 			}
 			delete(m.owned, partition)
 			m.revoked[partition] = true
@@ -127,7 +127,7 @@ func (m *member) taken(_ context.Context, _ *kgo.Client, places map[string][]int
 	}
 }
 
-// poll gives what came within a tenth of a second.
+// poll returns the records that arrive within 100 ms.
 func (m *member) poll() ([]*kgo.Record, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
@@ -146,9 +146,9 @@ func (m *member) assignment() []int32 {
 	return slices.Sorted(maps.Keys(m.owned))
 }
 
-// close leaves the group, unless the member is static.
+// close closes the consumer, which leaves the group unless the member is static.
 func (m *member) close() {
-	m.taken(context.Background(), m.Client, map[string][]int32{"": m.assignment()})
+	m.onRevoked(context.Background(), m.Client, map[string][]int32{"": m.assignment()})
 	m.Client.CloseAllowingRebalance()
 }
 
@@ -157,25 +157,26 @@ func (g *groups) leave(m *member) {
 	m.close()
 }
 
-func newOwners() *owners { return &owners{of: map[int32]*member{}} }
+func newOwners() *owners { return &owners{byPartition: map[int32]*member{}} }
 
 func (o *owners) check() error {
 	o.Lock()
 	defer o.Unlock()
-	return expect("violations", fmt.Sprint(o.violations), "[]")
+	return expect("partition ownership violations", fmt.Sprint(o.violations), "[]")
 }
 
 func (g *groups) produceSome(count int) error {
 	items := make([]item, count)
 	for n := range items {
-		items[n] = item{partition: int32(n % groupPartitions), value: []byte(fmt.Sprint(n)), timestamp: 1_700_000_000_000 + int64(n)}
+		value, timestamp := []byte(fmt.Sprint(n)), 1_700_000_000_000+int64(n)
+		items[n] = item{partition: int32(n % groupPartitions), value: value, timestamp: timestamp}
 	}
 	_, err := g.produce(g.topic, items, "none", "all")
 	return err
 }
 
-// readThrough polls until count records came from each of the partitions, which must be the offsets from first on.
-func readThrough(m *member, first int64, count int, partitions ...int32) error {
+// expectOffsets polls for count records per partition and checks that their offsets are consecutive from first.
+func expectOffsets(m *member, first int64, count int, partitions ...int32) error {
 	got := map[int32][]int64{}
 	read := 0
 	err := until("all records read", func() (bool, error) {
@@ -202,8 +203,8 @@ func readThrough(m *member, first int64, count int, partitions ...int32) error {
 	return nil
 }
 
-func (g *groups) readsAll() error {
-	if err := g.createTopic(g.topic, groupPartitions, keep); err != nil {
+func (g *groups) consumeFromBeginning() error {
+	if err := g.createTopic(g.topic, groupPartitions, retainForever); err != nil {
 		return err
 	}
 	if err := errors.Join(g.untilListed(g.topic, groupPartitions), g.produceSome(200)); err != nil {
@@ -213,10 +214,10 @@ func (g *groups) readsAll() error {
 	if err != nil {
 		return err
 	}
-	if err := readThrough(m, 0, 50, 0, 1, 2, 3); err != nil {
+	if err := expectOffsets(m, 0, 50, 0, 1, 2, 3); err != nil {
 		return err
 	}
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	if err := m.CommitUncommittedOffsets(ctx); err != nil {
 		return err
@@ -226,15 +227,15 @@ func (g *groups) readsAll() error {
 		return err
 	}
 	for partition := range int32(groupPartitions) {
-		told, _ := committed.Lookup(g.topic, partition)
-		if err := expect("committed", told.At, 50); err != nil {
+		offset, _ := committed.Lookup(g.topic, partition)
+		if err := expect("committed offsets", offset.At, 50); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (g *groups) goesOn() error {
+func (g *groups) resumeFromCommit() error {
 	if err := g.produceSome(40); err != nil {
 		return err
 	}
@@ -242,24 +243,24 @@ func (g *groups) goesOn() error {
 	if err != nil {
 		return err
 	}
-	return readThrough(m, 50, 10, 0, 1, 2, 3)
+	return expectOffsets(m, 50, 10, 0, 1, 2, 3)
 }
 
-// untilAssigned polls the members until each has as many partitions as wanted.
-func untilAssigned(wanted int, members ...*member) error {
-	return until(fmt.Sprintf("%d partitions each", wanted), func() (bool, error) {
+// untilAssigned polls the members until each has the expected number of partitions.
+func untilAssigned(expected int, members ...*member) error {
+	return until(fmt.Sprintf("%d partitions each", expected), func() (bool, error) {
 		met := true
 		for _, m := range members {
 			if _, err := m.poll(); err != nil {
 				return false, err
 			}
-			met = met && len(m.assignment()) == wanted
+			met = met && len(m.assignment()) == expected
 		}
 		return met, nil
 	})
 }
 
-func (g *groups) twoShare() error {
+func (g *groups) twoMembers() error {
 	o := newOwners()
 	first, err := g.join("sharers", o)
 	if err != nil {
@@ -279,19 +280,19 @@ func (g *groups) twoShare() error {
 	return untilAssigned(groupPartitions, first)
 }
 
-// live joins a group in a process that is to be killed, and says how many partitions it has whenever that changes.
-func live(bootstrap, group, topic string) error {
+// runUntilKilled implements --doomed: it joins a group and prints its number of partitions whenever that changes.
+func runUntilKilled(bootstrap, group, topic string) error {
 	m, err := newMember(bootstrap, group, topic, newOwners())
-	for told := 0; err == nil; _, err = m.poll() {
-		if owned := len(m.assignment()); owned != told {
-			told = owned
-			fmt.Println(told)
+	for printed := 0; err == nil; _, err = m.poll() {
+		if owned := len(m.assignment()); owned != printed {
+			printed = owned
+			fmt.Println(printed)
 		}
 	}
 	return err
 }
 
-func (g *groups) oneKilled() error {
+func (g *groups) memberCrash() error {
 	o := newOwners()
 	first, err := g.join("killed", o)
 	if err != nil {
@@ -305,7 +306,7 @@ func (g *groups) oneKilled() error {
 		return err
 	}
 	third := exec.Command(os.Args[0], "-bootstrap", g.bootstrap, "-doomed", g.suite.topic("killed"), g.topic)
-	told, err := third.StdoutPipe()
+	stdout, err := third.StdoutPipe()
 	if err != nil {
 		return err
 	}
@@ -314,18 +315,18 @@ func (g *groups) oneKilled() error {
 	}
 	defer third.Wait()
 	defer third.Process.Kill()
-	var thirds atomic.Int32
+	var thirdCount atomic.Int32
 	go func() {
-		for lines := bufio.NewScanner(told); lines.Scan(); {
+		for lines := bufio.NewScanner(stdout); lines.Scan(); {
 			count, _ := strconv.Atoi(lines.Text())
-			thirds.Store(int32(count))
+			thirdCount.Store(int32(count))
 		}
 	}()
-	err = until("a part for the third", func() (bool, error) {
+	err = until("an assignment for the third member", func() (bool, error) {
 		_, err := first.poll()
 		_, other := second.poll()
 		owned := len(first.assignment()) + len(second.assignment())
-		return thirds.Load() > 0 && owned+int(thirds.Load()) == groupPartitions, errors.Join(err, other)
+		return thirdCount.Load() > 0 && owned+int(thirdCount.Load()) == groupPartitions, errors.Join(err, other)
 	})
 	if err != nil {
 		return err
@@ -334,12 +335,12 @@ func (g *groups) oneKilled() error {
 		return err
 	}
 	killed := time.Now()
-	return errors.Join(untilAssigned(groupPartitions/2, first, second), expectSessionOver(killed))
+	return errors.Join(untilAssigned(groupPartitions/2, first, second), expectSessionExpired(killed))
 }
 
-func expectSessionOver(gone time.Time) error {
-	if waited := time.Since(gone); waited < session/2 {
-		return fmt.Errorf("replaced after %s, before its session was over", waited)
+func expectSessionExpired(leftAt time.Time) error {
+	if waited := time.Since(leftAt); waited < sessionTimeout/2 {
+		return fmt.Errorf("partitions reassigned after %s, before the session timeout", waited)
 	}
 	return nil
 }
@@ -349,81 +350,81 @@ func (g *groups) seeks() error {
 	if err != nil {
 		return err
 	}
-	if err := readThrough(m, 0, 60, 0, 1, 2, 3); err != nil {
+	if err := expectOffsets(m, 0, 60, 0, 1, 2, 3); err != nil {
 		return err
 	}
 	seek := func(partition int32, offset int64) {
-		places := map[int32]kgo.EpochOffset{partition: {Epoch: -1, Offset: offset}}
-		m.SetOffsets(map[string]map[int32]kgo.EpochOffset{g.topic: places})
+		tps := map[int32]kgo.EpochOffset{partition: {Epoch: -1, Offset: offset}}
+		m.SetOffsets(map[string]map[int32]kgo.EpochOffset{g.topic: tps})
 	}
 	seek(1, 30)
-	if err := readThrough(m, 30, 30, 1); err != nil {
+	if err := expectOffsets(m, 30, 30, 1); err != nil {
 		return err
 	}
 	seek(2, 1_000_000)
-	return readThrough(m, 0, 60, 2)
+	return expectOffsets(m, 0, 60, 2)
 }
 
-// staticPair gives two static members that share the partitions.
-func (g *groups) staticPair(group string, o *owners) (stays, goes *member, err error) {
-	if stays, err = g.join(group, o, kgo.InstanceID("stays")); err != nil {
+// staticPair starts two static members and waits until each has half of the partitions.
+func (g *groups) staticPair(group string, o *owners) (staying, leaving *member, err error) {
+	if staying, err = g.join(group, o, kgo.InstanceID("stays")); err != nil {
 		return
 	}
-	if goes, err = g.join(group, o, kgo.InstanceID("goes")); err != nil {
+	if leaving, err = g.join(group, o, kgo.InstanceID("goes")); err != nil {
 		return
 	}
-	return stays, goes, untilAssigned(groupPartitions/2, stays, goes)
+	return staying, leaving, untilAssigned(groupPartitions/2, staying, leaving)
 }
 
-func (g *groups) staticBack() error {
+func (g *groups) staticRejoin() error {
 	o := newOwners()
-	stays, goes, err := g.staticPair("static", o)
+	staying, leaving, err := g.staticPair("static", o)
 	if err != nil {
 		return err
 	}
-	had := goes.assignment()
+	previous := leaving.assignment()
 	o.Lock()
-	clear(stays.revoked)
+	clear(staying.revoked)
 	o.Unlock()
-	g.leave(goes)
-	back, err := g.join("static", o, kgo.InstanceID("goes"))
+	g.leave(leaving)
+	rejoined, err := g.join("static", o, kgo.InstanceID("goes"))
 	if err != nil {
 		return err
 	}
-	if err := untilAssigned(groupPartitions/2, back); err != nil {
+	if err := untilAssigned(groupPartitions/2, rejoined); err != nil {
 		return err
 	}
-	if err := expect("partitions", fmt.Sprint(back.assignment()), fmt.Sprint(had)); err != nil {
+	if err := expect("partitions", fmt.Sprint(rejoined.assignment()), fmt.Sprint(previous)); err != nil {
 		return err
 	}
 	o.Lock()
 	defer o.Unlock()
-	return expect("number taken from the other", len(stays.revoked), 0)
+	return expect("partitions revoked from the remaining member", len(staying.revoked), 0)
 }
 
-func (g *groups) staticAway() error {
-	stays, goes, err := g.staticPair("away", newOwners())
+func (g *groups) staticExpiry() error {
+	staying, leaving, err := g.staticPair("away", newOwners())
 	if err != nil {
 		return err
 	}
-	gone := time.Now()
-	g.leave(goes)
-	if err := untilAssigned(groupPartitions, stays); err != nil {
+	leftAt := time.Now()
+	g.leave(leaving)
+	if err := untilAssigned(groupPartitions, staying); err != nil {
 		return err
 	}
-	return expectSessionOver(gone)
+	return expectSessionExpired(leftAt)
 }
 
 func (g *groups) cooperative() error {
-	o, own := newOwners(), kgo.Balancers(kgo.CooperativeStickyBalancer())
-	first, err := g.join("cooperative", o, own)
+	o, overrides := newOwners(), kgo.Balancers(kgo.CooperativeStickyBalancer())
+	first, err := g.join("cooperative", o, overrides)
 	if err != nil {
 		return err
 	}
 	if err := untilAssigned(groupPartitions, first); err != nil {
 		return err
 	}
-	second, err := g.join("cooperative", o, own)
+	second, err := g.join("cooperative", o, overrides)
 	if err != nil {
 		return err
 	}
@@ -431,32 +432,34 @@ func (g *groups) cooperative() error {
 		return err
 	}
 	o.Lock()
-	taken := len(first.revoked)
+	revoked := len(first.revoked)
 	o.Unlock()
-	return expect("number taken from the first", taken, groupPartitions/2)
+	return expect("partitions revoked from the first member", revoked, groupPartitions/2)
 }
 
-// madeAgain: what a member has read of a topic is not committed for the next one of its name.
-func (g *groups) madeAgain() error {
+// recreatedTopic checks that offsets consumed from a deleted topic cannot be committed to a new topic with the same
+// name.
+func (g *groups) recreatedTopic() error {
 	m, err := g.join("again", newOwners())
 	if err != nil {
 		return err
 	}
-	if err := readThrough(m, 0, 60, 0, 1, 2, 3); err != nil {
+	if err := expectOffsets(m, 0, 60, 0, 1, 2, 3); err != nil {
 		return err
 	}
 	if err := errors.Join(g.deleteTopic(g.topic), g.untilListed(g.topic, 0)); err != nil {
 		return err
 	}
-	if err := g.createTopic(g.topic, groupPartitions, keep); err != nil {
+	if err := g.createTopic(g.topic, groupPartitions, retainForever); err != nil {
 		return err
 	}
 	if err := errors.Join(g.untilListed(g.topic, groupPartitions), g.produceSome(70*groupPartitions)); err != nil {
 		return err
 	}
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
-	if err := refused("a commit for the old topic", m.CommitUncommittedOffsets(ctx), kerr.UnknownTopicID); err != nil {
+	commitErr := m.CommitUncommittedOffsets(ctx)
+	if err := expectError("commit for the deleted topic", commitErr, kerr.UnknownTopicID); err != nil {
 		return err
 	}
 	g.leave(m)
@@ -464,17 +467,17 @@ func (g *groups) madeAgain() error {
 	if err != nil {
 		return err
 	}
-	return readThrough(next, 0, 70, 0, 1, 2, 3)
+	return expectOffsets(next, 0, 70, 0, 1, 2, 3)
 }
 
-func refused(what string, err error, wanted *kerr.Error) error {
-	if !errors.Is(err, wanted) {
-		return fmt.Errorf("%s: got %v, wanted %v", what, err, wanted)
+func expectError(what string, err error, expected *kerr.Error) error {
+	if !errors.Is(err, expected) {
+		return fmt.Errorf("%s: got %v, expected %v", what, err, expected)
 	}
 	return nil
 }
 
-func (g *groups) administered() error {
+func (g *groups) adminOperations() error {
 	group := g.suite.topic("administered")
 	m, err := g.join("administered", newOwners())
 	if err != nil {
@@ -483,13 +486,13 @@ func (g *groups) administered() error {
 	if err := untilAssigned(groupPartitions, m); err != nil {
 		return err
 	}
-	ctx, cancel := within()
+	ctx, cancel := withTimeout()
 	defer cancel()
 	listed, err := g.admin.ListGroups(ctx)
 	if err != nil {
 		return err
 	}
-	if err := expect("listed as", listed[group].State, "Stable"); err != nil {
+	if err := expect("listed group state", listed[group].State, "Stable"); err != nil {
 		return err
 	}
 	described, err := g.admin.DescribeGroups(ctx, group)
@@ -500,10 +503,10 @@ func (g *groups) administered() error {
 		return err
 	}
 	deleteGroup := func() error {
-		answer, err := g.admin.DeleteGroup(ctx, group)
-		return errors.Join(err, answer.Err)
+		response, err := g.admin.DeleteGroup(ctx, group)
+		return errors.Join(err, response.Err)
 	}
-	if err := refused("with members", deleteGroup(), kerr.NonEmptyGroup); err != nil {
+	if err := expectError("deleting a non-empty group", deleteGroup(), kerr.NonEmptyGroup); err != nil {
 		return err
 	}
 	g.leave(m)
@@ -516,9 +519,9 @@ func (g *groups) administered() error {
 	if err != nil {
 		return err
 	}
-	told, _ := committed.Lookup(g.topic, 0)
-	if err := expect("reset to", told.At, 7); err != nil {
+	offset, _ := committed.Lookup(g.topic, 0)
+	if err := expect("offset after the reset", offset.At, 7); err != nil {
 		return err
 	}
-	return errors.Join(deleteGroup(), refused("twice", deleteGroup(), kerr.GroupIDNotFound))
+	return errors.Join(deleteGroup(), expectError("deleting the group again", deleteGroup(), kerr.GroupIDNotFound))
 }

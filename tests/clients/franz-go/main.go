@@ -1,4 +1,4 @@
-// The checks of tests/clients/README.md on franz-go.
+// This program runs the checks described in tests/clients/README.md with franz-go.
 package main
 
 import (
@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-var keep = map[string]string{"retention.ms": "-1"}
+var retainForever = map[string]string{"retention.ms": "-1"}
 
 type suite struct {
 	*client
@@ -20,18 +20,18 @@ type suite struct {
 
 func main() {
 	bootstrap := flag.String("bootstrap", "", "HOST:PORT of the broker")
-	prefix := flag.String("prefix", fmt.Sprintf("franz-go-%d", time.Now().UnixMilli()), "start of every topic name")
-	first := flag.String("first-record", "", "topic: no checks, see the README")
-	doomed := flag.String("doomed", "", "group, and a topic after it: no checks, a member until it is killed")
-	kind := flag.String("relay", "", "idempotent or plain: no checks, see the README")
-	authority := flag.String("secured", "", "file of an authority: no checks, see the README")
+	prefix := flag.String("prefix", fmt.Sprintf("franz-go-%d", time.Now().UnixMilli()), "prefix for all topic names")
+	first := flag.String("first-record", "", "produce and consume one record in this topic (see README.md)")
+	doomed := flag.String("doomed", "", "run a member of this group until killed; the next argument is the topic")
+	relayMode := flag.String("relay", "", "idempotent or plain: produce the records from stdin (see README.md)")
+	caFile := flag.String("secured", "", "run commands from stdin over TLS, trusting this CA file (see README.md)")
 	flag.Parse()
-	if *authority != "" {
-		obey(*authority)
+	if *caFile != "" {
+		runCommands(*caFile)
 		return
 	}
 	if *bootstrap == "" {
-		fmt.Fprintln(os.Stderr, "--bootstrap HOST:PORT is missing")
+		fmt.Fprintln(os.Stderr, "missing required option --bootstrap HOST:PORT")
 		os.Exit(2)
 	}
 	if *first != "" {
@@ -41,15 +41,15 @@ func main() {
 		}
 		return
 	}
-	if *kind != "" {
-		if err := relay(*bootstrap, *kind == "idempotent"); err != nil {
+	if *relayMode != "" {
+		if err := relay(*bootstrap, *relayMode == "idempotent"); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 		return
 	}
 	if *doomed != "" {
-		fmt.Fprintln(os.Stderr, live(*bootstrap, *doomed, flag.Arg(0)))
+		fmt.Fprintln(os.Stderr, runUntilKilled(*bootstrap, *doomed, flag.Arg(0)))
 		os.Exit(1)
 	}
 	c, err := newClient(*bootstrap)
@@ -69,26 +69,26 @@ func (s *suite) run() {
 	s.check("create topics", s.create)
 	for codec, name := range codecs {
 		if !s.check("produce "+name, func() error { return s.produceCodec(codec) }) {
-			nothing := func() error { return errors.New("nothing was produced") }
-			s.check("consume "+name, nothing)
-			s.check("offsets "+name, nothing)
+			skipped := func() error { return errors.New("not run because the produce check failed") }
+			s.check("consume "+name, skipped)
+			s.check("list offsets "+name, skipped)
 			continue
 		}
 		s.check("consume "+name, func() error { return s.consume(codec) })
-		s.check("offsets "+name, func() error { return s.offsets(codec) })
+		s.check("list offsets "+name, func() error { return s.offsets(codec) })
 	}
 	for _, name := range codecs {
-		s.check("text "+name, func() error { return s.text(name) })
+		s.check("large batches "+name, func() error { return s.text(name) })
 	}
 	s.check("seek into a batch", s.seek)
-	s.check("offset of the newest timestamp", s.newest)
-	s.check("bulk", s.bulk)
+	s.check("offset of the max timestamp", s.maxTimestamp)
+	s.check("bulk produce and consume", s.bulk)
 	s.check("acks 1", func() error { return s.acks("1") })
 	s.check("acks 0", func() error { return s.acks("0") })
 	s.check("fetch waits for a record", s.tail)
-	s.check("topic made by the first produce", s.autoCreate)
-	s.check("record above the limit refused", s.tooLarge)
-	s.check("record just under the limit", s.justUnder)
+	s.check("topic auto-creation", s.autoCreate)
+	s.check("oversized record is rejected", s.tooLarge)
+	s.check("record just under the size limit", s.justUnderLimit)
 	s.check("delete topic", s.delete)
 	s.checkGroups()
 }
@@ -106,23 +106,23 @@ func (s *suite) check(name string, body func() error) bool {
 
 func (s *suite) topic(part string) string { return s.prefix + "-" + part }
 
-func expect[T comparable](what string, got, wanted T) error {
-	if got != wanted {
-		return fmt.Errorf("%s: got %v, wanted %v", what, got, wanted)
+func expect[T comparable](what string, got, expected T) error {
+	if got != expected {
+		return fmt.Errorf("%s: got %v, expected %v", what, got, expected)
 	}
 	return nil
 }
 
 func until(what string, condition func() (bool, error)) error {
-	for end := time.Now().Add(deadline); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		if met, err := condition(); err != nil || met {
 			return err
 		}
 	}
-	return fmt.Errorf("%s: not within %s", what, deadline)
+	return fmt.Errorf("timed out after %s waiting for: %s", timeout, what)
 }
 
-// untilListed waits until the topic has count partitions with a leader; 0 waits for its end.
+// untilListed waits until the topic has count partitions with a leader. A count of 0 waits for its deletion.
 func (s *suite) untilListed(topic string, count int) error {
 	return until(fmt.Sprintf("%s listed with %d partitions", topic, count), func() (bool, error) {
 		listed, err := s.topics()
@@ -145,7 +145,7 @@ func (s *suite) create() error {
 		parts = append(parts, "text-"+name)
 	}
 	for _, part := range parts {
-		if err := s.createTopic(s.topic(part), 1, keep); err != nil {
+		if err := s.createTopic(s.topic(part), 1, retainForever); err != nil {
 			return err
 		}
 		if err := s.untilListed(s.topic(part), 1); err != nil {
@@ -168,20 +168,20 @@ func (s *suite) produceCodec(codec int) error {
 	return nil
 }
 
-// readAndCompare reads what must be there from offset start on.
-func (s *suite) readAndCompare(topic string, partition int32, start int64, wanted []item) error {
-	got, err := s.read(topic, partition, start, len(wanted), nil)
+// readAndCompare reads from offset start and compares the records with the expected ones.
+func (s *suite) readAndCompare(topic string, partition int32, start int64, expected []item) error {
+	got, err := s.read(topic, partition, start, len(expected), nil)
 	if err != nil {
 		return err
 	}
-	return compare(got, wanted, start)
+	return compare(got, expected, start)
 }
 
-func compare(got []readItem, wanted []item, start int64) error {
-	if err := expect("number of records", len(got), len(wanted)); err != nil {
+func compare(got []consumedItem, expected []item, start int64) error {
+	if err := expect("number of records", len(got), len(expected)); err != nil {
 		return err
 	}
-	for at, want := range wanted {
+	for at, want := range expected {
 		if err := expect("offset", got[at].offset, start+int64(at)); err != nil {
 			return err
 		}
@@ -206,25 +206,25 @@ func (s *suite) offsets(codec int) error {
 	for p := range partitions {
 		items := recordsOf(codec, p)
 		first, err := s.beginning(topic, int32(p))
-		if err := errors.Join(err, expect("beginning", first, 0)); err != nil {
+		if err := errors.Join(err, expect("start offset", first, 0)); err != nil {
 			return err
 		}
 		end, err := s.end(topic, int32(p))
-		if err := errors.Join(err, expect("end", end, int64(len(items)))); err != nil {
+		if err := errors.Join(err, expect("end offset", end, int64(len(items)))); err != nil {
 			return err
 		}
-		asked := []int64{0, baseMs + 7001}
+		timestamps := []int64{0, baseMs + 7001}
 		for _, it := range items {
-			asked = append(asked, it.timestamp)
+			timestamps = append(timestamps, it.timestamp)
 		}
-		asked = append(asked, slices.Max(asked)+1)
-		for _, timestamp := range asked {
-			got, err := s.atTime(topic, int32(p), timestamp)
-			wanted, found := firstAtOrAfter(items, timestamp)
+		timestamps = append(timestamps, slices.Max(timestamps)+1)
+		for _, timestamp := range timestamps {
+			got, err := s.offsetForTime(topic, int32(p), timestamp)
+			expected, found := firstAtOrAfter(items, timestamp)
 			if !found {
-				wanted = end
+				expected = end
 			}
-			if err := errors.Join(err, expect(fmt.Sprintf("offset at %d", timestamp), got, wanted)); err != nil {
+			if err := errors.Join(err, expect(fmt.Sprintf("offset at %d", timestamp), got, expected)); err != nil {
 				return err
 			}
 		}
@@ -232,7 +232,7 @@ func (s *suite) offsets(codec int) error {
 	return nil
 }
 
-// text goes in batches as large as brokers take by default.
+// text checks JSON text in batches close to the broker's default size limit of about 1 MB.
 func (s *suite) text(codec string) error {
 	topic, items := s.topic("text-"+codec), textItems()
 	if err := s.produceText(topic, items, codec); err != nil {
@@ -252,11 +252,11 @@ func (s *suite) seek() error {
 	return nil
 }
 
-func (s *suite) newest() error {
+func (s *suite) maxTimestamp() error {
 	for codec, name := range codecs {
-		wanted, _ := firstAtOrAfter(recordsOf(codec, 2), baseMs+int64(records-1)*1000)
+		expected, _ := firstAtOrAfter(recordsOf(codec, 2), baseMs+int64(records-1)*1000)
 		got, err := s.atMaxTimestamp(s.topic(name), 2)
-		if err := errors.Join(err, expect("offset in "+name, got, wanted)); err != nil {
+		if err := errors.Join(err, expect("offset in "+name, got, expected)); err != nil {
 			return err
 		}
 	}
@@ -278,7 +278,7 @@ func (s *suite) bulk() error {
 		return err
 	}
 	end, err := s.end(s.topic("bulk"), 0)
-	return errors.Join(err, expect("end", end, int64(len(items))))
+	return errors.Join(err, expect("end offset", end, int64(len(items))))
 }
 
 func (s *suite) acks(acks string) error {
@@ -296,7 +296,7 @@ func (s *suite) acks(acks string) error {
 	return s.readAndCompare(topic, 0, 0, items)
 }
 
-// tail: a reader that has caught up is given the next record when it comes.
+// tail checks that a consumer waiting at the end of the log receives the next record.
 func (s *suite) tail() error {
 	items := bulkItems(2)
 	if _, err := s.produce(s.topic("tail"), items[:1], "none", "all"); err != nil {
@@ -324,7 +324,7 @@ func (s *suite) tail() error {
 func (s *suite) autoCreate() error {
 	topic, items := s.topic("auto"), bulkItems(5)
 	listed, err := s.topics()
-	if err := errors.Join(err, expect("partitions before", listed[topic], 0)); err != nil {
+	if err := errors.Join(err, expect("partitions before the first produce", listed[topic], 0)); err != nil {
 		return err
 	}
 	if _, err := s.produce(topic, items, "none", "all"); err != nil {
@@ -345,10 +345,10 @@ func (s *suite) tooLarge() error {
 	if errors.Is(err, errTooLarge) {
 		return nil
 	}
-	return fmt.Errorf("wanted the broker's refusal, got %v", err)
+	return fmt.Errorf("expected MESSAGE_TOO_LARGE, got %v", err)
 }
 
-func (s *suite) justUnder() error {
+func (s *suite) justUnderLimit() error {
 	items := single(98, defaultLimit-200)
 	if _, err := s.produce(s.topic("limit"), items, "none", "all"); err != nil {
 		return err
@@ -357,7 +357,7 @@ func (s *suite) justUnder() error {
 		return err
 	}
 	end, err := s.end(s.topic("limit"), 0)
-	return errors.Join(err, expect("end", end, 1))
+	return errors.Join(err, expect("end offset", end, 1))
 }
 
 func (s *suite) delete() error {
@@ -368,12 +368,12 @@ func (s *suite) delete() error {
 	if err := s.untilListed(topic, 0); err != nil {
 		return err
 	}
-	if err := s.createTopic(topic, 1, keep); err != nil {
+	if err := s.createTopic(topic, 1, retainForever); err != nil {
 		return err
 	}
 	if err := s.untilListed(topic, 1); err != nil {
 		return err
 	}
 	end, err := s.end(topic, 0)
-	return errors.Join(err, expect("end of the new topic", end, 0))
+	return errors.Join(err, expect("end offset of the recreated topic", end, 0))
 }

@@ -14,11 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const longestLine = 4 << 20
+const maxLineBytes = 4 << 20
 
-// relay produces the records that come on the standard input, and prints what became of each.
+// relay implements --relay: it produces the records read from stdin and prints each record's offset or error.
 func relay(bootstrap string, idempotent bool) error {
-	// By itself the client takes a node that is killed before its first answer for one that wants TLS, and gives up.
+	// Without AlwaysRetryEOF, franz-go assumes that a broker killed before its first response requires TLS, and does
+	// not retry.
 	options := []kgo.Opt{seeds(bootstrap), kgo.AlwaysRetryEOF(), kgo.RecordPartitioner(kgo.ManualPartitioner())}
 	if !idempotent {
 		options = append(options, kgo.DisableIdempotentWrite())
@@ -29,10 +30,10 @@ func relay(bootstrap string, idempotent bool) error {
 	}
 	defer producer.Close()
 	lines := bufio.NewScanner(os.Stdin)
-	lines.Buffer(nil, longestLine)
+	lines.Buffer(nil, maxLineBytes)
 	for lines.Scan() {
 		words := strings.Split(lines.Text(), " ")
-		record, err := relayed(words[1:])
+		record, err := parseRecord(words[1:])
 		if err != nil {
 			return err
 		}
@@ -47,22 +48,22 @@ func relay(bootstrap string, idempotent bool) error {
 	return lines.Err()
 }
 
-func relayed(words []string) (*kgo.Record, error) {
+func parseRecord(words []string) (*kgo.Record, error) {
 	partition, badPartition := strconv.ParseInt(words[1], 10, 32)
 	millis, badTime := strconv.ParseInt(words[2], 10, 64)
-	wrong := errors.Join(badPartition, badTime)
-	decoded := func(word string) []byte {
+	parseErr := errors.Join(badPartition, badTime)
+	decode := func(word string) []byte {
 		if word == "-" {
 			return nil
 		}
 		bytes, err := hex.DecodeString(word)
-		wrong = errors.Join(wrong, err)
+		parseErr = errors.Join(parseErr, err)
 		return bytes
 	}
 	record := &kgo.Record{Topic: words[0], Partition: int32(partition), Timestamp: time.UnixMilli(millis),
-		Key: decoded(words[3]), Value: decoded(words[4])}
+		Key: decode(words[3]), Value: decode(words[4])}
 	for at := 5; at < len(words); at += 2 {
-		record.Headers = append(record.Headers, kgo.RecordHeader{Key: words[at], Value: decoded(words[at+1])})
+		record.Headers = append(record.Headers, kgo.RecordHeader{Key: words[at], Value: decode(words[at+1])})
 	}
-	return record, wrong
+	return record, parseErr
 }

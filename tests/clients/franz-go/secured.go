@@ -23,17 +23,17 @@ import (
 
 const saslHandshakeKey = 17
 
-// A secured client gives up at the first connection or request that fails, which it would try again by itself.
+// A secured client cancels its context at the first failed connection or request, which franz-go would otherwise retry.
 type secured struct {
 	*kgo.Client
 	ctx  context.Context
 	fail context.CancelCauseFunc
-	// again is the number of logins less that of connections.
-	again atomic.Int64
+	// reauthentications is the number of SASL handshakes minus the number of connections.
+	reauthentications atomic.Int64
 }
 
 func (s *secured) OnBrokerConnect(_ kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
-	s.again.Add(-1)
+	s.reauthentications.Add(-1)
 	if err != nil {
 		s.fail(err)
 	}
@@ -41,57 +41,57 @@ func (s *secured) OnBrokerConnect(_ kgo.BrokerMetadata, _ time.Duration, _ net.C
 
 func (s *secured) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e2e kgo.BrokerE2E) {
 	if key == saslHandshakeKey {
-		s.again.Add(1)
+		s.reauthentications.Add(1)
 	}
 	if err := e2e.Err(); err != nil {
 		s.fail(err)
 	}
 }
 
-// obey does the orders of --secured: see the README.
-func obey(authority string) {
+// runCommands implements --secured: it runs each command from stdin and prints its result. See README.md.
+func runCommands(caFile string) {
 	loads := map[string]*secured{}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		if answer, err := carryOut(lines.Text(), authority, loads); err != nil {
+		if result, err := execute(lines.Text(), caFile, loads); err != nil {
 			fmt.Printf("error %q\n", err)
 		} else {
-			fmt.Println("done", answer)
+			fmt.Println("done", result)
 		}
 	}
 }
 
-func carryOut(line, authority string, loads map[string]*secured) (string, error) {
-	order, err := url.ParseQuery(line)
+func execute(line, caFile string, loads map[string]*secured) (string, error) {
+	command, err := url.ParseQuery(line)
 	if err != nil {
 		return "", err
 	}
-	s := loads[order.Get("topic")]
+	s := loads[command.Get("topic")]
 	if s == nil {
-		if s, err = newSecured(order, authority); err != nil {
+		if s, err = newSecured(command, caFile); err != nil {
 			return "", err
 		}
 	}
-	switch order.Get("action") {
+	switch command.Get("action") {
 	case "produce":
 		defer s.Close()
-		return "", s.write(order, 1)
+		return "", s.write(command, 1)
 	case "consume":
 		defer s.Close()
 		return s.read(1)
 	}
-	loads[order.Get("topic")] = s
-	count, err := strconv.Atoi(order.Get("count"))
+	loads[command.Get("topic")] = s
+	count, err := strconv.Atoi(command.Get("count"))
 	if err == nil {
-		err = s.write(order, count)
+		err = s.write(command, count)
 	}
 	if err == nil {
 		_, err = s.read(count)
 	}
-	return fmt.Sprint(max(0, s.again.Load()), 0), err
+	return fmt.Sprint(max(0, s.reauthentications.Load()), 0), err
 }
 
-func newSecured(order url.Values, authority string) (*secured, error) {
-	trusted, err := os.ReadFile(authority)
+func newSecured(command url.Values, caFile string) (*secured, error) {
+	trusted, err := os.ReadFile(caFile)
 	if err != nil {
 		return nil, err
 	}
@@ -99,45 +99,45 @@ func newSecured(order url.Values, authority string) (*secured, error) {
 	config.RootCAs.AppendCertsFromPEM(trusted)
 	s := &secured{}
 	s.ctx, s.fail = context.WithCancelCause(context.Background())
-	options := []kgo.Opt{seeds(order.Get("bootstrap")), kgo.DialTLSConfig(config), kgo.WithHooks(s)}
-	if file := order.Get("certificate"); file != "" {
-		own, err := tls.LoadX509KeyPair(file, file)
+	options := []kgo.Opt{seeds(command.Get("bootstrap")), kgo.DialTLSConfig(config), kgo.WithHooks(s)}
+	if file := command.Get("certificate"); file != "" {
+		certificate, err := tls.LoadX509KeyPair(file, file)
 		if err != nil {
 			return nil, err
 		}
-		config.Certificates = []tls.Certificate{own}
+		config.Certificates = []tls.Certificate{certificate}
 	} else {
-		options = append(options, kgo.SASL(mechanismOf(order)))
+		options = append(options, kgo.SASL(mechanismOf(command)))
 	}
-	if order.Get("action") != "produce" {
-		options = append(options, kgo.ConsumerGroup(order.Get("group")), kgo.ConsumeTopics(order.Get("topic")))
+	if command.Get("action") != "produce" {
+		options = append(options, kgo.ConsumerGroup(command.Get("group")), kgo.ConsumeTopics(command.Get("topic")))
 	}
 	s.Client, err = kgo.NewClient(options...)
 	return s, err
 }
 
-func mechanismOf(order url.Values) sasl.Mechanism {
-	login := scram.Auth{User: order.Get("user"), Pass: order.Get("password"), IsToken: order.Has("tokenauth")}
+func mechanismOf(command url.Values) sasl.Mechanism {
+	auth := scram.Auth{User: command.Get("user"), Pass: command.Get("password"), IsToken: command.Has("tokenauth")}
 	return map[string]sasl.Mechanism{
-		"PLAIN":         plain.Auth{User: login.User, Pass: login.Pass}.AsMechanism(),
-		"SCRAM-SHA-256": login.AsSha256Mechanism(),
-		"SCRAM-SHA-512": login.AsSha512Mechanism(),
-		"OAUTHBEARER":   oauth.Auth{Token: order.Get("jwt")}.AsMechanism(),
-	}[order.Get("mechanism")]
+		"PLAIN":         plain.Auth{User: auth.User, Pass: auth.Pass}.AsMechanism(),
+		"SCRAM-SHA-256": auth.AsSha256Mechanism(),
+		"SCRAM-SHA-512": auth.AsSha512Mechanism(),
+		"OAUTHBEARER":   oauth.Auth{Token: command.Get("jwt")}.AsMechanism(),
+	}[command.Get("mechanism")]
 }
 
-func (s *secured) write(order url.Values, count int) error {
-	answers := make(chan error, count)
+func (s *secured) write(command url.Values, count int) error {
+	results := make(chan error, count)
 	for key := range count {
-		record := kgo.KeyStringRecord(strconv.Itoa(key), order.Get("value"))
-		record.Topic = order.Get("topic")
-		s.Produce(context.Background(), record, func(_ *kgo.Record, err error) { answers <- err })
+		record := kgo.KeyStringRecord(strconv.Itoa(key), command.Get("value"))
+		record.Topic = command.Get("topic")
+		s.Produce(context.Background(), record, func(_ *kgo.Record, err error) { results <- err })
 	}
 	for range count {
 		select {
 		case <-s.ctx.Done():
 			return context.Cause(s.ctx)
-		case err := <-answers:
+		case err := <-results:
 			if err != nil {
 				return err
 			}
@@ -146,7 +146,7 @@ func (s *secured) write(order url.Values, count int) error {
 	return nil
 }
 
-// read gives the value of the last of so many records, which are committed.
+// read consumes count records, commits their offsets and returns the last value.
 func (s *secured) read(count int) (string, error) {
 	var records []*kgo.Record
 	for len(records) < count {

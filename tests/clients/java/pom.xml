@@ -4,7 +4,7 @@
   <groupId>chronik.clients</groupId>
   <artifactId>java</artifactId>
   <version>1</version>
-  <!-- Only names what the program runs with; javac builds it. -->
+  <!-- Declares only the dependencies. cargo xtask compiles the program with javac. -->
   <packaging>pom</packaging>
   <dependencies>
     <dependency>
@@ -12,7 +12,7 @@
       <artifactId>kafka-clients</artifactId>
       <version>4.3.1</version>
     </dependency>
-    <!-- kafka-clients needs these two for OAUTHBEARER, and does not say so. -->
+    <!-- kafka-clients needs the next two for OAUTHBEARER but does not declare them. -->
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>

@@ -1,4 +1,4 @@
-"""kafka-python: everything the suite asks, the admin client included."""
+"""The adapter for kafka-python."""
 
 import pathlib
 import queue
@@ -8,16 +8,16 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "common"))
 
-from contents import LARGE_BATCH, LINGER_MS, TOPIC_LIMIT, Record
+from dataset import LARGE_BATCH, LINGER_MS, TOPIC_LIMIT, Record
 from kafka import ConsumerRebalanceListener, KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import MessageSizeTooLargeError, RecordListTooLargeError
-from groups import SESSION_S, Member
-from suite import DEADLINE_S, Adapter, TooLarge, main
+from groups import SESSION_TIMEOUT_S, Member
+from suite import TIMEOUT_S, Adapter, RecordTooLarge, main
 
 
 class KafkaPython(Adapter):
     name = "kafka-python"
-    cannot = frozenset({"null headers", "null pairs", "cooperative"})
+    unsupported = frozenset({"null headers", "null pairs", "cooperative"})
 
     def __init__(self, bootstrap):
         super().__init__(bootstrap)
@@ -27,7 +27,7 @@ class KafkaPython(Adapter):
     @staticmethod
     def first_record(bootstrap, topic):
         producer = KafkaProducer(bootstrap_servers=bootstrap)
-        producer.send(topic, value=b"first").get(DEADLINE_S)
+        producer.send(topic, value=b"first").get(TIMEOUT_S)
         consumer = KafkaConsumer(
             topic, bootstrap_servers=bootstrap, group_id=f"{topic}-group", auto_offset_reset="earliest"
         )
@@ -35,10 +35,10 @@ class KafkaPython(Adapter):
 
     def create_topic(self, topic, partitions, config):
         options = {"num_partitions": partitions, "configs": config}
-        self.admin.create_topics({topic: options}, timeout_ms=DEADLINE_S * 1000)
+        self.admin.create_topics({topic: options}, timeout_ms=TIMEOUT_S * 1000)
 
     def delete_topic(self, topic):
-        self.admin.delete_topics([topic], timeout_ms=DEADLINE_S * 1000)
+        self.admin.delete_topics([topic], timeout_ms=TIMEOUT_S * 1000)
 
     def topics(self):
         return {
@@ -55,8 +55,8 @@ class KafkaPython(Adapter):
             enable_idempotence=idempotent,
             linger_ms=5,
             max_request_size=TOPIC_LIMIT,
-            delivery_timeout_ms=DEADLINE_S * 1000,
-            request_timeout_ms=DEADLINE_S * 1000 - 100,
+            delivery_timeout_ms=TIMEOUT_S * 1000,
+            request_timeout_ms=TIMEOUT_S * 1000 - 100,
         )
         return [-1] * len(records) if acks == "0" else offsets
 
@@ -78,12 +78,12 @@ class KafkaPython(Adapter):
                 )
                 for r in records
             ]
-            producer.flush(DEADLINE_S)
-            return [future.get(DEADLINE_S).offset for future in sent]
+            producer.flush(TIMEOUT_S)
+            return [future.get(TIMEOUT_S).offset for future in sent]
         except (MessageSizeTooLargeError, RecordListTooLargeError) as error:
-            raise TooLarge(str(error)) from error
+            raise RecordTooLarge(str(error)) from error
         finally:
-            producer.close(DEADLINE_S)
+            producer.close(TIMEOUT_S)
 
     def read(self, topic, partition, start, count):
         return self.read_following(topic, partition, start, count, None)
@@ -96,15 +96,15 @@ class KafkaPython(Adapter):
             enable_auto_commit=False,
             check_crcs=True,
         )
-        at = TopicPartition(topic, partition)
+        tp = TopicPartition(topic, partition)
         got = []
         try:
-            consumer.assign([at])
-            consumer.seek(at, start)
-            end = time.monotonic() + DEADLINE_S
+            consumer.assign([tp])
+            consumer.seek(tp, start)
+            end = time.monotonic() + TIMEOUT_S
             while len(got) < count and time.monotonic() < end:
                 batch = consumer.poll(timeout_ms=1000, max_records=count - len(got))
-                got += [(m.offset, record(m)) for m in batch.get(at, [])]
+                got += [(m.offset, record(m)) for m in batch.get(tp, [])]
                 if got and first_read:
                     first_read.set()
         finally:
@@ -112,27 +112,25 @@ class KafkaPython(Adapter):
         return got
 
     def beginning(self, topic, partition):
-        at = TopicPartition(topic, partition)
-        return self.reader.beginning_offsets([at])[at]
+        tp = TopicPartition(topic, partition)
+        return self.reader.beginning_offsets([tp])[tp]
 
     def end(self, topic, partition):
-        at = TopicPartition(topic, partition)
-        return self.reader.end_offsets([at])[at]
+        tp = TopicPartition(topic, partition)
+        return self.reader.end_offsets([tp])[tp]
 
-    def at_time(self, topic, partition, timestamp):
-        at = TopicPartition(topic, partition)
-        found = self.reader.offsets_for_times({at: timestamp})[at]
+    def offset_for_time(self, topic, partition, timestamp):
+        tp = TopicPartition(topic, partition)
+        found = self.reader.offsets_for_times({tp: timestamp})[tp]
         return found.offset if found else None
 
 
 def record(message):
-    return Record(
-        message.partition, message.key, message.value, list(message.headers), message.timestamp
-    )
+    return Record(message.partition, message.key, message.value, list(message.headers), message.timestamp)
 
 
 class KafkaPythonMember(Member):
-    """Lives on a thread of its own: a consumer that is not polled while it joins sends no heartbeats."""
+    """A member that polls on its own thread, because the consumer sends no heartbeats during a join unless polled."""
 
     def __init__(self, bootstrap, group, topic, owners, static=None, cooperative=False):
         self.topic, self.owners = topic, owners
@@ -144,31 +142,31 @@ class KafkaPythonMember(Member):
             group_instance_id=static,
             enable_auto_commit=False,
             auto_offset_reset="earliest",
-            session_timeout_ms=SESSION_S * 1000,
+            session_timeout_ms=SESSION_TIMEOUT_S * 1000,
             heartbeat_interval_ms=500,
         )
         self.consumer.subscribe([topic], listener=Listener(self))
-        # A leader that learns of partitions only after it joined joins again for them, and when a `poll` ends while
-        # it does, kafka-python 3.0.12 forgets what it is then assigned.
+        # Fetch the topic's metadata first. A group leader that discovers the partitions only after joining must rejoin,
+        # and kafka-python 3.0.12 loses the resulting assignment if a `poll` times out during that rejoin.
         self.consumer.partitions_for_topic(topic)
         self.closing = False
-        self.thread = threading.Thread(target=self.live, daemon=True)
+        self.thread = threading.Thread(target=self.poll_loop, daemon=True)
         self.thread.start()
 
-    def live(self):
+    def poll_loop(self):
         while not self.closing:
             for messages in self.consumer.poll(timeout_ms=200).values():
                 for message in messages:
                     self.read.put((message.partition, message.offset))
             while not self.calls.empty():
-                call, answer = self.calls.get()
-                answer.put(call())
+                call, result = self.calls.get()
+                result.put(call())
         self.consumer.close()
 
     def on_thread(self, call):
-        answer = queue.Queue()
-        self.calls.put((call, answer))
-        return answer.get(timeout=DEADLINE_S)
+        result = queue.Queue()
+        self.calls.put((call, result))
+        return result.get(timeout=TIMEOUT_S)
 
     def poll(self):
         try:
@@ -186,17 +184,19 @@ class KafkaPythonMember(Member):
         self.on_thread(self.consumer.commit)
 
     def committed(self):
-        def ask():
+        def fetch_committed():
             return {n: self.consumer.committed(TopicPartition(self.topic, n)) for n in self.assignment()}
 
-        return {partition: offset for partition, offset in self.on_thread(ask).items() if offset is not None}
+        return {
+            partition: offset for partition, offset in self.on_thread(fetch_committed).items() if offset is not None
+        }
 
     def seek(self, partition, offset):
         self.on_thread(lambda: self.consumer.seek(TopicPartition(self.topic, partition), offset))
 
     def close(self):
         self.closing = True
-        self.thread.join(DEADLINE_S)
+        self.thread.join(TIMEOUT_S)
 
 
 class Listener(ConsumerRebalanceListener):
@@ -204,13 +204,13 @@ class Listener(ConsumerRebalanceListener):
         self.member = member
 
     def on_partitions_assigned(self, assigned):
-        partitions = [place.partition for place in assigned]
+        partitions = [tp.partition for tp in assigned]
         self.member.owners.assigned(self.member, partitions)
         self.member.owned = set(partitions)
 
     def on_partitions_revoked(self, revoked):
         self.member.owned = set()
-        self.member.owners.revoked(self.member, [place.partition for place in revoked])
+        self.member.owners.revoked(self.member, [tp.partition for tp in revoked])
 
 
 KafkaPython.member = KafkaPythonMember

@@ -1,13 +1,13 @@
-"""The orders of `--secured` on kafka-python."""
+"""The `--secured` commands for kafka-python."""
 
 import contextlib
 
 from kafka import KafkaConsumer, KafkaProducer
 from kafka.net.sasl.oauth import AbstractTokenProvider
-from obey import python_settings
+from secured_mode import python_settings
 
 
-class Given(AbstractTokenProvider):
+class StaticTokenProvider(AbstractTokenProvider):
     def __init__(self, jwt):
         self.jwt = jwt
 
@@ -15,14 +15,15 @@ class Given(AbstractTokenProvider):
         return self.jwt
 
 
-def produce(order):
-    with contextlib.closing(KafkaProducer(**python_settings(order, Given))) as producer:
-        producer.send(order["topic"], order["value"].encode()).get()
+def produce(command):
+    with contextlib.closing(KafkaProducer(**python_settings(command, StaticTokenProvider))) as producer:
+        producer.send(command["topic"], command["value"].encode()).get()
 
 
-def consume(order):
-    group = {"group_id": order["group"], "auto_offset_reset": "earliest"}
-    with contextlib.closing(KafkaConsumer(order["topic"], **group, **python_settings(order, Given))) as consumer:
+def consume(command):
+    group = {"group_id": command["group"], "auto_offset_reset": "earliest"}
+    settings = python_settings(command, StaticTokenProvider)
+    with contextlib.closing(KafkaConsumer(command["topic"], **group, **settings)) as consumer:
         record = next(consumer)
         consumer.commit()
         return record.value.decode()

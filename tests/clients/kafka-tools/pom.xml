@@ -4,7 +4,7 @@
   <groupId>chronik.clients</groupId>
   <artifactId>kafka-tools</artifactId>
   <version>1</version>
-  <!-- Only names what the tools run with. -->
+  <!-- Declares only the runtime dependencies of the tools. -->
   <packaging>pom</packaging>
   <dependencies>
     <dependency>
@@ -12,7 +12,7 @@
       <artifactId>kafka-tools</artifactId>
       <version>4.3.1</version>
     </dependency>
-    <!-- ConfigCommand is still in here. -->
+    <!-- ConfigCommand is in the core artifact, not in kafka-tools. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>

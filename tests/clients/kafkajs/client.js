@@ -10,7 +10,7 @@ const SnappyCodec = require('kafkajs-snappy')
 const lz4 = require('lz4-napi')
 const zstd = require('@bokuweb/zstd-wasm')
 
-const DEADLINE_MS = 60000
+const TIMEOUT_MS = 60000
 const MESSAGE_TOO_LARGE = 10
 
 const TYPES = {
@@ -31,16 +31,16 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
   decompress: async buffer => Buffer.from(zstd.decompress(buffer)),
 })
 
-/** The broker refused a record for its size. */
-class TooLarge extends Error {}
+/** The broker rejected a record because it exceeds the size limit (MESSAGE_TOO_LARGE). */
+class RecordTooLarge extends Error {}
 
 /**
- * The calls the checks are made of. The client's consumer always joins a group, so records are
- * read one layer below it: its cluster, its Fetch request, its batch decoding.
+ * The kafkajs calls that the checks use. A kafkajs consumer always joins a group, so `read` uses the library's internal
+ * cluster, Fetch and batch classes instead.
  */
 class Client {
   constructor(bootstrap) {
-    this.options = { brokers: bootstrap.split(','), connectionTimeout: 5000, requestTimeout: DEADLINE_MS }
+    this.options = { brokers: bootstrap.split(','), connectionTimeout: 5000, requestTimeout: TIMEOUT_MS }
     this.kafka = new Kafka({ ...this.options, logLevel: logLevel.ERROR })
     this.admin = this.kafka.admin()
     this.cluster = new Cluster({
@@ -67,15 +67,15 @@ class Client {
 
   async createTopic(topic, numPartitions, config) {
     const configEntries = Object.entries(config).map(([name, value]) => ({ name, value }))
-    const made = { topic, numPartitions, configEntries }
-    await this.admin.createTopics({ topics: [made], timeout: DEADLINE_MS })
+    const newTopic = { topic, numPartitions, configEntries }
+    await this.admin.createTopics({ topics: [newTopic], timeout: TIMEOUT_MS })
   }
 
   deleteTopic(topic) {
-    return this.admin.deleteTopics({ topics: [topic], timeout: DEADLINE_MS })
+    return this.admin.deleteTopics({ topics: [topic], timeout: TIMEOUT_MS })
   }
 
-  /** Topic name → number of partitions that have a leader. */
+  /** Returns each topic's number of partitions that have a leader, by topic name. */
   async topics() {
     const { topics } = await this.admin.fetchTopicMetadata()
     const leaders = topic => topic.partitions.filter(p => p.leader >= 0).length
@@ -83,40 +83,40 @@ class Client {
   }
 
   /**
-   * Sends all, a few to a request, and waits for each; partition → first offset of each request
-   * with the number of its records.
+   * Sends the records, `chunk` at a time, waiting for each acknowledgment. Returns the base offset and the record count
+   * for each partition of each chunk.
    */
   async produce(topic, records, codec = 'none', acks = -1, chunk = 1000) {
     const producer = this.kafka.producer({ idempotent: acks === -1, allowAutoTopicCreation: true })
     await producer.connect()
-    const answers = []
+    const results = []
     try {
       for (let at = 0; at < records.length; at += chunk) {
         const part = records.slice(at, at + chunk)
-        const answer = await producer.send({
+        const response = await producer.send({
           topic,
           acks,
           compression: TYPES[codec],
-          timeout: DEADLINE_MS,
+          timeout: TIMEOUT_MS,
           messages: part.map(message),
         })
-        for (const { partition, baseOffset } of answer) {
+        for (const { partition, baseOffset } of response) {
           const count = part.filter(r => r.partition === partition).length
-          answers.push({ partition, baseOffset: Number(baseOffset), count })
+          results.push({ partition, baseOffset: Number(baseOffset), count })
         }
       }
     } catch (error) {
       if (error.code === MESSAGE_TOO_LARGE || error.cause?.code === MESSAGE_TOO_LARGE) {
-        throw new TooLarge(error.message)
+        throw new RecordTooLarge(error.message)
       }
       throw error
     } finally {
       await producer.disconnect()
     }
-    return answers
+    return results
   }
 
-  /** `count` {offset, record} from offset `start` on; fewer when the deadline is over. */
+  /** Returns `count` {offset, record} objects starting at offset `start`, or fewer if the timeout expires. */
   async read(topic, partition, start, count, onFirst = () => {}) {
     await this.cluster.addTargetTopic(topic)
     const [{ leader }] = this.cluster
@@ -125,7 +125,7 @@ class Client {
     const broker = await this.cluster.findBroker({ nodeId: leader })
     const got = []
     let next = start
-    for (const end = Date.now() + DEADLINE_MS; got.length < count && Date.now() < end; ) {
+    for (const end = Date.now() + TIMEOUT_MS; got.length < count && Date.now() < end; ) {
       const partitions = [{ partition, fetchOffset: String(next), maxBytes: 1048576 }]
       const { responses } = await broker.fetch({
         maxWaitTime: 5000,
@@ -152,8 +152,8 @@ class Client {
     return { beginning: Number(low), end: Number(high) }
   }
 
-  /** The first offset not older than `timestamp`; the client answers the end when there is none. */
-  async atTime(topic, partition, timestamp) {
+  /** Returns the first offset whose timestamp is at least `timestamp`, or the end offset if there is none. */
+  async offsetForTime(topic, partition, timestamp) {
     const all = await this.admin.fetchTopicOffsetsByTimestamp(topic, timestamp)
     return Number(all.find(p => p.partition === partition).offset)
   }
@@ -174,4 +174,4 @@ function record(partition, { key, value, headers, timestamp }) {
   return { partition, key, value, headers: pairs, timestamp: Number(timestamp) }
 }
 
-module.exports = { Client, TooLarge, DEADLINE_MS }
+module.exports = { Client, RecordTooLarge, TIMEOUT_MS }

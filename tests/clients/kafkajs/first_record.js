@@ -1,6 +1,6 @@
 'use strict'
 
-// A record produced, and read back through a group, with the client's own settings.
+// The `--first-record` mode: produces one record and consumes it in a group, with default settings.
 
 const { once } = require('node:events')
 const { Kafka, logLevel } = require('kafkajs')

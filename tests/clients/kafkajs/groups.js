@@ -1,29 +1,31 @@
 'use strict'
 
-// The checks of groups on kafkajs. It has neither static members nor cooperative rebalancing.
+// Consumer group checks for kafkajs, which supports neither static membership nor cooperative rebalancing.
 
 const PARTITIONS = 4
-/** The shortest session that a broker allows. */
-const SESSION_MS = 6000
+/** The broker's default minimum session timeout. */
+const SESSION_TIMEOUT_MS = 6000
 
-/** Who owns which partition, by what members are told. */
+/** The owner of each partition, as reported by the members' rebalance events. */
 class Owners {
-  of = new Map()
+  byPartition = new Map()
   violations = []
 
   assigned(member, partitions) {
     for (const partition of partitions) {
-      if ((this.of.get(partition) ?? member) !== member) this.violations.push(`partition ${partition} has two owners`)
-      this.of.set(partition, member)
+      if ((this.byPartition.get(partition) ?? member) !== member) {
+        this.violations.push(`partition ${partition} has two owners`)
+      }
+      this.byPartition.set(partition, member)
     }
   }
 
   revoked(member) {
-    for (const [partition, owner] of this.of) if (owner === member) this.of.delete(partition)
+    for (const [partition, owner] of this.byPartition) if (owner === member) this.byPartition.delete(partition)
   }
 }
 
-/** One consumer of a group. */
+/** A consumer in a group. */
 class Member {
   constructor(kafka, groupId, topic, owners) {
     this.topic = topic
@@ -32,7 +34,7 @@ class Member {
     this.assignment = []
     this.consumer = kafka.consumer({
       groupId,
-      sessionTimeout: SESSION_MS,
+      sessionTimeout: SESSION_TIMEOUT_MS,
       heartbeatInterval: 500,
       rebalanceTimeout: 10000,
       maxWaitTimeInMs: 100,
@@ -44,7 +46,7 @@ class Member {
       this.assignment = [...(payload.memberAssignment[this.topic] ?? [])].sort()
       this.owners.assigned(this, this.assignment)
     })
-    this.consumer.on('consumer.rebalancing', () => this.giveUp())
+    this.consumer.on('consumer.rebalancing', () => this.revokeAll())
     await this.consumer.connect()
     await this.consumer.subscribe({ topics: [this.topic], fromBeginning: true })
     await this.consumer.run({
@@ -54,7 +56,7 @@ class Member {
     return this
   }
 
-  giveUp() {
+  revokeAll() {
     this.assignment = []
     this.owners.revoked(this)
   }
@@ -65,7 +67,7 @@ class Member {
   }
 
   async close() {
-    this.giveUp()
+    this.revokeAll()
     await this.consumer.disconnect()
   }
 }
@@ -76,12 +78,12 @@ class Groups {
   }
 
   async run() {
-    await this.check('group reads from the beginning', () => this.readsAll())
-    await this.check('group goes on where it committed', () => this.goesOn())
-    await this.check('a member seeks, and begins anew where there is nothing', () => this.seeks())
-    await this.check('two members share', () => this.share(2))
-    await this.check('three members share', () => this.share(3))
-    await this.check('groups are listed, described and deleted', () => this.administered())
+    await this.check('group consumes from the beginning', () => this.consumeFromBeginning())
+    await this.check('group resumes from committed offsets', () => this.resumeFromCommit())
+    await this.check('seek and out-of-range offset reset', () => this.seeks())
+    await this.check('rebalance with two members', () => this.share(2))
+    await this.check('rebalance with three members', () => this.share(3))
+    await this.check('list, describe and delete groups', () => this.adminOperations())
   }
 
   async check(name, body) {
@@ -89,7 +91,7 @@ class Groups {
       this.owners = new Owners()
       try {
         await body()
-        this.expect('violations', `${this.owners.violations}`, '')
+        this.expect('partition ownership violations', `${this.owners.violations}`, '')
       } finally {
         for (const member of this.members) await member.close()
         this.members = []
@@ -119,68 +121,73 @@ class Groups {
     await this.suite.client.produce(this.topic, records, 'none', -1)
   }
 
-  /** Waits for `count` records, which must be the offsets from `first` on in each of the partitions. */
-  async readThrough(member, first, count, partitions = [0, 1, 2, 3]) {
+  /** Waits for `count` records in total, and checks that each partition's offsets are consecutive from `first`. */
+  async expectOffsets(member, first, count, partitions = [0, 1, 2, 3]) {
     await this.until('all records read', () => member.read.length >= count)
     for (const partition of partitions) {
       const offsets = member.read.filter(([at]) => at === partition).map(([, offset]) => offset)
-      const wanted = Array.from({ length: count / partitions.length }, (_, n) => first + n)
-      this.expect(`offsets of partition ${partition}`, `${offsets}`, `${wanted}`)
+      const expected = Array.from({ length: count / partitions.length }, (_, n) => first + n)
+      this.expect(`offsets of partition ${partition}`, `${offsets}`, `${expected}`)
     }
     this.expect('records read', member.read.length, count)
   }
 
-  async readsAll() {
+  async consumeFromBeginning() {
     await this.suite.client.createTopic(this.topic, PARTITIONS, { 'retention.ms': '-1' })
     await this.produce(200)
     const member = await this.join('readers')
-    await this.readThrough(member, 0, 200)
-    const offsets = Array.from({ length: PARTITIONS }, (_, partition) => ({ topic: this.topic, partition, offset: '50' }))
+    await this.expectOffsets(member, 0, 200)
+    const offsets = Array.from({ length: PARTITIONS }, (_, partition) => ({
+      topic: this.topic,
+      partition,
+      offset: '50',
+    }))
     await member.consumer.commitOffsets(offsets)
-    const told = await this.suite.client.admin.fetchOffsets({ groupId: this.suite.topic('readers'), topics: [this.topic] })
-    const committed = told[0].partitions.map(({ partition, offset }) => `${partition}:${offset}`).sort()
-    this.expect('committed', `${committed}`, '0:50,1:50,2:50,3:50')
+    const groupId = this.suite.topic('readers')
+    const fetched = await this.suite.client.admin.fetchOffsets({ groupId, topics: [this.topic] })
+    const committed = fetched[0].partitions.map(({ partition, offset }) => `${partition}:${offset}`).sort()
+    this.expect('committed offsets', `${committed}`, '0:50,1:50,2:50,3:50')
   }
 
-  async goesOn() {
+  async resumeFromCommit() {
     await this.produce(40)
-    await this.readThrough(await this.join('readers'), 50, 40)
+    await this.expectOffsets(await this.join('readers'), 50, 40)
   }
 
   async untilAll(member) {
-    await this.until('all partitions', () => member.assignment.length === PARTITIONS)
+    await this.until('all partitions assigned', () => member.assignment.length === PARTITIONS)
   }
 
   async seeks() {
     const member = await this.join('seekers')
-    await this.readThrough(member, 0, 240)
+    await this.expectOffsets(member, 0, 240)
     member.seek(1, 30)
-    await this.readThrough(member, 30, 30, [1])
+    await this.expectOffsets(member, 30, 30, [1])
     member.seek(2, 1_000_000)
-    await this.readThrough(member, 0, 60, [2])
+    await this.expectOffsets(member, 0, 60, [2])
   }
 
-  /** One after the other joins, and the last one leaves. */
+  /** Adds `count` members one at a time, then removes the last. Checks the assignment after each change. */
   async share(count) {
     const sharing = []
     while (sharing.length < count) {
       sharing.push(await this.join(`${count}-sharers`))
-      await this.untilShared(sharing)
+      await this.untilBalanced(sharing)
     }
     await this.leave(sharing.pop())
-    await this.untilShared(sharing)
+    await this.untilBalanced(sharing)
   }
 
-  /** Until they have all partitions, nobody one of another's, or more than one more than another. */
-  async untilShared(sharing) {
-    await this.until('partitions shared', () => {
+  /** Waits until every partition has exactly one owner and assignment sizes differ by at most one. */
+  async untilBalanced(sharing) {
+    await this.until('a balanced assignment', () => {
       const counts = sharing.map(({ assignment }) => assignment.length)
       const all = sharing.flatMap(({ assignment }) => assignment).sort()
       return `${all}` === '0,1,2,3' && Math.max(...counts) - Math.min(...counts) <= 1
     })
   }
 
-  async administered() {
+  async adminOperations() {
     const { admin } = this.suite.client
     const group = this.suite.topic('administered')
     const member = await this.join('administered')
@@ -190,20 +197,23 @@ class Groups {
     const described = await admin.describeGroups([group])
     this.expect('state', described.groups[0].state, 'Stable')
     this.expect('members', described.groups[0].members.length, 1)
-    this.expect('with members', await this.refusal(admin, group), 'NON_EMPTY_GROUP')
+    this.expect('deleting a non-empty group', await this.tryDelete(admin, group), 'NON_EMPTY_GROUP')
     await this.leave(member)
     await admin.setOffsets({ groupId: group, topic: this.topic, partitions: [{ partition: 0, offset: '7' }] })
-    const told = await admin.fetchOffsets({ groupId: group, topics: [this.topic] })
-    this.expect('reset to', told[0].partitions.find(({ partition }) => partition === 0).offset, '7')
-    // kafkajs sets offsets as a member, and may say it is done before that member has left.
-    let answer
-    await this.until('deleted', async () => (answer = await this.refusal(admin, group)) !== 'NON_EMPTY_GROUP')
-    this.expect('deletion', answer, 'none')
-    this.expect('twice', await this.refusal(admin, group), 'GROUP_ID_NOT_FOUND')
+    const fetched = await admin.fetchOffsets({ groupId: group, topics: [this.topic] })
+    this.expect('offset after the reset', fetched[0].partitions.find(({ partition }) => partition === 0).offset, '7')
+    // kafkajs joins the group to set offsets, and `setOffsets` may return before that member has left.
+    let errorName
+    await this.until('the group to become empty', async () => {
+      errorName = await this.tryDelete(admin, group)
+      return errorName !== 'NON_EMPTY_GROUP'
+    })
+    this.expect('deleting the empty group', errorName, 'none')
+    this.expect('deleting the group again', await this.tryDelete(admin, group), 'GROUP_ID_NOT_FOUND')
   }
 
-  /** The name of the error that deleting a group is refused with. */
-  async refusal(admin, group) {
+  /** Tries to delete the group. Returns the name of the error, or 'none' on success. */
+  async tryDelete(admin, group) {
     try {
       await admin.deleteGroups([group])
     } catch (error) {

@@ -1,33 +1,33 @@
 'use strict'
 
-// The checks of tests/clients/README.md on kafkajs.
+// Runs the checks described in tests/clients/README.md with kafkajs.
 
 const { parseArgs } = require('node:util')
 const { setTimeout: sleep } = require('node:timers/promises')
-const contents = require('./contents')
-const { Client, TooLarge, DEADLINE_MS } = require('./client')
+const dataset = require('./dataset')
+const { Client, RecordTooLarge, TIMEOUT_MS } = require('./client')
 const { firstRecord } = require('./first_record')
-const { obey } = require('./secured')
+const { runCommands } = require('./secured')
 const { Groups } = require('./groups')
 
-const KEEP = { 'retention.ms': '-1' }
+const RETAIN_FOREVER = { 'retention.ms': '-1' }
 
-function expect(what, got, wanted) {
-  if (got !== wanted) throw new Error(`${what}: got ${got}, wanted ${wanted}`)
+function expect(what, got, expected) {
+  if (got !== expected) throw new Error(`${what}: got ${got}, expected ${expected}`)
 }
 
 async function until(what, condition) {
-  for (const end = Date.now() + DEADLINE_MS; Date.now() < end; await sleep(50)) {
+  for (const end = Date.now() + TIMEOUT_MS; Date.now() < end; await sleep(50)) {
     if (await condition()) return
   }
-  throw new Error(`${what}: not within ${DEADLINE_MS} ms`)
+  throw new Error(`timed out after ${TIMEOUT_MS} ms waiting for: ${what}`)
 }
 
-function compare(got, wanted, start) {
-  expect('number of records', got.length, wanted.length)
+function compare(got, expected, start) {
+  expect('number of records', got.length, expected.length)
   for (const [at, { offset, record }] of got.entries()) {
     expect('offset', offset, start + at)
-    const found = contents.difference(record, wanted[at])
+    const found = dataset.difference(record, expected[at])
     if (found) throw new Error(`offset ${offset}: ${found}`)
   }
 }
@@ -60,27 +60,27 @@ class Suite {
 
   async run() {
     await this.check('create topics', () => this.create())
-    for (const codec of contents.CODECS) {
+    for (const codec of dataset.CODECS) {
       if (!(await this.check(`produce ${codec}`, () => this.produce(codec)))) {
-        const nothing = () => Promise.reject(new Error('nothing was produced'))
-        await this.check(`consume ${codec}`, nothing)
-        await this.check(`offsets ${codec}`, nothing)
+        const skipped = () => Promise.reject(new Error('not run because the produce check failed'))
+        await this.check(`consume ${codec}`, skipped)
+        await this.check(`list offsets ${codec}`, skipped)
         continue
       }
       await this.check(`consume ${codec}`, () => this.consume(codec))
-      await this.check(`offsets ${codec}`, () => this.offsets(codec))
+      await this.check(`list offsets ${codec}`, () => this.offsets(codec))
     }
-    for (const codec of contents.CODECS) {
-      await this.check(`text ${codec}`, () => this.text(codec))
+    for (const codec of dataset.CODECS) {
+      await this.check(`large batches ${codec}`, () => this.text(codec))
     }
     await this.check('seek into a batch', () => this.seek())
-    await this.check('bulk', () => this.bulk())
+    await this.check('bulk produce and consume', () => this.bulk())
     await this.check('acks 1', () => this.acks(1))
     await this.check('acks 0', () => this.acks(0))
     await this.check('fetch waits for a record', () => this.tail())
-    await this.check('topic made by the first produce', () => this.autoCreate())
-    await this.check('record above the limit refused', () => this.tooLarge())
-    await this.check('record just under the limit', () => this.justUnder())
+    await this.check('topic auto-creation', () => this.autoCreate())
+    await this.check('oversized record is rejected', () => this.tooLarge())
+    await this.check('record just under the size limit', () => this.justUnderLimit())
     await this.check('delete topic', () => this.delete())
     await new Groups(this, { expect, until }).run()
     console.log(`${this.passed} passed, ${this.failed} failed`)
@@ -88,14 +88,14 @@ class Suite {
   }
 
   async create() {
-    const limits = { ...KEEP, 'max.message.bytes': String(contents.TOPIC_LIMIT) }
-    for (const codec of contents.CODECS) {
-      await this.client.createTopic(this.topic(codec), contents.PARTITIONS, limits)
-      await this.untilListed(this.topic(codec), contents.PARTITIONS)
+    const limits = { ...RETAIN_FOREVER, 'max.message.bytes': String(dataset.TOPIC_LIMIT) }
+    for (const codec of dataset.CODECS) {
+      await this.client.createTopic(this.topic(codec), dataset.PARTITIONS, limits)
+      await this.untilListed(this.topic(codec), dataset.PARTITIONS)
     }
-    const text = contents.CODECS.map(codec => `text-${codec}`)
+    const text = dataset.CODECS.map(codec => `text-${codec}`)
     for (const part of ['bulk', 'acks-0', 'acks-1', 'tail', 'limit', ...text]) {
-      await this.client.createTopic(this.topic(part), 1, KEEP)
+      await this.client.createTopic(this.topic(part), 1, RETAIN_FOREVER)
       await this.untilListed(this.topic(part), 1)
     }
   }
@@ -107,13 +107,13 @@ class Suite {
   }
 
   async produce(codec) {
-    const byPartition = Array.from({ length: contents.PARTITIONS }, (_, p) =>
-      contents.recordsOf(codec, p)
+    const byPartition = Array.from({ length: dataset.PARTITIONS }, (_, p) =>
+      dataset.recordsOf(codec, p)
     )
     const records = byPartition[0].flatMap((_, i) => byPartition.map(one => one[i]))
-    const answers = await this.client.produce(this.topic(codec), records, codec, -1, 30)
+    const results = await this.client.produce(this.topic(codec), records, codec, -1, 30)
     const next = byPartition.map(() => 0)
-    for (const { partition, baseOffset, count } of answers) {
+    for (const { partition, baseOffset, count } of results) {
       expect(`first offset in partition ${partition}`, baseOffset, next[partition])
       next[partition] += count
     }
@@ -121,37 +121,37 @@ class Suite {
   }
 
   async consume(codec) {
-    for (let p = 0; p < contents.PARTITIONS; p++) {
-      const wanted = contents.recordsOf(codec, p)
-      compare(await this.client.read(this.topic(codec), p, 0, wanted.length), wanted, 0)
+    for (let p = 0; p < dataset.PARTITIONS; p++) {
+      const expected = dataset.recordsOf(codec, p)
+      compare(await this.client.read(this.topic(codec), p, 0, expected.length), expected, 0)
     }
   }
 
   async offsets(codec) {
-    for (let p = 0; p < contents.PARTITIONS; p++) {
-      const records = contents.recordsOf(codec, p)
+    for (let p = 0; p < dataset.PARTITIONS; p++) {
+      const records = dataset.recordsOf(codec, p)
       const { beginning, end } = await this.client.offsets(this.topic(codec), p)
-      expect('beginning', beginning, 0)
-      expect('end', end, records.length)
-      const stamps = records.map(r => r.timestamp)
-      const newest = Math.max(...stamps)
-      for (const timestamp of [0, contents.BASE_MS + 7001, ...stamps, newest + 1]) {
-        const wanted = contents.firstAtOrAfter(records, timestamp) ?? end
-        expect(`offset at ${timestamp}`, await this.client.atTime(this.topic(codec), p, timestamp), wanted)
+      expect('start offset', beginning, 0)
+      expect('end offset', end, records.length)
+      const timestamps = records.map(r => r.timestamp)
+      const newest = Math.max(...timestamps)
+      for (const timestamp of [0, dataset.BASE_MS + 7001, ...timestamps, newest + 1]) {
+        const expected = dataset.firstAtOrAfter(records, timestamp) ?? end
+        expect(`offset at ${timestamp}`, await this.client.offsetForTime(this.topic(codec), p, timestamp), expected)
       }
     }
   }
 
-  /** Text in batches as large as brokers take by default: the client makes one of each request. */
+  /** Checks JSON text in batches close to the default size limit. kafkajs sends each chunk as one batch. */
   async text(codec) {
     const topic = this.topic(`text-${codec}`)
-    const records = contents.textRecords()
-    await this.client.produce(topic, records, codec, -1, contents.TEXTS / 2)
+    const records = dataset.textRecords()
+    await this.client.produce(topic, records, codec, -1, dataset.TEXT_RECORDS / 2)
     compare(await this.client.read(topic, 0, 0, records.length), records, 0)
   }
 
   async seek() {
-    const records = contents.recordsOf('zstd', 1)
+    const records = dataset.recordsOf('zstd', 1)
     for (const start of [7, 19, 20, 21, 22, records.length - 1]) {
       const got = await this.client.read(this.topic('zstd'), 1, start, 1)
       compare(got, records.slice(start, start + 1), start)
@@ -159,15 +159,15 @@ class Suite {
   }
 
   async bulk() {
-    const records = contents.bulkRecords(contents.BULK)
+    const records = dataset.bulkRecords(dataset.BULK_RECORDS)
     await this.client.produce(this.topic('bulk'), records)
     compare(await this.client.read(this.topic('bulk'), 0, 0, records.length), records, 0)
-    expect('end', (await this.client.offsets(this.topic('bulk'), 0)).end, records.length)
+    expect('end offset', (await this.client.offsets(this.topic('bulk'), 0)).end, records.length)
   }
 
   async acks(acks) {
     const topic = this.topic(`acks-${acks}`)
-    const records = contents.bulkRecords(100)
+    const records = dataset.bulkRecords(100)
     await this.client.produce(topic, records, 'none', acks)
     await until('all records in the log', async () => {
       return (await this.client.offsets(topic, 0)).end === records.length
@@ -175,10 +175,10 @@ class Suite {
     compare(await this.client.read(topic, 0, 0, records.length), records, 0)
   }
 
-  /** A reader that has caught up is given the next record when it comes. */
+  /** Checks that a consumer waiting at the end of the log receives the next record. */
   async tail() {
     const topic = this.topic('tail')
-    const records = contents.bulkRecords(2)
+    const records = dataset.bulkRecords(2)
     await this.client.produce(topic, records.slice(0, 1))
     let seen
     const first = new Promise(resolve => (seen = resolve))
@@ -190,42 +190,42 @@ class Suite {
 
   async autoCreate() {
     const topic = this.topic('auto')
-    expect('topic before', (await this.client.topics()).has(topic), false)
-    const records = contents.bulkRecords(5)
+    expect('topic exists before the first produce', (await this.client.topics()).has(topic), false)
+    const records = dataset.bulkRecords(5)
     await this.client.produce(topic, records)
     compare(await this.client.read(topic, 0, 0, 5), records, 0)
-    expect('partitions after', (await this.client.topics()).get(topic), 1)
+    expect('partitions after auto-creation', (await this.client.topics()).get(topic), 1)
   }
 
   single(seed, length) {
-    const value = contents.randomBytes(seed, length)
-    return [{ partition: 0, key: null, value, headers: [], timestamp: contents.BASE_MS }]
+    const value = dataset.randomBytes(seed, length)
+    return [{ partition: 0, key: null, value, headers: [], timestamp: dataset.BASE_MS }]
   }
 
   async tooLarge() {
     try {
-      await this.client.produce(this.topic('limit'), this.single(99, contents.DEFAULT_LIMIT + 1))
+      await this.client.produce(this.topic('limit'), this.single(99, dataset.DEFAULT_LIMIT + 1))
     } catch (error) {
-      if (error instanceof TooLarge) return
+      if (error instanceof RecordTooLarge) return
       throw error
     }
-    throw new Error('the record was acknowledged')
+    throw new Error('the oversized record was accepted')
   }
 
-  async justUnder() {
-    const records = this.single(98, contents.DEFAULT_LIMIT - 200)
+  async justUnderLimit() {
+    const records = this.single(98, dataset.DEFAULT_LIMIT - 200)
     await this.client.produce(this.topic('limit'), records)
     compare(await this.client.read(this.topic('limit'), 0, 0, 1), records, 0)
-    expect('end', (await this.client.offsets(this.topic('limit'), 0)).end, 1)
+    expect('end offset', (await this.client.offsets(this.topic('limit'), 0)).end, 1)
   }
 
   async delete() {
     const topic = this.topic('bulk')
     await this.client.deleteTopic(topic)
     await until('topic no longer listed', async () => !(await this.client.topics()).has(topic))
-    await this.client.createTopic(topic, 1, KEEP)
+    await this.client.createTopic(topic, 1, RETAIN_FOREVER)
     await this.untilListed(topic, 1)
-    expect('end of the new topic', (await this.client.offsets(topic, 0)).end, 0)
+    expect('end offset of the recreated topic', (await this.client.offsets(topic, 0)).end, 0)
   }
 }
 
@@ -239,23 +239,23 @@ async function main() {
     },
   })
   if (values.secured) {
-    await obey(values.secured)
+    await runCommands(values.secured)
     return true
   }
-  if (!values.bootstrap) throw new Error('--bootstrap HOST:PORT is missing')
+  if (!values.bootstrap) throw new Error('missing required option --bootstrap HOST:PORT')
   if (values['first-record']) {
     await firstRecord(values.bootstrap, values['first-record'])
     return true
   }
   const client = new Client(values.bootstrap)
   await client.open()
-  const good = await new Suite(client, values.prefix ?? `kafkajs-${Date.now()}`).run()
+  const success = await new Suite(client, values.prefix ?? `kafkajs-${Date.now()}`).run()
   await client.close()
-  return good
+  return success
 }
 
 main().then(
-  good => process.exit(good ? 0 : 1),
+  success => process.exit(success ? 0 : 1),
   error => {
     console.error(error)
     process.exit(2)

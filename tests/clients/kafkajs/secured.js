@@ -1,24 +1,24 @@
 'use strict'
 
-// The orders of `--secured`: see the README.
+// The `--secured` mode: runs each command from stdin and prints its result. See README.md.
 
 const { readFileSync } = require('node:fs')
 const { createInterface } = require('node:readline')
 const { Kafka, logLevel } = require('kafkajs')
-const { DEADLINE_MS } = require('./client')
+const { TIMEOUT_MS } = require('./client')
 
-function kafkaOf(order, authority) {
-  const own = order.certificate && readFileSync(order.certificate)
+function newKafka(command, caFile) {
+  const pem = command.certificate && readFileSync(command.certificate)
   return new Kafka({
-    brokers: [order.bootstrap],
+    brokers: [command.bootstrap],
     logLevel: logLevel.NOTHING,
-    connectionTimeout: DEADLINE_MS,
-    ssl: { ca: readFileSync(authority), cert: own, key: own },
-    sasl: order.mechanism && {
-      mechanism: order.mechanism,
-      username: order.user,
-      password: order.password,
-      oauthBearerProvider: async () => ({ value: order.jwt }),
+    connectionTimeout: TIMEOUT_MS,
+    ssl: { ca: readFileSync(caFile), cert: pem, key: pem },
+    sasl: command.mechanism && {
+      mechanism: command.mechanism,
+      username: command.user,
+      password: command.password,
+      oauthBearerProvider: async () => ({ value: command.jwt }),
     },
   })
 }
@@ -50,15 +50,16 @@ async function consume(kafka, { topic, group }) {
   }
 }
 
-async function obey(authority) {
+async function runCommands(caFile) {
   for await (const line of createInterface({ input: process.stdin })) {
-    const order = Object.fromEntries(new URLSearchParams(line))
+    const command = Object.fromEntries(new URLSearchParams(line))
     try {
-      console.log(`done ${await { produce, consume }[order.action](kafkaOf(order, authority), order)}`)
+      const action = { produce, consume }[command.action]
+      console.log(`done ${await action(newKafka(command, caFile), command)}`)
     } catch (error) {
       console.log(`error ${error.name} ${error.type ?? ''} ${error.message}`.replace(/\s+/g, ' '))
     }
   }
 }
 
-module.exports = { obey }
+module.exports = { runCommands }

@@ -1,23 +1,23 @@
-"""The orders of `--secured`, each a run of kcat."""
+"""The `--secured` commands for kcat. Each command runs one kcat process."""
 
 import subprocess
 
-from obey import librdkafka_settings
-from suite import DEADLINE_S
+from secured_mode import librdkafka_settings
+from suite import TIMEOUT_S
 
 
-def run(order, *arguments, given=""):
-    settings = [word for key, value in librdkafka_settings(order).items() for word in ("-X", f"{key}={value}")]
-    command = ["kcat", *settings, *arguments]
-    ended = subprocess.run(command, input=given, capture_output=True, text=True, timeout=DEADLINE_S)
-    if ended.returncode:
-        raise RuntimeError(ended.stderr)
-    return ended.stdout.strip()
+def run(command, *arguments, stdin=""):
+    settings = [word for key, value in librdkafka_settings(command).items() for word in ("-X", f"{key}={value}")]
+    argv = ["kcat", *settings, *arguments]
+    result = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S)
+    if result.returncode:
+        raise RuntimeError(result.stderr)
+    return result.stdout.strip()
 
 
-def produce(order):
-    run(order, "-P", "-t", order["topic"], given=f"{order['value']}\n")
+def produce(command):
+    run(command, "-P", "-t", command["topic"], stdin=f"{command['value']}\n")
 
 
-def consume(order):
-    return run(order, "-X", "auto.offset.reset=earliest", "-c", "1", "-G", order["group"], order["topic"])
+def consume(command):
+    return run(command, "-X", "auto.offset.reset=earliest", "-c", "1", "-G", command["group"], command["topic"])

@@ -1,6 +1,6 @@
-"""Prometheus, scraping the broker: what it serves is clean, and every expression in `deploy/` is answered.
+"""Scrapes the broker with Prometheus, lints its metrics, and evaluates every dashboard query and alert in `deploy/`.
 
-Needs the broker's HTTP address beside its Kafka address, so it runs against Chronik only.
+Needs the broker's HTTP address in addition to its Kafka address, so it runs only against Chronik.
 """
 
 import argparse
@@ -19,38 +19,38 @@ import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-DEADLINE_S = 60
+TIMEOUT_S = 60
 DEPLOY = pathlib.Path(__file__).resolve().parents[3] / "deploy"
 DASHBOARD = DEPLOY / "grafana" / "chronik.json"
 ALERTS = DEPLOY / "prometheus" / "alerts.yml"
-OWN_CONFIG = DEPLOY / "prometheus" / "prometheus.yml"
+EXAMPLE_CONFIG = DEPLOY / "prometheus" / "prometheus.yml"
 VARIABLES = {"$__rate_interval": "10s", "$instance": ".*", "$topic": ".*", "$group": ".*"}
-NAME = re.compile(r"\b(?:chronik|kafka|process)_[a-z_]+\b")
+METRIC_NAME = re.compile(r"\b(?:chronik|kafka|process)_[a-z_]+\b")
 
 
 def get(url, accept="text/plain"):
-    with urllib.request.urlopen(urllib.request.Request(url, headers={"Accept": accept}), timeout=10) as answer:
-        return answer.headers["Content-Type"], answer.read().decode()
+    with urllib.request.urlopen(urllib.request.Request(url, headers={"Accept": accept}), timeout=10) as result:
+        return result.headers["Content-Type"], result.read().decode()
 
 
 def until(what, condition):
-    """The first true answer of `condition`, which may fail until then; an error when the deadline passes."""
-    deadline = time.monotonic() + DEADLINE_S
-    last = None
+    """Polls `condition`, ignoring `OSError`, and returns its first truthy result. Raises after `TIMEOUT_S`."""
+    deadline = time.monotonic() + TIMEOUT_S
+    last_error = None
     while time.monotonic() < deadline:
         try:
-            answer = condition()
-            if answer:
-                return answer
+            result = condition()
+            if result:
+                return result
         except OSError as e:
-            last = e
+            last_error = e
         time.sleep(0.2)
-    raise AssertionError(f"{what}: not within {DEADLINE_S} s ({last})")
+    raise AssertionError(f"timed out after {TIMEOUT_S} s waiting for: {what} (last error: {last_error})")
 
 
 def promtool(*arguments, data=None):
-    done = subprocess.run(["promtool", *arguments], input=data, capture_output=True, text=True, timeout=DEADLINE_S)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(["promtool", *arguments], input=data, capture_output=True, text=True, timeout=TIMEOUT_S)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def free_port():
@@ -60,7 +60,7 @@ def free_port():
 
 
 class Prometheus:
-    """A Prometheus of its own, which scrapes `target` every second."""
+    """A temporary Prometheus server that scrapes `target` every second."""
 
     def __init__(self, target):
         self.dir = tempfile.TemporaryDirectory()
@@ -93,7 +93,7 @@ class Prometheus:
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)
-        self.process.wait(DEADLINE_S)
+        self.process.wait(TIMEOUT_S)
         self.log.close()
         self.dir.cleanup()
 
@@ -105,9 +105,9 @@ class Checks:
         self.passed = self.failed = 0
         self.prometheus = Prometheus(http)
 
-    def check(self, name, work):
+    def check(self, name, body):
         try:
-            work()
+            body()
         except Exception:
             self.failed += 1
             print(f"FAIL {name}\n{traceback.format_exc()}", flush=True)
@@ -119,7 +119,7 @@ class Checks:
         producer = Producer({"bootstrap.servers": self.bootstrap, "linger.ms": 0})
         for i in range(count):
             producer.produce(self.topic, value=b"value %d" % i)
-        assert producer.flush(DEADLINE_S) == 0
+        assert producer.flush(TIMEOUT_S) == 0
 
     def consume_and_commit(self, count):
         consumer = Consumer(
@@ -132,12 +132,12 @@ class Checks:
         )
         consumer.subscribe([self.topic])
         seen = []
-        until("records through the group", lambda: seen.extend(consumer.consume(1, 1)) or len(seen) >= count)
+        until("records consumed by the group", lambda: seen.extend(consumer.consume(1, 1)) or len(seen) >= count)
         consumer.commit(offsets=[TopicPartition(self.topic, 0, count)], asynchronous=False)
         consumer.close()
 
-    def lag_is_told(self):
-        """Ten records, six consumed: a lag of four, in records and in seconds that go up."""
+    def lag_is_reported(self):
+        """Produces 10 records and commits 6. Expects a lag of 4 records, and a lag in seconds that increases."""
         self.produce(10)
         self.consume_and_commit(6)
         labels = f'{{consumergroup="{self.group}",topic="{self.topic}"}}'
@@ -150,8 +150,8 @@ class Checks:
             return [float(r["value"][1]) for r in self.prometheus.query(f"kafka_consumergroup_lag_seconds{labels}")]
 
         first = until("a lag in seconds", seconds)
-        assert len(first) == 1 and 0 < first[0] < DEADLINE_S, first
-        until("a lag that grows with the time", lambda: seconds() > first)
+        assert len(first) == 1 and 0 < first[0] < TIMEOUT_S, first
+        until("an increase of the lag in seconds", lambda: seconds() > first)
 
     def traffic_is_counted(self):
         _, text = get(self.http)
@@ -165,20 +165,20 @@ class Checks:
         found = [(float(quantile), float(ms)) for quantile, ms in re.findall(row, text)]
         assert [quantile for quantile, _ in found] == [0.5, 0.75, 0.95, 0.98, 0.99, 0.999], found
         times = [ms for _, ms in found]
-        assert times == sorted(times) and 0 < times[-1] < DEADLINE_S * 1000, found
+        assert times == sorted(times) and 0 < times[-1] < TIMEOUT_S * 1000, found
 
     def served_in_both_formats(self):
-        kind, text = get(self.http)
-        assert kind.startswith("text/plain") and "# EOF" not in text, kind
+        content_type, text = get(self.http)
+        assert content_type.startswith("text/plain") and "# EOF" not in text, content_type
         promtool("check", "metrics", data=text)
-        kind, text = get(self.http, "application/openmetrics-text;version=1.0.0")
-        assert kind.startswith("application/openmetrics-text") and text.endswith("# EOF\n"), kind
+        content_type, text = get(self.http, "application/openmetrics-text;version=1.0.0")
+        assert content_type.startswith("application/openmetrics-text") and text.endswith("# EOF\n"), content_type
 
     def files_are_valid(self):
         promtool("check", "rules", str(ALERTS))
-        promtool("check", "config", str(OWN_CONFIG))
+        promtool("check", "config", str(EXAMPLE_CONFIG))
 
-    def dashboard_is_answered(self):
+    def dashboard_queries_return_data(self):
         panels = json.loads(DASHBOARD.read_text())["panels"]
         expressions = [(p["title"], t["expr"]) for p in panels for t in p["targets"]]
         assert len(expressions) > 20
@@ -186,10 +186,10 @@ class Checks:
             for variable, value in VARIABLES.items():
                 expression = expression.replace(variable, value)
             assert "$" not in expression, (title, expression)
-            # A rate needs two scrapes, a quantile something to count between them.
-            until(f"{title}: {expression}", lambda e=expression: self.busy() or self.prometheus.query(e))
+            # Keep producing, because a rate needs two scrapes and a quantile needs requests between them.
+            until(f"{title}: {expression}", lambda e=expression: self.generate_traffic() or self.prometheus.query(e))
 
-    def busy(self):
+    def generate_traffic(self):
         self.produce(1)
 
     def alerts_are_evaluated(self):
@@ -201,8 +201,8 @@ class Checks:
         firing = [r["name"] for r in found if r["state"] == "firing"]
         assert not firing, firing
         for rule in found:
-            for name in NAME.findall(rule["query"]):
-                assert self.prometheus.query(f"count({name})"), f"{rule['name']} asks for {name}, which nobody serves"
+            for name in METRIC_NAME.findall(rule["query"]):
+                assert self.prometheus.query(f"count({name})"), f"{rule['name']} uses missing metric {name}"
 
 
 def main():
@@ -210,16 +210,16 @@ def main():
     parser.add_argument("--bootstrap", required=True)
     parser.add_argument("--http", required=True)
     parser.add_argument("--prefix", default=f"prometheus-{int(time.time())}")
-    given = parser.parse_args()
-    checks = Checks(given.bootstrap, given.http, given.prefix)
+    args = parser.parse_args()
+    checks = Checks(args.bootstrap, args.http, args.prefix)
     try:
-        checks.check("lag in records and in seconds", checks.lag_is_told)
-        checks.check("traffic by topic", checks.traffic_is_counted)
-        checks.check("quantiles of what requests took", checks.latencies_have_quantiles)
-        checks.check("promtool finds nothing wrong with either format", checks.served_in_both_formats)
-        checks.check("rules and configuration are valid", checks.files_are_valid)
-        checks.check("every panel of the dashboard is answered", checks.dashboard_is_answered)
-        checks.check("every alert is evaluated, and none fires", checks.alerts_are_evaluated)
+        checks.check("consumer lag in records and in seconds", checks.lag_is_reported)
+        checks.check("traffic counters per topic", checks.traffic_is_counted)
+        checks.check("request latency quantiles", checks.latencies_have_quantiles)
+        checks.check("text format passes promtool and OpenMetrics is served", checks.served_in_both_formats)
+        checks.check("alert rules and Prometheus configuration are valid", checks.files_are_valid)
+        checks.check("every dashboard query returns data", checks.dashboard_queries_return_data)
+        checks.check("every alert evaluates and none fires", checks.alerts_are_evaluated)
     finally:
         checks.prometheus.stop()
     print(f"{checks.passed} passed, {checks.failed} failed")

@@ -26,7 +26,7 @@ import org.apache.kafka.common.errors.InvalidUpdateVersionException;
 import org.apache.kafka.common.errors.UnsupportedVersionException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** The checks of features (KIP-584) and of the levels of loggers (KIP-412). Both are put back as they were. */
+/** Checks for feature versions (KIP-584) and logger levels (KIP-412). Each check restores the state it changes. */
 final class Administration {
     private static final String GROUP_VERSION = "group.version";
     private static final String ROOT = "root";
@@ -44,37 +44,38 @@ final class Administration {
     }
 
     void run() {
-        checks.check("features are told and refused in Kafka's words", this::features);
-        checks.check("no consumer protocol at group.version 0", this::withoutConsumerProtocol);
-        checks.check("levels of loggers are set and inherited", this::loggers);
-        checks.check("levels of loggers are refused in Kafka's words", this::loggersRefused);
+        checks.check("feature versions and update errors match Kafka", this::features);
+        checks.check("group.version=0 disables the consumer protocol", this::withoutConsumerProtocol);
+        checks.check("logger levels are set and inherited", this::loggers);
+        checks.check("logger level errors match Kafka", this::loggerErrors);
     }
 
     private static <T> T get(KafkaFuture<T> future) throws Exception {
-        return future.get(Client.DEADLINE_S, TimeUnit.SECONDS);
+        return future.get(Client.TIMEOUT_S, TimeUnit.SECONDS);
     }
 
-    /** The broker refuses with this error, and words that begin and end so. */
-    private static void refused(KafkaFuture<?> future, Class<?> error, String begin, String end) throws Exception {
+    /** Checks that the request fails with this exception type and a message with this prefix and suffix. */
+    private static void expectError(KafkaFuture<?> future, Class<?> error, String start, String end) throws Exception {
         try {
             get(future);
-        } catch (ExecutionException refused) {
-            Throwable cause = refused.getCause();
-            String words = String.valueOf(cause.getMessage());
-            if (error.isInstance(cause) && words.startsWith(begin) && words.endsWith(end)) {
+        } catch (ExecutionException failure) {
+            Throwable cause = failure.getCause();
+            String message = String.valueOf(cause.getMessage());
+            if (error.isInstance(cause) && message.startsWith(start) && message.endsWith(end)) {
                 return;
             }
-            throw new AssertionError("refused otherwise: " + cause);
+            throw new AssertionError("request failed with an unexpected error: " + cause);
         }
-        throw new AssertionError("not refused: " + begin + "..." + end);
+        throw new AssertionError("request succeeded, but expected the error: " + start + "..." + end);
     }
 
     private short level() throws Exception {
-        FinalizedVersionRange found = get(admin.describeFeatures().featureMetadata()).finalizedFeatures().get(GROUP_VERSION);
+        var features = get(admin.describeFeatures().featureMetadata());
+        FinalizedVersionRange found = features.finalizedFeatures().get(GROUP_VERSION);
         if (found == null) {
             return 0;
         }
-        Main.expect("least and highest level", found.minVersionLevel(), found.maxVersionLevel());
+        Main.expect("minimum and maximum finalized level", found.minVersionLevel(), found.maxVersionLevel());
         return found.maxVersionLevel();
     }
 
@@ -85,16 +86,18 @@ final class Administration {
 
     private void features() throws Exception {
         var supported = get(admin.describeFeatures().featureMetadata()).supportedFeatures().get(GROUP_VERSION);
-        Main.expect("least version", supported.minVersion(), (short) 0);
-        Main.expect("highest version", supported.maxVersion(), (short) 1);
+        Main.expect("minimum supported version", supported.minVersion(), (short) 0);
+        Main.expect("maximum supported version", supported.maxVersion(), (short) 1);
         Main.expect("level", level(), (short) 1);
         String all = "The update failed for all features since the following feature had an error: ";
         Class<?> error = InvalidUpdateVersionException.class;
-        refused(update(GROUP_VERSION, 2, UpgradeType.UPGRADE, false), error,
-                all + "Invalid update version 2 for feature group.version. Local controller ", " only supports versions 0-1");
-        refused(update("no.such", 1, UpgradeType.UPGRADE, false), error,
-                all + "Invalid update version 1 for feature no.such. Local controller ", " does not support this feature.");
-        refused(update("no.such", 0, UpgradeType.SAFE_DOWNGRADE, false), error,
+        expectError(update(GROUP_VERSION, 2, UpgradeType.UPGRADE, false), error,
+                all + "Invalid update version 2 for feature group.version. Local controller ",
+                " only supports versions 0-1");
+        expectError(update("no.such", 1, UpgradeType.UPGRADE, false), error,
+                all + "Invalid update version 1 for feature no.such. Local controller ",
+                " does not support this feature.");
+        expectError(update("no.such", 0, UpgradeType.SAFE_DOWNGRADE, false), error,
                 all + "Invalid update version 0 for feature no.such. ", "Feature no.such not found.");
         get(update(GROUP_VERSION, 0, UpgradeType.SAFE_DOWNGRADE, true));
         get(update(GROUP_VERSION, 1, UpgradeType.UPGRADE, false));
@@ -106,20 +109,20 @@ final class Administration {
         client.createTopic(topic, 1, Map.of());
         get(update(GROUP_VERSION, 0, UpgradeType.UNSAFE_DOWNGRADE, false));
         try (KafkaConsumer<byte[], byte[]> consumer = consumer(topic)) {
-            Main.until("the level is told", () -> level() == 0);
-            refused(update(GROUP_VERSION, 1, UpgradeType.SAFE_DOWNGRADE, false), InvalidUpdateVersionException.class,
-                    "", "Can't downgrade to a newer version.");
-            Main.until("the consumer is refused", () -> {
+            Main.until("finalized level 0", () -> level() == 0);
+            expectError(update(GROUP_VERSION, 1, UpgradeType.SAFE_DOWNGRADE, false),
+                    InvalidUpdateVersionException.class, "", "Can't downgrade to a newer version.");
+            Main.until("the consumer to be rejected", () -> {
                 try {
                     consumer.poll(Duration.ofMillis(200));
                     return false;
-                } catch (UnsupportedVersionException refused) {
+                } catch (UnsupportedVersionException error) {
                     return true;
                 }
             });
         } finally {
             get(update(GROUP_VERSION, 1, UpgradeType.UPGRADE, false));
-            Main.until("the level is told again", () -> level() == 1);
+            Main.until("finalized level 1", () -> level() == 1);
         }
     }
 
@@ -133,7 +136,7 @@ final class Administration {
         return consumer;
     }
 
-    /** The loggers of each broker. */
+    /** Returns the BROKER_LOGGER resource of each broker. */
     private List<ConfigResource> brokers() throws Exception {
         return get(admin.describeCluster().nodes()).stream().map(Node::idString).sorted()
                 .map(id -> new ConfigResource(ConfigResource.Type.BROKER_LOGGER, id)).toList();
@@ -153,7 +156,7 @@ final class Administration {
         return levels;
     }
 
-    /** A logger that no other inherits from and that has the root's level. */
+    /** Returns a leaf logger whose level equals the root logger's level. */
     private String logger() throws Exception {
         Map<String, String> levels = levels();
         List<String> leaves = new ArrayList<>();
@@ -187,7 +190,7 @@ final class Administration {
         String root = levels().get(ROOT);
         String other = root.equals("WARN") ? "ERROR" : "WARN";
         get(alter(true, set(logger, "TRACE")));
-        Main.expect("level where it is only checked", levels().get(logger), root);
+        Main.expect("level after a validate-only request", levels().get(logger), root);
         try {
             for (String level : List.of("TRACE", "DEBUG", "INFO", "WARN", "ERROR")) {
                 get(alter(false, set(logger, level)));
@@ -202,19 +205,23 @@ final class Administration {
         Main.expect("inherited level", levels().get(logger), root);
     }
 
-    private void loggersRefused() throws Exception {
+    private void loggerErrors() throws Exception {
         String logger = logger();
         Map<String, String> before = levels();
         Class<?> config = InvalidConfigurationException.class;
         Class<?> request = InvalidRequestException.class;
-        refused(alter(false, set(logger, "TRACE"), set("no.such", "INFO")), config, "Logger no.such does not exist!", "");
-        refused(alter(false, delete("no.such")), config, "Logger no.such does not exist!", "");
-        refused(alter(false, set(logger, "trace")), config,
+        expectError(alter(false, set(logger, "TRACE"), set("no.such", "INFO")), config,
+                "Logger no.such does not exist!", "");
+        expectError(alter(false, delete("no.such")), config, "Logger no.such does not exist!", "");
+        expectError(alter(false, set(logger, "trace")), config,
                 "Cannot set the log level of " + logger + " to trace as it is not a supported log level. ",
                 "Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN");
-        refused(alter(false, delete(ROOT)), request, "Removing the log level of the root logger is not allowed", "");
-        refused(alter(false, set(logger, "INFO"), set(logger, "WARN")), request, "Error due to duplicate config keys", "");
-        refused(alter(false, new AlterConfigOp(new ConfigEntry(logger, "INFO"), AlterConfigOp.OpType.APPEND)), request,
+        expectError(alter(false, delete(ROOT)), request,
+                "Removing the log level of the root logger is not allowed", "");
+        expectError(alter(false, set(logger, "INFO"), set(logger, "WARN")), request,
+                "Error due to duplicate config keys", "");
+        var append = new AlterConfigOp(new ConfigEntry(logger, "INFO"), AlterConfigOp.OpType.APPEND);
+        expectError(alter(false, append), request,
                 "APPEND operation is not allowed for the BROKER_LOGGER resource", "");
         Main.expect("levels", levels(), before);
     }

@@ -24,7 +24,7 @@ import org.apache.kafka.common.errors.InvalidRegularExpression;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** The checks of groups of the consumer protocol (KIP-848), on members that are polled in turns by one thread. */
+/** Consumer group checks for the consumer protocol (KIP-848). One thread polls all members in turn. */
 final class ConsumerGroups {
     private static final int PARTITIONS = 6;
 
@@ -42,16 +42,16 @@ final class ConsumerGroups {
     }
 
     void run() {
-        check("reads from the beginning and goes on", this::reads);
-        check("members share, and one leaves", this::share);
-        check("a static member comes back unnoticed", this::staticBack);
-        check("a static member that stays away is replaced", this::staticAway);
-        check("a pattern takes in a new topic", this::pattern);
-        check("what is no pattern is refused", this::noPattern);
-        check("the range assignor", this::range);
-        check("listed, described and deleted", this::administered);
-        check("both protocols in turn", this::inTurn);
-        check("both protocols at once", this::atOnce);
+        check("group consumes and resumes from committed offsets", this::reads);
+        check("rebalance as members join and leave", this::share);
+        check("static member rejoins without a rebalance", this::staticRejoin);
+        check("static member expires after the session timeout", this::staticExpiry);
+        check("pattern subscription matches a new topic", this::pattern);
+        check("invalid pattern is rejected", this::invalidPattern);
+        check("range assignor", this::range);
+        check("list, describe and delete groups", this::adminOperations);
+        check("empty group switches protocols", this::offlineMigration);
+        check("online migration between protocols", this::onlineMigration);
     }
 
     private void check(String name, Main.Body body) {
@@ -65,9 +65,9 @@ final class ConsumerGroups {
         });
     }
 
-    /** Who owns which partition, by what members are told. */
+    /** The owner of each partition, as reported by the members' rebalance callbacks. */
     private static final class Owners {
-        final Map<TopicPartition, Member> of = new HashMap<>();
+        final Map<TopicPartition, Member> byPartition = new HashMap<>();
         final List<String> violations = new ArrayList<>();
     }
 
@@ -76,7 +76,7 @@ final class ConsumerGroups {
         final Owners owners;
         final Set<Integer> revoked = new HashSet<>();
 
-        Member(String group, Owners owners, Map<String, Object> own) {
+        Member(String group, Owners owners, Map<String, Object> overrides) {
             this.owners = owners;
             Map<String, Object> config = new HashMap<>();
             config.put(ConsumerConfig.BOOTSTRAP_SERVERS_CONFIG, client.bootstrap());
@@ -86,7 +86,7 @@ final class ConsumerGroups {
             config.put(ConsumerConfig.AUTO_OFFSET_RESET_CONFIG, "earliest");
             config.put(ConsumerConfig.KEY_DESERIALIZER_CLASS_CONFIG, ByteArrayDeserializer.class);
             config.put(ConsumerConfig.VALUE_DESERIALIZER_CLASS_CONFIG, ByteArrayDeserializer.class);
-            config.putAll(own);
+            config.putAll(overrides);
             consumer = new KafkaConsumer<>(config);
             members.add(this);
         }
@@ -97,20 +97,20 @@ final class ConsumerGroups {
         }
 
         @Override
-        public void onPartitionsAssigned(Collection<TopicPartition> places) {
-            for (TopicPartition place : places) {
-                Member other = owners.of.put(place, this);
+        public void onPartitionsAssigned(Collection<TopicPartition> tps) {
+            for (TopicPartition tp : tps) {
+                Member other = owners.byPartition.put(tp, this);
                 if (other != null && other != this) {
-                    owners.violations.add(place + " has two owners");
+                    owners.violations.add(tp + " has two owners");
                 }
             }
         }
 
         @Override
-        public void onPartitionsRevoked(Collection<TopicPartition> places) {
-            places.forEach(place -> {
-                revoked.add(place.partition());
-                owners.of.remove(place, this);
+        public void onPartitionsRevoked(Collection<TopicPartition> tps) {
+            tps.forEach(tp -> {
+                revoked.add(tp.partition());
+                owners.byPartition.remove(tp, this);
             });
         }
 
@@ -122,7 +122,7 @@ final class ConsumerGroups {
 
         Set<Integer> assignment() {
             Set<Integer> partitions = new TreeSet<>();
-            consumer.assignment().forEach(place -> partitions.add(place.partition()));
+            consumer.assignment().forEach(tp -> partitions.add(tp.partition()));
             return partitions;
         }
 
@@ -145,15 +145,15 @@ final class ConsumerGroups {
     }
 
     private void produce(String topic, int count) throws Exception {
-        List<Contents.Item> items = new ArrayList<>();
+        List<Dataset.Item> items = new ArrayList<>();
         for (int n = 0; n < count; n++) {
             byte[] value = Integer.toString(n).getBytes();
-            items.add(new Contents.Item(n % PARTITIONS, null, value, List.of(), 1_700_000_000_000L + n));
+            items.add(new Dataset.Item(n % PARTITIONS, null, value, List.of(), 1_700_000_000_000L + n));
         }
         client.produce(topic, items, "none", "all");
     }
 
-    /** First and last offset of each partition, and how many there are in all. */
+    /** Formats the total record count, followed by the first and last offset of each partition. */
     private static String spans(List<ConsumerRecord<byte[], byte[]>> read) {
         Map<Integer, String> spans = new TreeMap<>();
         Map<Integer, Long> first = new HashMap<>();
@@ -185,10 +185,10 @@ final class ConsumerGroups {
         Main.until("all records read", () -> read.addAll(member.poll()) && read.size() >= 300);
         Main.expect("offsets", spans(read), "300 [0-49, 0-49, 0-49, 0-49, 0-49, 0-49]");
         Map<TopicPartition, OffsetAndMetadata> commits = new HashMap<>();
-        member.consumer.assignment().forEach(place -> commits.put(place, new OffsetAndMetadata(50, "so far")));
+        member.consumer.assignment().forEach(tp -> commits.put(tp, new OffsetAndMetadata(50, "so far")));
         member.consumer.commitSync(commits);
-        member.consumer.committed(member.consumer.assignment()).forEach((place, told) -> {
-            Main.expect("committed", told.offset() + " " + told.metadata(), "50 so far");
+        member.consumer.committed(member.consumer.assignment()).forEach((tp, fetched) -> {
+            Main.expect("committed offsets", fetched.offset() + " " + fetched.metadata(), "50 so far");
         });
         leave(member);
         produce(topic, 60);
@@ -204,43 +204,43 @@ final class ConsumerGroups {
         untilEachHas(6, first);
         Member second = join("sharers", owners);
         untilEachHas(3, first, second);
-        Main.expect("number taken from the first", first.revoked.size(), 3);
+        Main.expect("partitions revoked from the first member", first.revoked.size(), 3);
         Member third = join("sharers", owners);
         untilEachHas(2, first, second, third);
         leave(second);
         untilEachHas(3, first, third);
-        Main.expect("violations", owners.violations, List.of());
+        Main.expect("partition ownership violations", owners.violations, List.of());
     }
 
-    private void staticBack() throws Exception {
+    private void staticRejoin() throws Exception {
         Owners owners = new Owners();
-        Member stays = joinStatic("static", owners, "stays");
-        Member goes = joinStatic("static", owners, "goes");
-        untilEachHas(3, stays, goes);
-        Set<Integer> had = goes.assignment();
-        stays.revoked.clear();
-        leave(goes);
-        Member back = joinStatic("static", owners, "goes");
-        Main.until("the same partitions", () -> {
-            stays.poll();
-            back.poll();
-            return back.assignment().equals(had);
+        Member staying = joinStatic("static", owners, "stays");
+        Member leaving = joinStatic("static", owners, "goes");
+        untilEachHas(3, staying, leaving);
+        Set<Integer> previous = leaving.assignment();
+        staying.revoked.clear();
+        leave(leaving);
+        Member rejoined = joinStatic("static", owners, "goes");
+        Main.until("the previous assignment", () -> {
+            staying.poll();
+            rejoined.poll();
+            return rejoined.assignment().equals(previous);
         });
-        Main.expect("taken from the other", stays.revoked, Set.of());
-        Main.expect("violations", owners.violations, List.of());
+        Main.expect("partitions revoked from the remaining member", staying.revoked, Set.of());
+        Main.expect("partition ownership violations", owners.violations, List.of());
     }
 
-    private void staticAway() throws Exception {
+    private void staticExpiry() throws Exception {
         Owners owners = new Owners();
-        Member stays = joinStatic("away", owners, "stays");
-        Member goes = joinStatic("away", owners, "goes");
-        untilEachHas(3, stays, goes);
-        long gone = System.nanoTime();
-        leave(goes);
-        untilEachHas(6, stays);
-        long waitedMs = (System.nanoTime() - gone) / 1_000_000;
+        Member staying = joinStatic("away", owners, "stays");
+        Member leaving = joinStatic("away", owners, "goes");
+        untilEachHas(3, staying, leaving);
+        long leftAt = System.nanoTime();
+        leave(leaving);
+        untilEachHas(6, staying);
+        long waitedMs = (System.nanoTime() - leftAt) / 1_000_000;
         if (waitedMs < 1000) {
-            throw new AssertionError("replaced after " + waitedMs + " ms, before its session was over");
+            throw new AssertionError("partitions reassigned after " + waitedMs + " ms, before the session timeout");
         }
     }
 
@@ -255,14 +255,14 @@ final class ConsumerGroups {
         Main.until("records of the new topic", () -> read.addAll(member.poll()) && read.size() >= 60);
     }
 
-    private void noPattern() throws Exception {
+    private void invalidPattern() throws Exception {
         Member member = new Member("no-pattern", new Owners(), Map.of());
         member.consumer.subscribe(new SubscriptionPattern("("), member);
-        Main.until("refused", () -> {
+        Main.until("the pattern to be rejected", () -> {
             try {
                 member.poll();
                 return false;
-            } catch (InvalidRegularExpression refused) {
+            } catch (InvalidRegularExpression error) {
                 return true;
             }
         });
@@ -277,43 +277,44 @@ final class ConsumerGroups {
         Main.expect("ranges", ranges, Set.of(Set.of(0, 1, 2), Set.of(3, 4, 5)));
     }
 
-    private void administered() throws Exception {
+    private void adminOperations() throws Exception {
         Admin admin = client.admin();
         String group = prefix + "-new-administered";
         Member member = join("administered", new Owners());
         untilEachHas(6, member);
         var consumers = ListGroupsOptions.forConsumerGroups().withTypes(Set.of(GroupType.CONSUMER));
-        boolean listed = admin.listGroups(consumers).all().get().stream().anyMatch(one -> one.groupId().equals(group));
+        boolean listed = admin.listGroups(consumers).all().get().stream()
+                .anyMatch(entry -> entry.groupId().equals(group));
         Main.expect("listed", listed, true);
         var described = admin.describeConsumerGroups(List.of(group)).all().get().get(group);
         Main.expect("state", described.groupState(), GroupState.STABLE);
         Main.expect("type", described.type(), GroupType.CONSUMER);
         Main.expect("assignor", described.partitionAssignor(), "uniform");
-        var one = described.members().iterator().next();
-        Main.expect("partitions", one.assignment().topicPartitions().size(), 6);
-        Main.expect("by the new protocol", one.upgraded().orElse(false), true);
+        var entry = described.members().iterator().next();
+        Main.expect("partitions", entry.assignment().topicPartitions().size(), 6);
+        Main.expect("member uses the consumer protocol", entry.upgraded().orElse(false), true);
         leave(member);
-        var place = new TopicPartition(topic, 0);
-        admin.alterConsumerGroupOffsets(group, Map.of(place, new OffsetAndMetadata(7))).all().get();
+        var tp = new TopicPartition(topic, 0);
+        admin.alterConsumerGroupOffsets(group, Map.of(tp, new OffsetAndMetadata(7))).all().get();
         var offsets = admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get();
-        Main.expect("reset to", offsets.get(place).offset(), 7L);
-        admin.deleteConsumerGroupOffsets(group, Set.of(place)).all().get();
+        Main.expect("offset after the reset", offsets.get(tp).offset(), 7L);
+        admin.deleteConsumerGroupOffsets(group, Set.of(tp)).all().get();
         admin.deleteConsumerGroups(List.of(group)).all().get();
     }
 
-    /** Whether the member could commit: one that still joins has its partitions already. */
-    private static boolean commits(Member member, Map<TopicPartition, OffsetAndMetadata> commits) {
+    /** Commits the offsets. Returns false if the member has its partitions but is still rejoining the group. */
+    private static boolean tryCommit(Member member, Map<TopicPartition, OffsetAndMetadata> commits) {
         try {
             member.consumer.commitSync(commits);
             return true;
-        } catch (RebalanceInProgressException again) {
+        } catch (RebalanceInProgressException error) {
             member.poll();
             return false;
         }
     }
 
-    /** Members of the classic protocol are replaced one by one, and back again. */
-    private void atOnce() throws Exception {
+    /** Replaces the classic members of a live group with a consumer protocol member, then reverses the change. */
+    private void onlineMigration() throws Exception {
         Owners owners = new Owners();
         Member first = joinClassic(owners);
         Member second = joinClassic(owners);
@@ -323,22 +324,22 @@ final class ConsumerGroups {
         expectType(GroupType.CONSUMER);
         for (Member member : members) {
             Map<TopicPartition, OffsetAndMetadata> commits = new HashMap<>();
-            member.consumer.assignment().forEach(place -> commits.put(place, new OffsetAndMetadata(5)));
-            Main.until("committed", () -> commits(member, commits));
+            member.consumer.assignment().forEach(tp -> commits.put(tp, new OffsetAndMetadata(5)));
+            Main.until("committed offsets", () -> tryCommit(member, commits));
         }
         leave(second);
         untilEachHas(3, first, next);
         leave(first);
         untilEachHas(6, next);
-        Member back = joinClassic(owners);
-        untilEachHas(3, back, next);
+        Member rejoined = joinClassic(owners);
+        untilEachHas(3, rejoined, next);
         leave(next);
-        untilEachHas(6, back);
+        untilEachHas(6, rejoined);
         expectType(GroupType.CLASSIC);
-        back.consumer.committed(back.consumer.assignment()).forEach((place, told) -> {
-            Main.expect("committed by either", told.offset(), 5L);
+        rejoined.consumer.committed(rejoined.consumer.assignment()).forEach((tp, fetched) -> {
+            Main.expect("offset committed in the mixed group", fetched.offset(), 5L);
         });
-        Main.expect("violations", owners.violations, List.of());
+        Main.expect("partition ownership violations", owners.violations, List.of());
     }
 
     private Member joinClassic(Owners owners) {
@@ -350,23 +351,24 @@ final class ConsumerGroups {
         return new Member("at-once", owners, classic).subscribed();
     }
 
-    private void expectType(GroupType wanted) throws Exception {
+    private void expectType(GroupType expected) throws Exception {
         String group = prefix + "-new-at-once";
-        var listed = client.admin().listGroups().all().get().stream().filter(one -> one.groupId().equals(group));
-        Main.expect("type", listed.map(one -> one.type().orElse(null)).toList(), List.of(wanted));
+        var listed = client.admin().listGroups().all().get().stream().filter(entry -> entry.groupId().equals(group));
+        Main.expect("type", listed.map(entry -> entry.type().orElse(null)).toList(), List.of(expected));
     }
 
-    /** A group without members goes to the other protocol, and its offsets with it. */
-    private void inTurn() throws Exception {
+    /** Checks that an empty group can switch protocols and keeps its committed offsets. */
+    private void offlineMigration() throws Exception {
         long committed = 0;
         for (String protocol : List.of("classic", "consumer", "classic")) {
-            Member member = new Member("in-turn", new Owners(), Map.of(ConsumerConfig.GROUP_PROTOCOL_CONFIG, protocol)).subscribed();
+            Map<String, Object> config = Map.of(ConsumerConfig.GROUP_PROTOCOL_CONFIG, protocol);
+            Member member = new Member("in-turn", new Owners(), config).subscribed();
             untilEachHas(6, member);
-            var place = new TopicPartition(topic, 0);
-            var told = member.consumer.committed(Set.of(place)).get(place);
-            Main.expect("offset in the " + protocol + " group", told == null ? 0 : told.offset(), committed);
+            var tp = new TopicPartition(topic, 0);
+            var fetched = member.consumer.committed(Set.of(tp)).get(tp);
+            Main.expect("offset in the " + protocol + " group", fetched == null ? 0 : fetched.offset(), committed);
             committed += 1;
-            member.consumer.commitSync(Map.of(place, new OffsetAndMetadata(committed)));
+            member.consumer.commitSync(Map.of(tp, new OffsetAndMetadata(committed)));
             leave(member);
         }
     }

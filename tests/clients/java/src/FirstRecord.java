@@ -9,7 +9,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** A record produced, and read back through a group, with the client's own settings. */
+/** The {@code --first-record} mode: produces one record and consumes it in a group, with default settings. */
 final class FirstRecord {
     private final String bootstrap;
     private final String topic;
@@ -20,7 +20,7 @@ final class FirstRecord {
     }
 
     void run() throws Exception {
-        // The clients' classes are loaded before: that is their start, not the broker's.
+        // Load the client classes first, so that the measured time covers the broker's startup and not the client's.
         producer().close(Duration.ZERO);
         consumer().close(Duration.ZERO);
         System.out.println("ready");
@@ -36,7 +36,8 @@ final class FirstRecord {
     }
 
     private KafkaProducer<String, String> producer() {
-        return new KafkaProducer<>(Map.of("bootstrap.servers", bootstrap), new StringSerializer(), new StringSerializer());
+        return new KafkaProducer<>(
+                Map.of("bootstrap.servers", bootstrap), new StringSerializer(), new StringSerializer());
     }
 
     private KafkaConsumer<String, String> consumer() {

@@ -26,11 +26,11 @@ import org.apache.kafka.common.errors.GroupNotEmptyException;
 import org.apache.kafka.common.errors.GroupSubscribedToTopicException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** The checks of groups, on members that are polled in turns by one thread. */
+/** Consumer group checks for the classic protocol. One thread polls all members in turn. */
 final class Groups {
     private static final int PARTITIONS = 4;
-    /** The shortest session that a broker allows. */
-    private static final int SESSION_MS = 6000;
+    /** The broker's default minimum session timeout. */
+    private static final int SESSION_TIMEOUT_MS = 6000;
 
     private final Client client;
     private final Main.Checks checks;
@@ -47,15 +47,15 @@ final class Groups {
     }
 
     void run() {
-        check("group reads from the beginning", this::readsAll);
-        check("group goes on where it committed", this::goesOn);
-        check("a member seeks, and begins anew where there is nothing", this::seeks);
-        check("two members share", this::twoShare);
-        check("three members share, and one vanishes", this::oneVanishes);
-        check("a static member comes back unnoticed", this::staticBack);
-        check("a static member that stays away is replaced", this::staticAway);
-        check("cooperative members give up only what moves", this::cooperative);
-        check("groups are listed, described and deleted", this::administered);
+        check("group consumes from the beginning", this::consumeFromBeginning);
+        check("group resumes from committed offsets", this::resumeFromCommit);
+        check("seek and out-of-range offset reset", this::seeks);
+        check("rebalance with two members", this::twoMembers);
+        check("rebalance after a member crashes", this::memberCrash);
+        check("static member rejoins without a rebalance", this::staticRejoin);
+        check("static member expires after the session timeout", this::staticExpiry);
+        check("cooperative rebalance revokes only moved partitions", this::cooperative);
+        check("list, describe and delete groups", this::adminOperations);
     }
 
     private void check(String name, Main.Body body) {
@@ -63,7 +63,7 @@ final class Groups {
             owners.clear();
             try {
                 body.run();
-                owners.forEach(one -> Main.expect("violations", one.violations, List.of()));
+                owners.forEach(entry -> Main.expect("partition ownership violations", entry.violations, List.of()));
             } finally {
                 members.forEach(Member::close);
                 members.clear();
@@ -71,22 +71,22 @@ final class Groups {
         });
     }
 
-    /** Who owns which partition, by what members are told. */
+    /** The owner of each partition, as reported by the members' rebalance callbacks. */
     private static final class Owners {
-        final Map<Integer, Member> of = new TreeMap<>();
+        final Map<Integer, Member> byPartition = new TreeMap<>();
         final List<String> violations = new ArrayList<>();
 
-        void assigned(Member member, Collection<TopicPartition> places) {
-            for (TopicPartition place : places) {
-                Member other = of.put(place.partition(), member);
+        void assigned(Member member, Collection<TopicPartition> tps) {
+            for (TopicPartition tp : tps) {
+                Member other = byPartition.put(tp.partition(), member);
                 if (other != null && other != member) {
-                    violations.add("partition " + place.partition() + " has two owners");
+                    violations.add("partition " + tp.partition() + " has two owners");
                 }
             }
         }
 
-        void revoked(Member member, Collection<TopicPartition> places) {
-            places.forEach(place -> of.remove(place.partition(), member));
+        void revoked(Member member, Collection<TopicPartition> tps) {
+            tps.forEach(tp -> byPartition.remove(tp.partition(), member));
         }
     }
 
@@ -95,30 +95,30 @@ final class Groups {
         final Owners owners;
         final Set<Integer> revoked = new HashSet<>();
 
-        Member(String group, Owners owners, Map<String, Object> own) {
+        Member(String group, Owners owners, Map<String, Object> overrides) {
             this.owners = owners;
             Map<String, Object> config = new HashMap<>();
             config.put(ConsumerConfig.BOOTSTRAP_SERVERS_CONFIG, client.bootstrap());
             config.put(ConsumerConfig.GROUP_ID_CONFIG, group);
             config.put(ConsumerConfig.ENABLE_AUTO_COMMIT_CONFIG, false);
             config.put(ConsumerConfig.AUTO_OFFSET_RESET_CONFIG, "earliest");
-            config.put(ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG, SESSION_MS);
+            config.put(ConsumerConfig.SESSION_TIMEOUT_MS_CONFIG, SESSION_TIMEOUT_MS);
             config.put(ConsumerConfig.HEARTBEAT_INTERVAL_MS_CONFIG, 500);
             config.put(ConsumerConfig.PARTITION_ASSIGNMENT_STRATEGY_CONFIG, RangeAssignor.class.getName());
             config.put(ConsumerConfig.KEY_DESERIALIZER_CLASS_CONFIG, ByteArrayDeserializer.class);
             config.put(ConsumerConfig.VALUE_DESERIALIZER_CLASS_CONFIG, ByteArrayDeserializer.class);
-            config.putAll(own);
+            config.putAll(overrides);
             consumer = new KafkaConsumer<>(config);
             consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
                 @Override
-                public void onPartitionsAssigned(Collection<TopicPartition> places) {
-                    owners.assigned(Member.this, places);
+                public void onPartitionsAssigned(Collection<TopicPartition> tps) {
+                    owners.assigned(Member.this, tps);
                 }
 
                 @Override
-                public void onPartitionsRevoked(Collection<TopicPartition> places) {
-                    places.forEach(place -> revoked.add(place.partition()));
-                    owners.revoked(Member.this, places);
+                public void onPartitionsRevoked(Collection<TopicPartition> tps) {
+                    tps.forEach(tp -> revoked.add(tp.partition()));
+                    owners.revoked(Member.this, tps);
                 }
             });
             members.add(this);
@@ -133,7 +133,7 @@ final class Groups {
 
         Set<Integer> assignment() {
             Set<Integer> partitions = new TreeSet<>();
-            consumer.assignment().forEach(place -> partitions.add(place.partition()));
+            consumer.assignment().forEach(tp -> partitions.add(tp.partition()));
             return partitions;
         }
 
@@ -141,8 +141,8 @@ final class Groups {
             consumer.close();
         }
 
-        /** Goes without a word to the group, as a process that is killed. */
-        void vanish() {
+        /** Closes the consumer without a LeaveGroup request (KIP-1092), which simulates a crash. */
+        void crash() {
             owners.revoked(this, consumer.assignment());
             consumer.close(CloseOptions.groupMembershipOperation(GroupMembershipOperation.REMAIN_IN_GROUP));
         }
@@ -163,62 +163,63 @@ final class Groups {
     }
 
     private void produce(int from, int count) throws Exception {
-        List<Contents.Item> items = new ArrayList<>();
+        List<Dataset.Item> items = new ArrayList<>();
         for (int n = from; n < from + count; n++) {
             byte[] value = Integer.toString(n).getBytes();
-            items.add(new Contents.Item(n % PARTITIONS, null, value, List.of(), 1_700_000_000_000L + n));
+            items.add(new Dataset.Item(n % PARTITIONS, null, value, List.of(), 1_700_000_000_000L + n));
         }
         client.produce(topic, items, "none", "all");
     }
 
     private static Map<Integer, List<Long>> offsets(List<ConsumerRecord<byte[], byte[]>> read) {
         Map<Integer, List<Long>> offsets = new TreeMap<>();
-        read.forEach(record -> offsets.computeIfAbsent(record.partition(), p -> new ArrayList<>()).add(record.offset()));
+        read.forEach(record ->
+                offsets.computeIfAbsent(record.partition(), p -> new ArrayList<>()).add(record.offset()));
         return offsets;
     }
 
-    private static Map<Integer, List<Long>> every(long from, long to) {
+    private static Map<Integer, List<Long>> offsetRanges(long from, long to) {
         Map<Integer, List<Long>> offsets = new TreeMap<>();
         for (int partition = 0; partition < PARTITIONS; partition++) {
-            List<Long> of = new ArrayList<>();
+            List<Long> range = new ArrayList<>();
             for (long offset = from; offset < to; offset++) {
-                of.add(offset);
+                range.add(offset);
             }
-            offsets.put(partition, of);
+            offsets.put(partition, range);
         }
         return offsets;
     }
 
-    private void readsAll() throws Exception {
+    private void consumeFromBeginning() throws Exception {
         client.createTopic(topic, PARTITIONS, Map.of("retention.ms", "-1"));
         produce(0, 200);
         Member member = join("readers", new Owners());
         List<ConsumerRecord<byte[], byte[]>> read = new ArrayList<>();
         Main.until("all records read", () -> read.addAll(member.poll()) && read.size() >= 200);
-        Main.expect("offsets", offsets(read), every(0, 50));
+        Main.expect("offsets", offsets(read), offsetRanges(0, 50));
         Map<TopicPartition, OffsetAndMetadata> commits = new HashMap<>();
-        member.consumer.assignment().forEach(place -> commits.put(place, new OffsetAndMetadata(50, "so far")));
+        member.consumer.assignment().forEach(tp -> commits.put(tp, new OffsetAndMetadata(50, "so far")));
         member.consumer.commitSync(commits);
-        member.consumer.committed(member.consumer.assignment()).forEach((place, told) -> {
-            Main.expect("committed", told.offset() + " " + told.metadata(), "50 so far");
+        member.consumer.committed(member.consumer.assignment()).forEach((tp, committed) -> {
+            Main.expect("committed offsets", committed.offset() + " " + committed.metadata(), "50 so far");
         });
     }
 
-    private void goesOn() throws Exception {
+    private void resumeFromCommit() throws Exception {
         produce(200, 40);
         Member member = join("readers", new Owners());
         List<ConsumerRecord<byte[], byte[]>> read = new ArrayList<>();
         Main.until("the new records read", () -> read.addAll(member.poll()) && read.size() >= 40);
-        Main.expect("offsets", offsets(read), every(50, 60));
+        Main.expect("offsets", offsets(read), offsetRanges(50, 60));
     }
 
     private void untilAll(Member member) throws Exception {
-        Main.until("all partitions", () -> member.poll() != null && member.assignment().size() == PARTITIONS);
+        Main.until("all partitions assigned", () -> member.poll() != null && member.assignment().size() == PARTITIONS);
     }
 
-    /** Until they have all partitions, nobody one of another's, or more than one more than another. */
-    private void untilShared(Member... sharing) throws Exception {
-        Main.until("partitions shared", () -> {
+    /** Polls until every partition has exactly one owner and assignment sizes differ by at most one. */
+    private void untilBalanced(Member... sharing) throws Exception {
+        Main.until("a balanced assignment", () -> {
             Set<Integer> all = new TreeSet<>();
             TreeSet<Integer> counts = new TreeSet<>();
             int sum = 0;
@@ -235,124 +236,125 @@ final class Groups {
 
     private void seeks() throws Exception {
         Member member = join("seekers", new Owners());
-        expectRead(member, every(0, 60));
+        expectRead(member, offsetRanges(0, 60));
         member.consumer.seek(new TopicPartition(topic, 1), 30);
-        expectRead(member, Map.of(1, every(30, 60).get(1)));
+        expectRead(member, Map.of(1, offsetRanges(30, 60).get(1)));
         member.consumer.seek(new TopicPartition(topic, 2), 1_000_000);
-        expectRead(member, Map.of(2, every(0, 60).get(2)));
+        expectRead(member, Map.of(2, offsetRanges(0, 60).get(2)));
     }
 
-    private static void expectRead(Member member, Map<Integer, List<Long>> wanted) throws Exception {
-        int count = wanted.values().stream().mapToInt(List::size).sum();
+    private static void expectRead(Member member, Map<Integer, List<Long>> expected) throws Exception {
+        int count = expected.values().stream().mapToInt(List::size).sum();
         List<ConsumerRecord<byte[], byte[]>> read = new ArrayList<>();
-        Main.until("the records read", () -> {
+        Main.until("all records read", () -> {
             read.addAll(member.poll());
             return read.size() >= count;
         });
-        Main.expect("offsets", offsets(read), wanted);
+        Main.expect("offsets", offsets(read), expected);
     }
 
-    private void twoShare() throws Exception {
+    private void twoMembers() throws Exception {
         Owners owners = new Owners();
         Member first = join("sharers", owners);
         untilAll(first);
         Member second = join("sharers", owners);
-        untilShared(first, second);
+        untilBalanced(first, second);
         leave(second);
         untilAll(first);
     }
 
-    private void oneVanishes() throws Exception {
+    private void memberCrash() throws Exception {
         Owners owners = new Owners();
         Member first = join("vanishing", owners);
         Member second = join("vanishing", owners);
         Member third = join("vanishing", owners);
-        untilShared(first, second, third);
-        long gone = System.nanoTime();
+        untilBalanced(first, second, third);
+        long leftAt = System.nanoTime();
         members.remove(third);
-        third.vanish();
-        untilShared(first, second);
-        expectSessionOver(gone);
+        third.crash();
+        untilBalanced(first, second);
+        expectSessionExpired(leftAt);
     }
 
-    private static void expectSessionOver(long gone) {
-        long waitedMs = (System.nanoTime() - gone) / 1_000_000;
-        if (waitedMs < SESSION_MS / 2) {
-            throw new AssertionError("replaced after " + waitedMs + " ms, before its session was over");
+    private static void expectSessionExpired(long leftAt) {
+        long waitedMs = (System.nanoTime() - leftAt) / 1_000_000;
+        if (waitedMs < SESSION_TIMEOUT_MS / 2) {
+            throw new AssertionError("partitions reassigned after " + waitedMs + " ms, before the session timeout");
         }
     }
 
-    private void staticBack() throws Exception {
+    private void staticRejoin() throws Exception {
         Owners owners = new Owners();
-        Member stays = joinStatic("static", owners, "stays");
-        Member goes = joinStatic("static", owners, "goes");
-        untilShared(stays, goes);
-        Set<Integer> had = goes.assignment();
-        stays.revoked.clear();
-        leave(goes);
-        Member back = joinStatic("static", owners, "goes");
-        Main.until("the same partitions", () -> {
-            stays.poll();
-            back.poll();
-            return back.assignment().equals(had);
+        Member staying = joinStatic("static", owners, "stays");
+        Member leaving = joinStatic("static", owners, "goes");
+        untilBalanced(staying, leaving);
+        Set<Integer> previous = leaving.assignment();
+        staying.revoked.clear();
+        leave(leaving);
+        Member rejoined = joinStatic("static", owners, "goes");
+        Main.until("the previous assignment", () -> {
+            staying.poll();
+            rejoined.poll();
+            return rejoined.assignment().equals(previous);
         });
-        Main.expect("taken from the other", stays.revoked, Set.of());
+        Main.expect("partitions revoked from the remaining member", staying.revoked, Set.of());
     }
 
-    private void staticAway() throws Exception {
+    private void staticExpiry() throws Exception {
         Owners owners = new Owners();
-        Member stays = joinStatic("away", owners, "stays");
-        Member goes = joinStatic("away", owners, "goes");
-        untilShared(stays, goes);
-        long gone = System.nanoTime();
-        leave(goes);
-        untilAll(stays);
-        expectSessionOver(gone);
+        Member staying = joinStatic("away", owners, "stays");
+        Member leaving = joinStatic("away", owners, "goes");
+        untilBalanced(staying, leaving);
+        long leftAt = System.nanoTime();
+        leave(leaving);
+        untilAll(staying);
+        expectSessionExpired(leftAt);
     }
 
     private void cooperative() throws Exception {
         Owners owners = new Owners();
-        Map<String, Object> own =
+        Map<String, Object> overrides =
                 Map.of(ConsumerConfig.PARTITION_ASSIGNMENT_STRATEGY_CONFIG, CooperativeStickyAssignor.class.getName());
-        Member first = new Member(prefix + "-cooperative", owners, own);
+        Member first = new Member(prefix + "-cooperative", owners, overrides);
         untilAll(first);
-        Member second = new Member(prefix + "-cooperative", owners, own);
-        untilShared(first, second);
-        Main.expect("number taken from the first", first.revoked.size(), 2);
+        Member second = new Member(prefix + "-cooperative", owners, overrides);
+        untilBalanced(first, second);
+        Main.expect("partitions revoked from the first member", first.revoked.size(), 2);
     }
 
-    private static void refused(Class<?> wanted, Main.Body body) throws Exception {
+    private static void expectError(Class<?> expected, Main.Body body) throws Exception {
         try {
             body.run();
         } catch (ExecutionException error) {
-            Main.expect("the error", error.getCause().getClass().getSimpleName(), wanted.getSimpleName());
+            Main.expect("error", error.getCause().getClass().getSimpleName(), expected.getSimpleName());
             return;
         }
-        throw new AssertionError("it was done, where " + wanted.getSimpleName() + " was due");
+        throw new AssertionError("expected " + expected.getSimpleName() + ", but the request succeeded");
     }
 
-    private void administered() throws Exception {
+    private void adminOperations() throws Exception {
         Admin admin = client.admin();
         String group = prefix + "-administered";
         Member member = join("administered", new Owners());
         untilAll(member);
         member.consumer.commitSync();
-        boolean listed = admin.listGroups().all().get().stream().anyMatch(one -> one.groupId().equals(group));
+        boolean listed = admin.listGroups().all().get().stream().anyMatch(entry -> entry.groupId().equals(group));
         Main.expect("listed", listed, true);
         var described = admin.describeConsumerGroups(List.of(group)).all().get().get(group);
         Main.expect("state", described.groupState(), GroupState.STABLE);
         Main.expect("assignor", described.partitionAssignor(), "range");
-        var place = new TopicPartition(topic, 0);
-        refused(GroupNotEmptyException.class, () -> admin.deleteConsumerGroups(List.of(group)).all().get());
-        refused(GroupSubscribedToTopicException.class,
-                () -> admin.deleteConsumerGroupOffsets(group, Set.of(place)).partitionResult(place).get());
+        var tp = new TopicPartition(topic, 0);
+        expectError(GroupNotEmptyException.class, () -> admin.deleteConsumerGroups(List.of(group)).all().get());
+        expectError(GroupSubscribedToTopicException.class,
+                () -> admin.deleteConsumerGroupOffsets(group, Set.of(tp)).partitionResult(tp).get());
         leave(member);
-        admin.alterConsumerGroupOffsets(group, Map.of(place, new OffsetAndMetadata(7))).all().get();
+        admin.alterConsumerGroupOffsets(group, Map.of(tp, new OffsetAndMetadata(7))).all().get();
         var offsets = admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get();
-        Main.expect("reset to", offsets.get(place).offset(), 7L);
-        admin.deleteConsumerGroupOffsets(group, Set.of(place)).all().get();
-        Main.expect("deleted", admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get().get(place) == null, true);
+        Main.expect("offset after the reset", offsets.get(tp).offset(), 7L);
+        admin.deleteConsumerGroupOffsets(group, Set.of(tp)).all().get();
+        var remaining = admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get();
+        Main.expect("offset deleted", remaining.get(tp) == null, true);
         admin.deleteConsumerGroups(List.of(group)).all().get();
-        refused(GroupIdNotFoundException.class, () -> admin.deleteConsumerGroups(List.of(group)).all().get());
+        expectError(GroupIdNotFoundException.class, () -> admin.deleteConsumerGroups(List.of(group)).all().get());
     }
 }

@@ -16,12 +16,12 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** An order of `--secured`: see the README. */
+/** One command of the {@code --secured} mode. See README.md. */
 final class Secured {
     private static final String SECURITY = "org.apache.kafka.common.security.";
 
-    private final Map<String, String> order = new HashMap<>();
-    private final String authority;
+    private final Map<String, String> command = new HashMap<>();
+    private final String caFile;
 
     private record Load(KafkaProducer<String, String> producer, KafkaConsumer<String, String> consumer) {
         long sum(String... names) {
@@ -33,20 +33,20 @@ final class Secured {
         }
     }
 
-    private Secured(String line, String authority) {
-        this.authority = authority;
+    private Secured(String line, String caFile) {
+        this.caFile = caFile;
         for (String field : line.split("&")) {
             String[] parts = field.split("=", 2);
-            order.put(parts[0], URLDecoder.decode(parts[1], StandardCharsets.UTF_8));
+            command.put(parts[0], URLDecoder.decode(parts[1], StandardCharsets.UTF_8));
         }
     }
 
-    static void obey(String authority) throws IOException {
+    static void runCommands(String caFile) throws IOException {
         Map<String, Load> loads = new HashMap<>();
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = lines.readLine()) != null; ) {
             try {
-                System.out.println("done " + new Secured(line, authority).carryOut(loads));
+                System.out.println("done " + new Secured(line, caFile).execute(loads));
             } catch (Exception error) {
                 List<Throwable> causes = Stream.<Throwable>iterate(error, e -> e != null, Throwable::getCause).toList();
                 System.out.println("error " + causes.toString().replace('\n', ' '));
@@ -54,8 +54,8 @@ final class Secured {
         }
     }
 
-    private String carryOut(Map<String, Load> loads) throws Exception {
-        switch (order.get("action")) {
+    private String execute(Map<String, Load> loads) throws Exception {
+        switch (command.get("action")) {
             case "produce":
                 KafkaProducer<String, String> producer = producer();
                 try {
@@ -69,8 +69,8 @@ final class Secured {
                     return read(consumer, 1);
                 }
             default:
-                Load load = loads.computeIfAbsent(order.get("topic"), topic -> new Load(producer(), consumer()));
-                int count = Integer.parseInt(order.get("count"));
+                Load load = loads.computeIfAbsent(command.get("topic"), topic -> new Load(producer(), consumer()));
+                int count = Integer.parseInt(command.get("count"));
                 write(load.producer(), count);
                 read(load.consumer(), count);
                 return load.sum("successful-reauthentication-total") + " "
@@ -79,16 +79,16 @@ final class Secured {
     }
 
     private void write(KafkaProducer<String, String> producer, int count) throws Exception {
-        List<Future<?>> answers = new ArrayList<>();
+        List<Future<?>> futures = new ArrayList<>();
         for (int key = 0; key < count; key++) {
-            answers.add(producer.send(new ProducerRecord<>(order.get("topic"), "" + key, order.get("value"))));
+            futures.add(producer.send(new ProducerRecord<>(command.get("topic"), "" + key, command.get("value"))));
         }
-        for (Future<?> answer : answers) {
-            answer.get();
+        for (Future<?> future : futures) {
+            future.get();
         }
     }
 
-    /** The value of the last of so many records, which are committed. */
+    /** Consumes {@code count} records, commits their offsets and returns the last value. */
     private static String read(KafkaConsumer<String, String> consumer, int count) {
         List<String> values = new ArrayList<>();
         while (values.size() < count) {
@@ -104,36 +104,36 @@ final class Secured {
 
     private KafkaConsumer<String, String> consumer() {
         Map<String, Object> settings = settings();
-        settings.putAll(Map.of("group.id", order.get("group"), "auto.offset.reset", "earliest"));
+        settings.putAll(Map.of("group.id", command.get("group"), "auto.offset.reset", "earliest"));
         var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
-        consumer.subscribe(List.of(order.get("topic")));
+        consumer.subscribe(List.of(command.get("topic")));
         return consumer;
     }
 
     private Map<String, Object> settings() {
         Map<String, Object> settings = new HashMap<>();
-        settings.put("bootstrap.servers", order.get("bootstrap"));
-        settings.putAll(Map.of("ssl.truststore.type", "PEM", "ssl.truststore.location", authority));
-        if (order.containsKey("certificate")) {
+        settings.put("bootstrap.servers", command.get("bootstrap"));
+        settings.putAll(Map.of("ssl.truststore.type", "PEM", "ssl.truststore.location", caFile));
+        if (command.containsKey("certificate")) {
             settings.put("security.protocol", "SSL");
-            settings.putAll(Map.of("ssl.keystore.type", "PEM", "ssl.keystore.location", order.get("certificate")));
+            settings.putAll(Map.of("ssl.keystore.type", "PEM", "ssl.keystore.location", command.get("certificate")));
             return settings;
         }
-        String mechanism = order.get("mechanism");
+        String mechanism = command.get("mechanism");
         settings.putAll(Map.of("security.protocol", "SASL_SSL", "sasl.mechanism", mechanism));
         if (mechanism.equals("OAUTHBEARER")) {
-            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", order.get("endpoint"));
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", command.get("endpoint"));
             settings.put("sasl.jaas.config", SECURITY + "oauthbearer.OAuthBearerLoginModule required;");
             settings.put("sasl.login.callback.handler.class", SECURITY + "oauthbearer.OAuthBearerLoginCallbackHandler");
-            settings.put("sasl.oauthbearer.token.endpoint.url", order.get("endpoint"));
-            settings.put("sasl.oauthbearer.client.credentials.client.id", order.get("user"));
-            settings.put("sasl.oauthbearer.client.credentials.client.secret", order.get("password"));
+            settings.put("sasl.oauthbearer.token.endpoint.url", command.get("endpoint"));
+            settings.put("sasl.oauthbearer.client.credentials.client.id", command.get("user"));
+            settings.put("sasl.oauthbearer.client.credentials.client.secret", command.get("password"));
             return settings;
         }
         String module = SECURITY + (mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule");
-        String token = order.containsKey("tokenauth") ? " tokenauth=true" : "";
+        String token = command.containsKey("tokenauth") ? " tokenauth=true" : "";
         settings.put("sasl.jaas.config", "%s required username=\"%s\" password=\"%s\"%s;"
-                .formatted(module, order.get("user"), order.get("password"), token));
+                .formatted(module, command.get("user"), command.get("password"), token));
         return settings;
     }
 }

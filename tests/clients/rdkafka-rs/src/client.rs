@@ -1,4 +1,4 @@
-//! The calls the checks are made of. Every one ends by itself within a minute.
+//! The `rdkafka` calls that the checks use. Every call times out after about a minute.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,40 +16,40 @@ use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 
-use crate::contents::{Item, TOPIC_LIMIT};
+use crate::dataset::{Item, TOPIC_LIMIT};
 
-pub type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+pub type TestResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// How long any one condition is waited for.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+/// Timeout for one client call or one wait for a condition.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The broker refused a record for its size.
+/// The record was rejected because it exceeds the size limit (`MESSAGE_TOO_LARGE`).
 #[derive(Debug)]
-pub struct TooLarge;
+pub struct RecordTooLarge;
 
-impl std::fmt::Display for TooLarge {
+impl std::fmt::Display for RecordTooLarge {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the broker refused a record for its size")
+        f.write_str("the record was rejected as too large")
     }
 }
 
-impl Error for TooLarge {}
+impl Error for RecordTooLarge {}
 
-/// Keeps the answer of each record by its number.
-struct Answers(Mutex<Vec<Option<Result<i64, KafkaError>>>>);
+/// A producer context that stores each record's delivery report at the record's index.
+struct DeliveryReports(Mutex<Vec<Option<Result<i64, KafkaError>>>>);
 
-impl ClientContext for Answers {}
+impl ClientContext for DeliveryReports {}
 
-impl ProducerContext for Answers {
+impl ProducerContext for DeliveryReports {
     type DeliveryOpaque = Box<usize>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: Box<usize>) {
-        let answer = match result {
+        let response = match result {
             Ok(message) => Ok(message.offset()),
             Err((error, _)) => Err(error.clone()),
         };
-        let mut answers = self.0.lock().expect("no holder of this lock panics");
-        answers[*number] = Some(answer);
+        let mut responses = self.0.lock().expect("mutex is not poisoned");
+        responses[*number] = Some(response);
     }
 }
 
@@ -60,34 +60,34 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(bootstrap: &str) -> Outcome<Client> {
+    pub fn new(bootstrap: &str) -> TestResult<Client> {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", bootstrap);
         Ok(Client { admin: config.create()?, reader: reader(&config)?, config })
     }
 
-    /// What every client of this broker is made with.
+    /// Returns the base configuration for all clients of this broker.
     pub fn config(&self) -> ClientConfig {
         self.config.clone()
     }
 
-    pub fn create_topic(&self, topic: &str, partitions: i32, settings: &[(&str, &str)]) -> Outcome<()> {
+    pub fn create_topic(&self, topic: &str, partitions: i32, settings: &[(&str, &str)]) -> TestResult<()> {
         let mut new = NewTopic::new(topic, partitions, TopicReplication::Fixed(-1));
         for (name, value) in settings {
             new = new.set(name, value);
         }
-        let answers = block_on(self.admin.create_topics([&new], &admin_options()))?;
-        first_error(answers)
+        let responses = block_on(self.admin.create_topics([&new], &admin_options()))?;
+        first_error(responses)
     }
 
-    pub fn delete_topic(&self, topic: &str) -> Outcome<()> {
-        let answers = block_on(self.admin.delete_topics(&[topic], &admin_options()))?;
-        first_error(answers)
+    pub fn delete_topic(&self, topic: &str) -> TestResult<()> {
+        let responses = block_on(self.admin.delete_topics(&[topic], &admin_options()))?;
+        first_error(responses)
     }
 
-    /// Topic name → number of partitions that have a leader.
-    pub fn topics(&self) -> Outcome<BTreeMap<String, usize>> {
-        let metadata = self.reader.fetch_metadata(None, DEADLINE)?;
+    /// Returns each topic's number of partitions that have a leader, by topic name.
+    pub fn topics(&self) -> TestResult<BTreeMap<String, usize>> {
+        let metadata = self.reader.fetch_metadata(None, TIMEOUT)?;
         let leaders = |topic: &rdkafka::metadata::MetadataTopic| {
             let partitions = topic.partitions().iter();
             partitions.filter(|p| p.leader() >= 0).count()
@@ -96,29 +96,29 @@ impl Client {
         Ok(topics.map(|t| (t.name().to_owned(), leaders(t))).collect())
     }
 
-    /// Sends all and waits for all; the offset of each. `acks` is "all", "1" or "0".
-    pub fn produce(&self, topic: &str, items: &[Item], codec: &str, acks: &str) -> Outcome<Vec<i64>> {
+    /// Sends the records, waits for all acknowledgments and returns the offsets. `acks` is "all", "1" or "0".
+    pub fn produce(&self, topic: &str, items: &[Item], codec: &str, acks: &str) -> TestResult<Vec<i64>> {
         let mut config = self.config.clone();
         config
             .set("compression.type", codec)
             .set("acks", acks)
             .set("enable.idempotence", (acks == "all").to_string())
             .set("message.max.bytes", TOPIC_LIMIT.to_string())
-            .set("message.timeout.ms", DEADLINE.as_millis().to_string());
+            .set("message.timeout.ms", TIMEOUT.as_millis().to_string());
         send(&config, topic, items)
     }
 
-    /// Sends all with the client's own settings, in batches that fill, and waits for all.
-    pub fn produce_text(&self, topic: &str, items: &[Item], codec: &str) -> Outcome<()> {
+    /// Sends the records in full batches, with otherwise default settings, and waits for all acknowledgments.
+    pub fn produce_text(&self, topic: &str, items: &[Item], codec: &str) -> TestResult<()> {
         let mut config = self.config.clone();
         config.set("compression.type", codec).set("linger.ms", "30000");
-        // Its flush does not end the linger: the last batch has to be full, too.
+        // This crate's `flush` does not cut `linger.ms` short, so the last batch must be full too.
         config.set("batch.num.messages", (items.len() / 2).to_string());
         send(&config, topic, items).map(|_| ())
     }
 
-    /// `count` records and their offsets from `start` on; fewer when the deadline is over.
-    /// `first_read` becomes true with the first.
+    /// Returns `count` (offset, record) pairs starting at offset `start`, or fewer if the timeout expires. Sets
+    /// `first_read` when the first record arrives.
     pub fn read(
         &self,
         topic: &str,
@@ -126,13 +126,13 @@ impl Client {
         start: i64,
         count: usize,
         first_read: &AtomicBool,
-    ) -> Outcome<Vec<(i64, Item)>> {
+    ) -> TestResult<Vec<(i64, Item)>> {
         let consumer = reader(&self.config)?;
         let mut assignment = TopicPartitionList::new();
         assignment.add_partition_offset(topic, partition, Offset::Offset(start))?;
         consumer.assign(&assignment)?;
         let mut got = Vec::new();
-        let end = Instant::now() + DEADLINE;
+        let end = Instant::now() + TIMEOUT;
         while got.len() < count && Instant::now() < end {
             if let Some(message) = consumer.poll(Duration::from_secs(1)) {
                 let message = message?;
@@ -143,48 +143,49 @@ impl Client {
         Ok(got)
     }
 
-    /// First offset and log end of one partition.
-    pub fn watermarks(&self, topic: &str, partition: i32) -> Outcome<(i64, i64)> {
-        Ok(self.reader.fetch_watermarks(topic, partition, DEADLINE)?)
+    /// Returns the log start offset and the high watermark of a partition.
+    pub fn watermarks(&self, topic: &str, partition: i32) -> TestResult<(i64, i64)> {
+        Ok(self.reader.fetch_watermarks(topic, partition, TIMEOUT)?)
     }
 
-    /// The first offset whose record is not older than `timestamp`, `None` when there is none.
-    pub fn at_time(&self, topic: &str, partition: i32, timestamp: i64) -> Outcome<Option<i64>> {
-        let mut asked = TopicPartitionList::new();
-        asked.add_partition_offset(topic, partition, Offset::Offset(timestamp))?;
-        let answers = self.reader.offsets_for_times(asked, DEADLINE)?;
-        let answer = answers.find_partition(topic, partition).ok_or("the partition is not in the answer")?;
-        answer.error()?;
-        Ok(match answer.offset() {
+    /// Returns the first offset whose timestamp is at least `timestamp`, or `None` if there is none.
+    pub fn offset_for_time(&self, topic: &str, partition: i32, timestamp: i64) -> TestResult<Option<i64>> {
+        let mut request = TopicPartitionList::new();
+        request.add_partition_offset(topic, partition, Offset::Offset(timestamp))?;
+        let responses = self.reader.offsets_for_times(request, TIMEOUT)?;
+        let response =
+            responses.find_partition(topic, partition).ok_or("the partition is missing from the response")?;
+        response.error()?;
+        Ok(match response.offset() {
             Offset::Offset(offset) => Some(offset),
             _ => None,
         })
     }
 }
 
-/// Sends all and waits for all; the offset of each.
-fn send(config: &ClientConfig, topic: &str, items: &[Item]) -> Outcome<Vec<i64>> {
-    let answers = Answers(Mutex::new(vec![None; items.len()]));
-    let producer: BaseProducer<Answers> = BaseProducer::from_config_and_context(config, answers)?;
+/// Sends the records, waits for all acknowledgments and returns the offsets.
+fn send(config: &ClientConfig, topic: &str, items: &[Item]) -> TestResult<Vec<i64>> {
+    let responses = DeliveryReports(Mutex::new(vec![None; items.len()]));
+    let producer: BaseProducer<DeliveryReports> = BaseProducer::from_config_and_context(config, responses)?;
     for (number, item) in items.iter().enumerate() {
         producer.send(record(topic, item, number)).map_err(|(error, _)| error)?;
     }
-    producer.flush(DEADLINE + Duration::from_secs(5))?;
-    let answers = std::mem::take(&mut *producer.context().0.lock().expect("no holder of this lock panics"));
-    answers
+    producer.flush(TIMEOUT + Duration::from_secs(5))?;
+    let responses = std::mem::take(&mut *producer.context().0.lock().expect("mutex is not poisoned"));
+    responses
         .into_iter()
-        .map(|answer| match answer {
+        .map(|response| match response {
             Some(Ok(offset)) => Ok(offset),
             Some(Err(error)) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge) => {
-                Err(TooLarge.into())
+                Err(RecordTooLarge.into())
             }
             Some(Err(error)) => Err(error.into()),
-            None => Err("a record was never answered".into()),
+            None => Err("a record has no delivery report".into()),
         })
         .collect()
 }
 
-fn reader(config: &ClientConfig) -> Outcome<BaseConsumer> {
+fn reader(config: &ClientConfig) -> TestResult<BaseConsumer> {
     Ok(config
         .clone()
         .set("group.id", "not-used")
@@ -195,12 +196,12 @@ fn reader(config: &ClientConfig) -> Outcome<BaseConsumer> {
 }
 
 fn admin_options() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(DEADLINE)).operation_timeout(Some(DEADLINE))
+    AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT))
 }
 
-fn first_error(answers: Vec<Result<String, (String, RDKafkaErrorCode)>>) -> Outcome<()> {
-    for answer in answers {
-        answer.map_err(|(topic, code)| format!("{topic}: {code}"))?;
+fn first_error(responses: Vec<Result<String, (String, RDKafkaErrorCode)>>) -> TestResult<()> {
+    for response in responses {
+        response.map_err(|(topic, code)| format!("{topic}: {code}"))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The checks of groups.
+//! Consumer group checks for the classic protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -9,49 +9,49 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Reb
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::client::Outcome;
-use crate::contents::Item;
-use crate::{KEEP, Suite, expect, until};
+use crate::client::TestResult;
+use crate::dataset::Item;
+use crate::{RETAIN_FOREVER, Suite, expect, until};
 
 const PARTITIONS: i32 = 4;
-/// The shortest session that a broker allows.
-const SESSION: Duration = Duration::from_secs(6);
+/// The broker's default minimum session timeout.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Who owns which partition, by what members are told.
+/// The owner of each partition, as reported by the members' rebalance callbacks.
 #[derive(Default)]
 struct Owners {
-    of: BTreeMap<i32, usize>,
+    by_partition: BTreeMap<i32, usize>,
     violations: Vec<String>,
-    /// By member.
+    /// All partitions that were ever revoked from a member, by member index.
     revoked: BTreeMap<usize, BTreeSet<i32>>,
 }
 
-/// Notes for one member what it is told.
-struct Told {
+/// A consumer context that records one member's assignments and revocations in [`Owners`].
+struct RebalanceTracker {
     member: usize,
     owners: Arc<Mutex<Owners>>,
 }
 
-impl ClientContext for Told {}
+impl ClientContext for RebalanceTracker {}
 
-impl ConsumerContext for Told {
-    fn pre_rebalance(&self, _: &BaseConsumer<Told>, rebalance: &Rebalance<'_>) {
-        let mut owners = self.owners.lock().expect("no holder of this lock panics");
+impl ConsumerContext for RebalanceTracker {
+    fn pre_rebalance(&self, _: &BaseConsumer<RebalanceTracker>, rebalance: &Rebalance<'_>) {
+        let mut owners = self.owners.lock().expect("mutex is not poisoned");
         match rebalance {
-            Rebalance::Assign(places) => {
-                for place in places.elements() {
-                    let before = owners.of.insert(place.partition(), self.member);
+            Rebalance::Assign(tps) => {
+                for tp in tps.elements() {
+                    let before = owners.by_partition.insert(tp.partition(), self.member);
                     if before.is_some_and(|other| other != self.member) {
-                        owners.violations.push(format!("partition {} has two owners", place.partition()));
+                        owners.violations.push(format!("partition {} has two owners", tp.partition()));
                     }
                 }
             }
-            Rebalance::Revoke(places) => {
-                for place in places.elements() {
-                    if owners.of.get(&place.partition()) == Some(&self.member) {
-                        owners.of.remove(&place.partition());
+            Rebalance::Revoke(tps) => {
+                for tp in tps.elements() {
+                    if owners.by_partition.get(&tp.partition()) == Some(&self.member) {
+                        owners.by_partition.remove(&tp.partition());
                     }
-                    owners.revoked.entry(self.member).or_default().insert(place.partition());
+                    owners.revoked.entry(self.member).or_default().insert(tp.partition());
                 }
             }
             Rebalance::Error(error) => owners.violations.push(error.to_string()),
@@ -59,16 +59,16 @@ impl ConsumerContext for Told {
     }
 }
 
-type Member = BaseConsumer<Told>;
+type Member = BaseConsumer<RebalanceTracker>;
 
-/// Runs all of them.
+/// Runs all consumer group checks.
 pub fn check(suite: &mut Suite) {
-    suite.check("group reads from the beginning", reads_all);
-    suite.check("group goes on where it committed", goes_on);
-    suite.check("two members share", two_share);
-    suite.check("a static member comes back unnoticed", static_back);
-    suite.check("a static member that stays away is replaced", static_away);
-    suite.check("cooperative members give up only what moves", cooperative);
+    suite.check("group consumes from the beginning", consume_from_beginning);
+    suite.check("group resumes from committed offsets", resume_from_commit);
+    suite.check("rebalance with two members", two_members);
+    suite.check("static member rejoins without a rebalance", static_rejoin);
+    suite.check("static member expires after the session timeout", static_expiry);
+    suite.check("cooperative rebalance revokes only moved partitions", cooperative);
 }
 
 fn topic(suite: &Suite) -> String {
@@ -80,26 +80,26 @@ fn join(
     group: &str,
     member: usize,
     owners: &Arc<Mutex<Owners>>,
-    own: &[(&str, &str)],
-) -> Outcome<Member> {
+    overrides: &[(&str, &str)],
+) -> TestResult<Member> {
     let mut config = suite.client.config();
     config
         .set("group.id", suite.topic(group))
         .set("enable.auto.commit", "false")
         .set("auto.offset.reset", "earliest")
-        .set("session.timeout.ms", SESSION.as_millis().to_string())
+        .set("session.timeout.ms", SESSION_TIMEOUT.as_millis().to_string())
         .set("heartbeat.interval.ms", "500")
         .set("partition.assignment.strategy", "range");
-    for (key, value) in own {
+    for (key, value) in overrides {
         config.set(*key, *value);
     }
-    let consumer: Member = config.create_with_context(Told { member, owners: owners.clone() })?;
+    let consumer: Member = config.create_with_context(RebalanceTracker { member, owners: owners.clone() })?;
     consumer.subscribe(&[&topic(suite)])?;
     Ok(consumer)
 }
 
-/// Partition and offset of what came within a tenth of a second.
-fn poll(member: &Member) -> Outcome<Vec<(i32, i64)>> {
+/// Waits up to 100 ms for records, and returns the partition and offset of each one available.
+fn poll(member: &Member) -> TestResult<Vec<(i32, i64)>> {
     let mut read = Vec::new();
     let mut wait = Duration::from_millis(100);
     while let Some(message) = member.poll(wait) {
@@ -110,11 +110,11 @@ fn poll(member: &Member) -> Outcome<Vec<(i32, i64)>> {
     Ok(read)
 }
 
-fn assignment(member: &Member) -> Outcome<BTreeSet<i32>> {
-    Ok(member.assignment()?.elements().iter().map(|place| place.partition()).collect())
+fn assignment(member: &Member) -> TestResult<BTreeSet<i32>> {
+    Ok(member.assignment()?.elements().iter().map(|tp| tp.partition()).collect())
 }
 
-fn produce(suite: &Suite, count: i32) -> Outcome<()> {
+fn produce(suite: &Suite, count: i32) -> TestResult<()> {
     let item = |n: i32| Item {
         partition: n % PARTITIONS,
         key: None,
@@ -126,8 +126,8 @@ fn produce(suite: &Suite, count: i32) -> Outcome<()> {
     suite.client.produce(&topic(suite), &items, "none", "all").map(drop)
 }
 
-/// Polls until `count` records came, which must be the offsets from `first` on in each partition.
-fn read_through(member: &Member, first: i64, count: usize) -> Outcome<()> {
+/// Polls for `count` records in total, and checks that each partition's offsets are consecutive from `first`.
+fn expect_offsets(member: &Member, first: i64, count: usize) -> TestResult<()> {
     let mut read = Vec::new();
     until("all records read", || {
         read.extend(poll(member)?);
@@ -135,52 +135,52 @@ fn read_through(member: &Member, first: i64, count: usize) -> Outcome<()> {
     })?;
     for partition in 0..PARTITIONS {
         let got: Vec<i64> = read.iter().filter(|(at, _)| *at == partition).map(|(_, offset)| *offset).collect();
-        let wanted: Vec<i64> = (first..first + count as i64 / i64::from(PARTITIONS)).collect();
-        expect(&format!("offsets of partition {partition}"), &got, &wanted)?;
+        let expected: Vec<i64> = (first..first + count as i64 / i64::from(PARTITIONS)).collect();
+        expect(&format!("offsets of partition {partition}"), &got, &expected)?;
     }
     Ok(())
 }
 
-fn reads_all(suite: &Suite) -> Outcome<()> {
-    suite.client.create_topic(&topic(suite), PARTITIONS, &[KEEP])?;
+fn consume_from_beginning(suite: &Suite) -> TestResult<()> {
+    suite.client.create_topic(&topic(suite), PARTITIONS, &[RETAIN_FOREVER])?;
     produce(suite, 200)?;
     let member = join(suite, "readers", 0, &Arc::default(), &[])?;
-    read_through(&member, 0, 200)?;
+    expect_offsets(&member, 0, 200)?;
     member.commit_consumer_state(CommitMode::Sync)?;
-    let mut asked = TopicPartitionList::new();
-    asked.add_partition_range(&topic(suite), 0, PARTITIONS - 1);
-    let told = member.committed_offsets(asked, crate::client::DEADLINE)?;
-    let committed: Vec<Offset> = told.elements().iter().map(|place| place.offset()).collect();
-    expect("committed", &committed, &vec![Offset::Offset(50); PARTITIONS as usize])
+    let mut request = TopicPartitionList::new();
+    request.add_partition_range(&topic(suite), 0, PARTITIONS - 1);
+    let response = member.committed_offsets(request, crate::client::TIMEOUT)?;
+    let committed: Vec<Offset> = response.elements().iter().map(|tp| tp.offset()).collect();
+    expect("committed offsets", &committed, &vec![Offset::Offset(50); PARTITIONS as usize])
 }
 
-fn goes_on(suite: &Suite) -> Outcome<()> {
+fn resume_from_commit(suite: &Suite) -> TestResult<()> {
     produce(suite, 40)?;
-    read_through(&join(suite, "readers", 0, &Arc::default(), &[])?, 50, 40)
+    expect_offsets(&join(suite, "readers", 0, &Arc::default(), &[])?, 50, 40)
 }
 
-/// Polls members until each has as many partitions as wanted.
-fn until_assigned(wanted: usize, members: &[&Member]) -> Outcome<()> {
+/// Polls the members until each has `expected` partitions.
+fn until_assigned(expected: usize, members: &[&Member]) -> TestResult<()> {
     until("partitions assigned", || {
         let mut met = true;
         for member in members {
             poll(member)?;
-            met &= assignment(member)?.len() == wanted;
+            met &= assignment(member)?.len() == expected;
         }
         Ok(met)
     })
 }
 
-fn violations(owners: &Mutex<Owners>) -> Outcome<()> {
-    let owners = owners.lock().expect("no holder of this lock panics");
-    expect("violations", &owners.violations, &Vec::new())
+fn violations(owners: &Mutex<Owners>) -> TestResult<()> {
+    let owners = owners.lock().expect("mutex is not poisoned");
+    expect("partition ownership violations", &owners.violations, &Vec::new())
 }
 
 fn revoked(owners: &Mutex<Owners>, member: usize) -> BTreeSet<i32> {
-    owners.lock().expect("no holder of this lock panics").revoked.get(&member).cloned().unwrap_or_default()
+    owners.lock().expect("mutex is not poisoned").revoked.get(&member).cloned().unwrap_or_default()
 }
 
-fn two_share(suite: &Suite) -> Outcome<()> {
+fn two_members(suite: &Suite) -> TestResult<()> {
     let owners = Arc::default();
     let first = join(suite, "sharers", 0, &owners, &[])?;
     until_assigned(4, &[&first])?;
@@ -191,41 +191,41 @@ fn two_share(suite: &Suite) -> Outcome<()> {
     violations(&owners)
 }
 
-fn static_pair(suite: &Suite, group: &str, owners: &Arc<Mutex<Owners>>) -> Outcome<(Member, Member)> {
-    let stays = join(suite, group, 0, owners, &[("group.instance.id", "stays")])?;
-    let goes = join(suite, group, 1, owners, &[("group.instance.id", "goes")])?;
-    until_assigned(2, &[&stays, &goes])?;
-    Ok((stays, goes))
+fn static_pair(suite: &Suite, group: &str, owners: &Arc<Mutex<Owners>>) -> TestResult<(Member, Member)> {
+    let staying = join(suite, group, 0, owners, &[("group.instance.id", "stays")])?;
+    let leaving = join(suite, group, 1, owners, &[("group.instance.id", "goes")])?;
+    until_assigned(2, &[&staying, &leaving])?;
+    Ok((staying, leaving))
 }
 
-fn static_back(suite: &Suite) -> Outcome<()> {
+fn static_rejoin(suite: &Suite) -> TestResult<()> {
     let owners = Arc::default();
-    let (stays, goes) = static_pair(suite, "static", &owners)?;
-    let (had, before) = (assignment(&goes)?, revoked(&owners, 0));
-    drop(goes);
-    let back = join(suite, "static", 1, &owners, &[("group.instance.id", "goes")])?;
-    until_assigned(2, &[&stays, &back])?;
-    expect("partitions", &assignment(&back)?, &had)?;
-    expect("taken from the other", &revoked(&owners, 0), &before)
+    let (staying, leaving) = static_pair(suite, "static", &owners)?;
+    let (previous, before) = (assignment(&leaving)?, revoked(&owners, 0));
+    drop(leaving);
+    let rejoined = join(suite, "static", 1, &owners, &[("group.instance.id", "goes")])?;
+    until_assigned(2, &[&staying, &rejoined])?;
+    expect("partitions", &assignment(&rejoined)?, &previous)?;
+    expect("partitions revoked from the remaining member", &revoked(&owners, 0), &before)
 }
 
-fn static_away(suite: &Suite) -> Outcome<()> {
-    let (stays, goes) = static_pair(suite, "away", &Arc::default())?;
-    let gone = Instant::now();
-    drop(goes);
-    until_assigned(4, &[&stays])?;
-    if gone.elapsed() < SESSION / 2 {
-        return Err(format!("replaced after {:?}, before its session was over", gone.elapsed()).into());
+fn static_expiry(suite: &Suite) -> TestResult<()> {
+    let (staying, leaving) = static_pair(suite, "away", &Arc::default())?;
+    let left_at = Instant::now();
+    drop(leaving);
+    until_assigned(4, &[&staying])?;
+    if left_at.elapsed() < SESSION_TIMEOUT / 2 {
+        return Err(format!("partitions reassigned after {:?}, before the session timeout", left_at.elapsed()).into());
     }
     Ok(())
 }
 
-fn cooperative(suite: &Suite) -> Outcome<()> {
-    let (owners, own) = (Arc::default(), [("partition.assignment.strategy", "cooperative-sticky")]);
-    let first = join(suite, "cooperative", 0, &owners, &own)?;
+fn cooperative(suite: &Suite) -> TestResult<()> {
+    let (owners, overrides) = (Arc::default(), [("partition.assignment.strategy", "cooperative-sticky")]);
+    let first = join(suite, "cooperative", 0, &owners, &overrides)?;
     until_assigned(4, &[&first])?;
-    let second = join(suite, "cooperative", 1, &owners, &own)?;
+    let second = join(suite, "cooperative", 1, &owners, &overrides)?;
     until_assigned(2, &[&first, &second])?;
-    expect("number taken from the first", &revoked(&owners, 0).len(), &2)?;
+    expect("partitions revoked from the first member", &revoked(&owners, 0).len(), &2)?;
     violations(&owners)
 }

@@ -1,7 +1,7 @@
-//! The checks of tests/clients/README.md on the `rdkafka` crate.
+//! Runs the checks described in tests/clients/README.md with the `rdkafka` crate.
 
 mod client;
-mod contents;
+mod dataset;
 mod first_record;
 mod groups;
 
@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use client::{Client, DEADLINE, Outcome, TooLarge};
-use contents::{
-    BASE_MS, BULK, CODECS, DEFAULT_LIMIT, Item, PARTITIONS, TOPIC_LIMIT, bulk_records, first_at_or_after, random_bytes,
-    records_of,
+use client::{Client, RecordTooLarge, TIMEOUT, TestResult};
+use dataset::{
+    BASE_MS, BULK_RECORDS, CODECS, DEFAULT_LIMIT, Item, PARTITIONS, TOPIC_LIMIT, bulk_records, first_at_or_after,
+    random_bytes, records_of,
 };
 
-const KEEP: (&str, &str) = ("retention.ms", "-1");
+const RETAIN_FOREVER: (&str, &str) = ("retention.ms", "-1");
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().collect();
@@ -25,7 +25,7 @@ fn main() -> ExitCode {
         arguments.get(at + 1).cloned()
     };
     let Some(bootstrap) = option("--bootstrap") else {
-        eprintln!("--bootstrap HOST:PORT is missing");
+        eprintln!("missing required option --bootstrap HOST:PORT");
         return ExitCode::from(2);
     };
     if let Some(topic) = option("--first-record") {
@@ -63,31 +63,31 @@ impl Suite {
         self.check("create topics", Suite::create);
         for (codec, name) in CODECS.into_iter().enumerate() {
             let consume = format!("consume {name}");
-            let offsets = format!("offsets {name}");
+            let offsets = format!("list offsets {name}");
             if !self.check(&format!("produce {name}"), |s| s.produce(codec)) {
-                self.check(&consume, |_| Err("nothing was produced".into()));
-                self.check(&offsets, |_| Err("nothing was produced".into()));
+                self.check(&consume, |_| Err("not run because the produce check failed".into()));
+                self.check(&offsets, |_| Err("not run because the produce check failed".into()));
                 continue;
             }
             self.check(&consume, |s| s.consume(codec));
             self.check(&offsets, |s| s.offsets(codec));
         }
         for codec in CODECS {
-            self.check(&format!("text {codec}"), |s| s.text(codec));
+            self.check(&format!("large batches {codec}"), |s| s.text(codec));
         }
         self.check("seek into a batch", Suite::seek);
-        self.check("bulk", Suite::bulk);
+        self.check("bulk produce and consume", Suite::bulk);
         self.check("acks 1", |s| s.acks("1"));
         self.check("acks 0", |s| s.acks("0"));
         self.check("fetch waits for a record", Suite::tail);
-        self.check("topic made by the first produce", Suite::auto_create);
-        self.check("record above the limit refused", Suite::too_large);
-        self.check("record just under the limit", Suite::just_under);
+        self.check("topic auto-creation", Suite::auto_create);
+        self.check("oversized record is rejected", Suite::too_large);
+        self.check("record just under the size limit", Suite::just_under_limit);
         self.check("delete topic", Suite::delete);
         groups::check(self);
     }
 
-    fn check(&mut self, name: &str, body: impl FnOnce(&Suite) -> Outcome<()>) -> bool {
+    fn check(&mut self, name: &str, body: impl FnOnce(&Suite) -> TestResult<()>) -> bool {
         match body(self) {
             Ok(()) => {
                 self.passed += 1;
@@ -106,63 +106,63 @@ impl Suite {
         format!("{}-{part}", self.prefix)
     }
 
-    /// Waits until `topic` has `count` partitions with a leader, 0 for a topic that is gone.
-    fn until_listed(&self, topic: &str, count: usize) -> Outcome<()> {
+    /// Waits until `topic` has `count` partitions with a leader. A count of 0 waits for its deletion.
+    fn until_listed(&self, topic: &str, count: usize) -> TestResult<()> {
         until(&format!("{topic} with {count} partitions"), || {
             Ok(self.client.topics()?.get(topic).copied().unwrap_or(0) == count)
         })
     }
 
-    fn create(&self) -> Outcome<()> {
+    fn create(&self) -> TestResult<()> {
         let limit = TOPIC_LIMIT.to_string();
         for codec in CODECS {
             let topic = self.topic(codec);
-            let settings = [KEEP, ("max.message.bytes", limit.as_str())];
+            let settings = [RETAIN_FOREVER, ("max.message.bytes", limit.as_str())];
             self.client.create_topic(&topic, PARTITIONS, &settings)?;
             self.until_listed(&topic, PARTITIONS as usize)?;
         }
         let parts = ["bulk", "acks-0", "acks-1", "tail", "limit"].map(str::to_owned);
         for part in parts.into_iter().chain(CODECS.map(|codec| format!("text-{codec}"))) {
-            self.client.create_topic(&self.topic(&part), 1, &[KEEP])?;
+            self.client.create_topic(&self.topic(&part), 1, &[RETAIN_FOREVER])?;
             self.until_listed(&self.topic(&part), 1)?;
         }
         Ok(())
     }
 
-    fn produce(&self, codec: usize) -> Outcome<()> {
-        let items = contents::all_records(codec);
+    fn produce(&self, codec: usize) -> TestResult<()> {
+        let items = dataset::all_records(codec);
         let topic = self.topic(CODECS[codec]);
         let offsets = self.client.produce(&topic, &items, CODECS[codec], "all")?;
-        let wanted = (0..items.len()).map(|at| at as i64 / i64::from(PARTITIONS));
-        expect("offsets acknowledged", &offsets, &wanted.collect())
+        let expected = (0..items.len()).map(|at| at as i64 / i64::from(PARTITIONS));
+        expect("offsets acknowledged", &offsets, &expected.collect())
     }
 
-    fn read_and_compare(&self, topic: &str, partition: i32, start: i64, wanted: &[Item]) -> Outcome<()> {
+    fn read_and_compare(&self, topic: &str, partition: i32, start: i64, expected: &[Item]) -> TestResult<()> {
         let unused = AtomicBool::new(false);
-        let got = self.client.read(topic, partition, start, wanted.len(), &unused)?;
-        compare(&got, wanted, start)
+        let got = self.client.read(topic, partition, start, expected.len(), &unused)?;
+        compare(&got, expected, start)
     }
 
-    fn consume(&self, codec: usize) -> Outcome<()> {
+    fn consume(&self, codec: usize) -> TestResult<()> {
         for partition in 0..PARTITIONS {
-            let wanted = records_of(codec, partition);
-            self.read_and_compare(&self.topic(CODECS[codec]), partition, 0, &wanted)?;
+            let expected = records_of(codec, partition);
+            self.read_and_compare(&self.topic(CODECS[codec]), partition, 0, &expected)?;
         }
         Ok(())
     }
 
-    fn offsets(&self, codec: usize) -> Outcome<()> {
+    fn offsets(&self, codec: usize) -> TestResult<()> {
         let topic = self.topic(CODECS[codec]);
         for partition in 0..PARTITIONS {
             let items = records_of(codec, partition);
-            let marks = self.client.watermarks(&topic, partition)?;
-            expect("beginning and end", &marks, &(0, items.len() as i64))?;
-            let stamps = items.iter().map(|item| item.timestamp);
-            let newest = stamps.clone().max().unwrap_or(BASE_MS);
-            for timestamp in stamps.chain([0, BASE_MS + 7001, newest + 1]) {
+            let watermarks = self.client.watermarks(&topic, partition)?;
+            expect("start and end offsets", &watermarks, &(0, items.len() as i64))?;
+            let timestamps = items.iter().map(|item| item.timestamp);
+            let newest = timestamps.clone().max().unwrap_or(BASE_MS);
+            for timestamp in timestamps.chain([0, BASE_MS + 7001, newest + 1]) {
                 expect(
                     &format!("offset at {timestamp}"),
-                    &self.client.at_time(&topic, partition, timestamp)?,
+                    &self.client.offset_for_time(&topic, partition, timestamp)?,
                     &first_at_or_after(&items, timestamp),
                 )?;
             }
@@ -170,35 +170,35 @@ impl Suite {
         Ok(())
     }
 
-    /// Text in batches as large as brokers take by default.
-    fn text(&self, codec: &str) -> Outcome<()> {
+    /// Checks JSON text in batches close to the broker's default size limit of about 1 MB.
+    fn text(&self, codec: &str) -> TestResult<()> {
         let topic = self.topic(&format!("text-{codec}"));
-        let items = contents::text_records();
+        let items = dataset::text_records();
         self.client.produce_text(&topic, &items, codec)?;
         self.read_and_compare(&topic, 0, 0, &items)
     }
 
-    fn seek(&self) -> Outcome<()> {
+    fn seek(&self) -> TestResult<()> {
         let codec = CODECS.len() - 1;
         let items = records_of(codec, 1);
         for start in [7, 19, 20, 21, 22, items.len() - 1] {
-            let wanted = &items[start..=start];
-            self.read_and_compare(&self.topic(CODECS[codec]), 1, start as i64, wanted)?;
+            let expected = &items[start..=start];
+            self.read_and_compare(&self.topic(CODECS[codec]), 1, start as i64, expected)?;
         }
         Ok(())
     }
 
-    fn bulk(&self) -> Outcome<()> {
+    fn bulk(&self) -> TestResult<()> {
         let topic = self.topic("bulk");
-        let items = bulk_records(BULK);
+        let items = bulk_records(BULK_RECORDS);
         let offsets = self.client.produce(&topic, &items, "none", "all")?;
-        expect("offsets acknowledged", &offsets, &(0..BULK as i64).collect())?;
+        expect("offsets acknowledged", &offsets, &(0..BULK_RECORDS as i64).collect())?;
         self.read_and_compare(&topic, 0, 0, &items)?;
-        let marks = self.client.watermarks(&topic, 0)?;
-        expect("beginning and end", &marks, &(0, BULK as i64))
+        let watermarks = self.client.watermarks(&topic, 0)?;
+        expect("start and end offsets", &watermarks, &(0, BULK_RECORDS as i64))
     }
 
-    fn acks(&self, acks: &str) -> Outcome<()> {
+    fn acks(&self, acks: &str) -> TestResult<()> {
         let topic = self.topic(&format!("acks-{acks}"));
         let items = bulk_records(100);
         self.client.produce(&topic, &items, "none", acks)?;
@@ -206,8 +206,8 @@ impl Suite {
         self.read_and_compare(&topic, 0, 0, &items)
     }
 
-    /// A reader that has caught up is given the next record when it comes.
-    fn tail(&self) -> Outcome<()> {
+    /// Checks that a consumer waiting at the end of the log receives the next record.
+    fn tail(&self) -> TestResult<()> {
         let topic = self.topic("tail");
         let items = bulk_records(2);
         self.client.produce(&topic, &items[..1], "none", "all")?;
@@ -221,40 +221,40 @@ impl Suite {
         compare(&got, &items, 0)
     }
 
-    fn auto_create(&self) -> Outcome<()> {
+    fn auto_create(&self) -> TestResult<()> {
         let topic = self.topic("auto");
-        expect("partitions before", &self.client.topics()?.get(&topic), &None)?;
+        expect("partitions before the first produce", &self.client.topics()?.get(&topic), &None)?;
         let items = bulk_records(5);
         self.client.produce(&topic, &items, "none", "all")?;
         self.read_and_compare(&topic, 0, 0, &items)?;
-        expect("partitions after", &self.client.topics()?.get(&topic), &Some(&1))
+        expect("partitions after auto-creation", &self.client.topics()?.get(&topic), &Some(&1))
     }
 
-    fn too_large(&self) -> Outcome<()> {
+    fn too_large(&self) -> TestResult<()> {
         let items = single(99, DEFAULT_LIMIT + 1);
         match self.client.produce(&self.topic("limit"), &items, "none", "all") {
-            Ok(_) => Err("the record was acknowledged".into()),
-            Err(error) if error.is::<TooLarge>() => Ok(()),
+            Ok(_) => Err("the oversized record was accepted".into()),
+            Err(error) if error.is::<RecordTooLarge>() => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    fn just_under(&self) -> Outcome<()> {
+    fn just_under_limit(&self) -> TestResult<()> {
         let topic = self.topic("limit");
         let items = single(98, DEFAULT_LIMIT - 200);
         self.client.produce(&topic, &items, "none", "all")?;
         self.read_and_compare(&topic, 0, 0, &items)?;
-        expect("beginning and end", &self.client.watermarks(&topic, 0)?, &(0, 1))
+        expect("start and end offsets", &self.client.watermarks(&topic, 0)?, &(0, 1))
     }
 
-    fn delete(&self) -> Outcome<()> {
+    fn delete(&self) -> TestResult<()> {
         let topic = self.topic("bulk");
         self.client.delete_topic(&topic)?;
         self.until_listed(&topic, 0)?;
-        self.client.create_topic(&topic, 1, &[KEEP])?;
+        self.client.create_topic(&topic, 1, &[RETAIN_FOREVER])?;
         self.until_listed(&topic, 1)?;
-        let marks = self.client.watermarks(&topic, 0)?;
-        expect("beginning and end of the new topic", &marks, &(0, 0))
+        let watermarks = self.client.watermarks(&topic, 0)?;
+        expect("start and end offsets of the recreated topic", &watermarks, &(0, 0))
     }
 }
 
@@ -268,29 +268,29 @@ fn single(seed: u32, length: usize) -> Vec<Item> {
     }]
 }
 
-fn expect<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, wanted: &T) -> Outcome<()> {
-    if got == wanted {
+fn expect<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, expected: &T) -> TestResult<()> {
+    if got == expected {
         return Ok(());
     }
-    Err(format!("{what}: got {got:.160?}, wanted {wanted:.160?}").into())
+    Err(format!("{what}: got {got:.160?}, expected {expected:.160?}").into())
 }
 
-fn compare(got: &[(i64, Item)], wanted: &[Item], start: i64) -> Outcome<()> {
-    expect("number of records", &got.len(), &wanted.len())?;
-    for (at, ((offset, item), want)) in got.iter().zip(wanted).enumerate() {
+fn compare(got: &[(i64, Item)], expected: &[Item], start: i64) -> TestResult<()> {
+    expect("number of records", &got.len(), &expected.len())?;
+    for (at, ((offset, item), want)) in got.iter().zip(expected).enumerate() {
         expect("offset", offset, &(start + at as i64))?;
-        if let Some(difference) = contents::difference(item, want) {
+        if let Some(difference) = dataset::difference(item, want) {
             return Err(format!("offset {offset}: {difference}").into());
         }
     }
     Ok(())
 }
 
-fn until(what: &str, mut condition: impl FnMut() -> Outcome<bool>) -> Outcome<()> {
-    let end = Instant::now() + DEADLINE;
+fn until(what: &str, mut condition: impl FnMut() -> TestResult<bool>) -> TestResult<()> {
+    let end = Instant::now() + TIMEOUT;
     while !condition()? {
         if Instant::now() > end {
-            return Err(format!("{what}: not within {DEADLINE:?}").into());
+            return Err(format!("timed out after {TIMEOUT:?} waiting for: {what}").into());
         }
         thread::sleep(Duration::from_millis(50));
     }

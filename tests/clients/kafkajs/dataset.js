@@ -1,6 +1,6 @@
 'use strict'
 
-// The records written and read back, made from a seed by the rules of tests/clients/README.md.
+// Deterministic test records. The rules are specified under "Test data" in tests/clients/README.md.
 
 const CODECS = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
 const PARTITIONS = 3
@@ -9,11 +9,11 @@ const MIB = 1 << 20
 const TOPIC_LIMIT = 4 * MIB
 const DEFAULT_LIMIT = 1048588
 const BASE_MS = 1700000000000
-const BULK = 10000
-/** Lines of text: 1.7 MB. */
-const TEXTS = 8000
+const BULK_RECORDS = 10000
+/** Number of JSON text records. They total 1.7 MB. */
+const TEXT_RECORDS = 8000
 
-/** `length` bytes of xorshift32, four a step, little end first. */
+/** Returns `length` bytes of xorshift32 output, 4 little-endian bytes per step. */
 function randomBytes(seed, length) {
   let state = Math.imul(seed, 2654435761)
   const out = Buffer.alloc(Math.ceil(length / 4) * 4)
@@ -26,7 +26,7 @@ function randomBytes(seed, length) {
   return out.subarray(0, length)
 }
 
-/** `length` bytes that compress well: 16 random ones over and over. */
+/** Returns `length` compressible bytes: a random 16-byte block, repeated. */
 function repeatedBytes(seed, length) {
   return Buffer.alloc(length, randomBytes(seed, 16))
 }
@@ -43,21 +43,21 @@ function valueOf(seed, i) {
   return i % 2 === 1 ? repeatedBytes(seed * 4 + 1, length) : randomBytes(seed * 4 + 1, length)
 }
 
-/** A list of [name, value] pairs. */
+/** Returns the headers of record `i` as [name, value] pairs. */
 function headersOf(seed, i) {
   if (i % 3 === 0) return []
   const data = randomBytes(seed * 4 + 2, 4 + i)
   if (i % 3 === 1) return [['h', data]]
-  // The client has no null header value.
+  // kafkajs does not support null header values.
   return [['é', Buffer.from('1')], ['é', data], ['empty', Buffer.alloc(0)]]
 }
 
-/** Out of order on purpose: a search by time has to look at records, not only at batches. */
+/** Returns out-of-order timestamps, so that a lookup by time must inspect records and not only batch headers. */
 function timestampOf(partition, i) {
   return BASE_MS + ((i * 37) % RECORDS) * 1000 + partition
 }
 
-/** The records of one partition in offset order. */
+/** Returns the records of one partition in offset order. */
 function recordsOf(codec, partition) {
   const first = CODECS.indexOf(codec) * 100000 + partition * 1000 + 1
   return Array.from({ length: RECORDS }, (_, i) => ({
@@ -69,7 +69,7 @@ function recordsOf(codec, partition) {
   }))
 }
 
-/** Many small ones for one partition. */
+/** Returns `count` small records for one partition. */
 function bulkRecords(count) {
   return Array.from({ length: count }, (_, i) => ({
     partition: 0,
@@ -80,22 +80,22 @@ function bulkRecords(count) {
   }))
 }
 
-/** Line `i` of a shop's log, as JSON. */
+/** Returns line `i` of a synthetic web shop log, as JSON. */
 function textOf(i) {
   const r = randomBytes(8000000 + i, 16)
   const level = ['debug', 'info', 'warn', 'error'][r[0] % 4]
   const action = ['view', 'search', 'order', 'return'][r[1] % 4]
-  const shelf = ['shoes', 'books', 'garden', 'toys'][r[2] % 4]
-  const path = `/${shelf}/${r.readUInt16LE(5)}`
+  const category = ['shoes', 'books', 'garden', 'toys'][r[2] % 4]
+  const path = `/${category}/${r.readUInt16LE(5)}`
   const session = r.subarray(8).toString('hex')
   const agent = 'Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0'
   const line = { time: BASE_MS + i, level, user: r.readUInt16LE(3), action, path, ms: r[7], session, agent }
   return Buffer.from(JSON.stringify(line))
 }
 
-/** Text for one partition. */
+/** Returns the JSON text records, all for partition 0. */
 function textRecords() {
-  return Array.from({ length: TEXTS }, (_, i) => ({
+  return Array.from({ length: TEXT_RECORDS }, (_, i) => ({
     partition: 0,
     key: null,
     value: textOf(i),
@@ -104,7 +104,7 @@ function textRecords() {
   }))
 }
 
-/** What ListOffsets must answer: the first offset whose record is not older, or null. */
+/** Returns the expected ListOffsets result: the first offset with a timestamp >= `timestamp`, or null. */
 function firstAtOrAfter(records, timestamp) {
   const offset = records.findIndex(record => record.timestamp >= timestamp)
   return offset < 0 ? null : offset
@@ -118,29 +118,29 @@ function shorten(bytes) {
   return bytes === null ? 'null' : `${bytes.length} bytes ${bytes.subarray(0, 8).toString('hex')}`
 }
 
-/** The first difference in words, or null when the two are byte for byte the same. */
-function difference(got, wanted) {
+/** Describes the first difference between two records, or returns null if they are identical. */
+function difference(got, expected) {
   for (const part of ['partition', 'timestamp']) {
-    if (got[part] !== wanted[part]) return `${part} ${got[part]}, wanted ${wanted[part]}`
+    if (got[part] !== expected[part]) return `${part} ${got[part]}, expected ${expected[part]}`
   }
   for (const part of ['key', 'value']) {
-    if (!same(got[part], wanted[part])) {
-      return `${part} ${shorten(got[part])}, wanted ${shorten(wanted[part])}`
+    if (!same(got[part], expected[part])) {
+      return `${part} ${shorten(got[part])}, expected ${shorten(expected[part])}`
     }
   }
-  if (got.headers.length !== wanted.headers.length) {
-    return `${got.headers.length} headers, wanted ${wanted.headers.length}`
+  if (got.headers.length !== expected.headers.length) {
+    return `${got.headers.length} headers, expected ${expected.headers.length}`
   }
-  for (const [at, [name, value]] of wanted.headers.entries()) {
+  for (const [at, [name, value]] of expected.headers.entries()) {
     const [gotName, gotValue] = got.headers[at]
     if (gotName !== name || !same(gotValue, value)) {
-      return `header ${gotName}=${shorten(gotValue)}, wanted ${name}=${shorten(value)}`
+      return `header ${gotName}=${shorten(gotValue)}, expected ${name}=${shorten(value)}`
     }
   }
   return null
 }
 
 module.exports = {
-  CODECS, PARTITIONS, RECORDS, TOPIC_LIMIT, DEFAULT_LIMIT, BASE_MS, BULK, TEXTS,
+  CODECS, PARTITIONS, RECORDS, TOPIC_LIMIT, DEFAULT_LIMIT, BASE_MS, BULK_RECORDS, TEXT_RECORDS,
   randomBytes, recordsOf, bulkRecords, textRecords, firstAtOrAfter, difference,
 }

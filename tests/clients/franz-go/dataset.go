@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// The records written and read back, made from a seed by the rules of tests/clients/README.md.
+// Parameters of the generated test records. The rules are specified under "Test data" in tests/clients/README.md.
 const (
 	partitions   = 3
 	records      = 40
@@ -16,7 +16,7 @@ const (
 	defaultLimit = 1_048_588
 	baseMs       = 1_700_000_000_000
 	bulkRecords  = 10_000
-	texts        = 8_000 // 1.7 MB, so that a batch of 1 MB fills
+	textRecords  = 8_000 // 1.7 MB in total, enough to fill a 1 MB batch
 )
 
 var codecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
@@ -26,7 +26,7 @@ type header struct {
 	value []byte
 }
 
-// An item is one record; nil and empty byte slices are different things. Time in milliseconds.
+// An item is a test record. A nil byte slice means null, which differs from empty. The timestamp is in milliseconds.
 type item struct {
 	partition  int32
 	key, value []byte
@@ -34,7 +34,7 @@ type item struct {
 	timestamp  int64
 }
 
-// randomBytes gives length bytes of xorshift32, four a step, little end first.
+// randomBytes returns length bytes of xorshift32 output, 4 little-endian bytes per step.
 func randomBytes(seed uint32, length int) []byte {
 	state := seed * 2654435761
 	out := make([]byte, 0, length+3)
@@ -47,7 +47,7 @@ func randomBytes(seed uint32, length int) []byte {
 	return out[:length]
 }
 
-// repeatedBytes gives length bytes that compress well: 16 random ones over and over.
+// repeatedBytes returns length compressible bytes: a random 16-byte block, repeated.
 func repeatedBytes(seed uint32, length int) []byte {
 	return bytes.Repeat(randomBytes(seed, 16), length/16+1)[:length]
 }
@@ -90,12 +90,13 @@ func headersOf(seed uint32, i int) []header {
 	return []header{{"é", []byte("1")}, {"é", data}, {"empty", []byte{}}, {"null", nil}}
 }
 
-// timestampOf is out of order on purpose: a search by time has to look at records.
+// timestampOf returns out-of-order timestamps, so that a lookup by time must inspect records and not only batch
+// headers.
 func timestampOf(partition, i int) int64 {
 	return baseMs + int64(i*37%records)*1000 + int64(partition)
 }
 
-// recordsOf gives the records of one partition in offset order.
+// recordsOf returns the records of one partition in offset order.
 func recordsOf(codec, partition int) []item {
 	var items []item
 	for i := range records {
@@ -106,7 +107,7 @@ func recordsOf(codec, partition int) []item {
 	return items
 }
 
-// allRecords gives the records of all partitions, interleaved as they are to be sent.
+// allRecords returns the records of all partitions, interleaved in send order.
 func allRecords(codec int) []item {
 	var items []item
 	for i := range records {
@@ -117,7 +118,7 @@ func allRecords(codec int) []item {
 	return items
 }
 
-// bulkItems gives many small ones for one partition, so that requests are pipelined.
+// bulkItems returns count small records for one partition, so that produce requests are pipelined.
 func bulkItems(count int) []item {
 	var items []item
 	for i := range count {
@@ -127,28 +128,29 @@ func bulkItems(count int) []item {
 	return items
 }
 
-// textOf gives line i of a shop's log, as JSON.
+// textOf returns line i of a synthetic web shop log, as JSON.
 func textOf(i int) []byte {
 	r := randomBytes(uint32(8_000_000+i), 16)
 	level := []string{"debug", "info", "warn", "error"}[r[0]%4]
 	action := []string{"view", "search", "order", "return"}[r[1]%4]
-	shelf := []string{"shoes", "books", "garden", "toys"}[r[2]%4]
+	category := []string{"shoes", "books", "garden", "toys"}[r[2]%4]
 	number := binary.LittleEndian.Uint16
 	return fmt.Appendf(nil, `{"time":%d,"level":"%s","user":%d,"action":"%s","path":"/%s/%d","ms":%d,"session":"%x",`+
 		`"agent":"Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0"}`,
-		baseMs+i, level, number(r[3:]), action, shelf, number(r[5:]), r[7], r[8:])
+		baseMs+i, level, number(r[3:]), action, category, number(r[5:]), r[7], r[8:])
 }
 
-// textItems gives text for one partition.
+// textItems returns the JSON text records, all for partition 0.
 func textItems() []item {
 	var items []item
-	for i := range texts {
+	for i := range textRecords {
 		items = append(items, item{0, nil, textOf(i), nil, baseMs + int64(i)})
 	}
 	return items
 }
 
-// firstAtOrAfter is what ListOffsets must answer: the first offset whose record is not older.
+// firstAtOrAfter returns the expected ListOffsets result: the first offset whose timestamp is at least timestamp, and
+// whether there is one.
 func firstAtOrAfter(items []item, timestamp int64) (int64, bool) {
 	for offset, it := range items {
 		if it.timestamp >= timestamp {
@@ -169,23 +171,23 @@ func shorten(b []byte) string {
 	return fmt.Sprintf("%d bytes % x", len(b), b[:min(8, len(b))])
 }
 
-// difference is an error naming the first one, nil when the two are byte for byte the same.
-func difference(got, wanted item) error {
+// difference returns an error that describes the first difference between two records, or nil if they are identical.
+func difference(got, expected item) error {
 	switch {
-	case got.partition != wanted.partition:
-		return fmt.Errorf("partition %d, wanted %d", got.partition, wanted.partition)
-	case !same(got.key, wanted.key):
-		return fmt.Errorf("key %s, wanted %s", shorten(got.key), shorten(wanted.key))
-	case !same(got.value, wanted.value):
-		return fmt.Errorf("value %s, wanted %s", shorten(got.value), shorten(wanted.value))
-	case got.timestamp != wanted.timestamp:
-		return fmt.Errorf("timestamp %d, wanted %d", got.timestamp, wanted.timestamp)
-	case len(got.headers) != len(wanted.headers):
-		return fmt.Errorf("%d headers, wanted %d", len(got.headers), len(wanted.headers))
+	case got.partition != expected.partition:
+		return fmt.Errorf("partition %d, expected %d", got.partition, expected.partition)
+	case !same(got.key, expected.key):
+		return fmt.Errorf("key %s, expected %s", shorten(got.key), shorten(expected.key))
+	case !same(got.value, expected.value):
+		return fmt.Errorf("value %s, expected %s", shorten(got.value), shorten(expected.value))
+	case got.timestamp != expected.timestamp:
+		return fmt.Errorf("timestamp %d, expected %d", got.timestamp, expected.timestamp)
+	case len(got.headers) != len(expected.headers):
+		return fmt.Errorf("%d headers, expected %d", len(got.headers), len(expected.headers))
 	}
-	for i, w := range wanted.headers {
+	for i, w := range expected.headers {
 		if g := got.headers[i]; g.name != w.name || !same(g.value, w.value) {
-			return fmt.Errorf("header %s=%s, wanted %s=%s", g.name, shorten(g.value), w.name, shorten(w.value))
+			return fmt.Errorf("header %s=%s, expected %s=%s", g.name, shorten(g.value), w.name, shorten(w.value))
 		}
 	}
 	return nil

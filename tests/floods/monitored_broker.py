@@ -1,25 +1,26 @@
-"""One broker as `chronik secure init` makes it, and what it takes of the machine."""
+"""A single broker secured by `chronik secure init`, with measurements of its memory, CPU time and open files."""
 
 import os
 import pathlib
 import subprocess
 
-import access
+import client_config
 from network import Loopback
-from nodes import Node, Nodes, secured
+from nodes import Node, Nodes, secure_endpoints
 
 
-class Watched(Node):
+class MonitoredBroker(Node):
     def __init__(self, binary: pathlib.Path, work: pathlib.Path):
-        homes = secured(Loopback([1]).homes(), binary, work)
-        super().__init__(1, homes, binary, work, None)
-        self.binary, self.home = binary, homes[1]
-        # The defaults, of which tests of clusters have less.
+        endpoints = secure_endpoints(Loopback([1]).endpoints(), binary, work)
+        super().__init__(1, endpoints, binary, work, None)
+        self.binary, self.endpoint = binary, endpoints[1]
+        # Restore the defaults, which the cluster tests shorten.
         self.set({"broker.session.timeout.ms": 9_000, "broker.heartbeat.interval.ms": 2_000})
 
     def call(self, *arguments, at: str | None = None, text: str = "") -> str:
-        """One of our commands, as the administrator unless `at` is another listener."""
-        command = [self.binary, *map(str, arguments), *access.chronik(at or self.bootstrap)]
+        """Runs a `chronik` command and returns its output. Connects as the administrator unless `at` is another
+        listener."""
+        command = [self.binary, *map(str, arguments), *client_config.chronik(at or self.bootstrap)]
         return subprocess.run(command, input=text, stdout=subprocess.PIPE, text=True, check=True).stdout
 
     def resident_mib(self) -> float:
@@ -29,13 +30,13 @@ class Watched(Node):
     def open_files(self) -> int:
         return len(os.listdir(f"/proc/{self.pid}/fd"))
 
-    def end(self) -> None:
+    def shut_down(self) -> None:
         self.stop()
-        Nodes({self.number: self}).panics()
+        Nodes({self.number: self}).assert_no_panics()
 
 
-def processor_s(pid: int) -> float:
-    """Of all its threads, in the kernel too."""
+def cpu_seconds(pid: int) -> float:
+    """Returns the user and system CPU time of all of a process's threads, in seconds."""
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

@@ -7,7 +7,7 @@ import java.util.HexFormat;
 import java.util.List;
 
 /** The records written and read back, made from a seed by the rules of tests/clients/README.md. */
-final class Contents {
+final class Dataset {
     static final List<String> CODECS = List.of("none", "gzip", "snappy", "lz4", "zstd");
     static final int PARTITIONS = 3;
     static final int RECORDS = 40;
@@ -15,11 +15,11 @@ final class Contents {
     static final int TOPIC_LIMIT = 4 * MIB;
     static final int DEFAULT_LIMIT = 1_048_588;
     static final long BASE_MS = 1_700_000_000_000L;
-    static final int BULK = 10_000;
+    static final int BULK_RECORDS = 10_000;
     /** Lines of text: 1.7 MB, so that a batch of 1 MB fills. */
-    static final int TEXTS = 8_000;
+    static final int TEXT_RECORDS = 8_000;
 
-    private Contents() {}
+    private Dataset() {}
 
     record Header(String name, byte[] value) {}
 
@@ -132,9 +132,9 @@ final class Contents {
         ByteBuffer numbers = ByteBuffer.wrap(r).order(ByteOrder.LITTLE_ENDIAN);
         String level = List.of("debug", "info", "warn", "error").get(r[0] & 3);
         String action = List.of("view", "search", "order", "return").get(r[1] & 3);
-        String shelf = List.of("shoes", "books", "garden", "toys").get(r[2] & 3);
+        String category = List.of("shoes", "books", "garden", "toys").get(r[2] & 3);
         return "{\"time\":" + (BASE_MS + i) + ",\"level\":\"" + level + "\",\"user\":" + (numbers.getShort(3) & 0xffff)
-                + ",\"action\":\"" + action + "\",\"path\":\"/" + shelf + "/" + (numbers.getShort(5) & 0xffff)
+                + ",\"action\":\"" + action + "\",\"path\":\"/" + category + "/" + (numbers.getShort(5) & 0xffff)
                 + "\",\"ms\":" + (r[7] & 0xff) + ",\"session\":\"" + HexFormat.of().formatHex(r, 8, 16)
                 + "\",\"agent\":\"Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0\"}";
     }
@@ -142,7 +142,7 @@ final class Contents {
     /** Text for one partition. */
     static List<Item> textRecords() {
         List<Item> items = new ArrayList<>();
-        for (int i = 0; i < TEXTS; i++) {
+        for (int i = 0; i < TEXT_RECORDS; i++) {
             byte[] line = textOf(i).getBytes(StandardCharsets.US_ASCII);
             items.add(new Item(0, null, line, List.of(), BASE_MS + i));
         }
@@ -160,27 +160,27 @@ final class Contents {
     }
 
     /** The first difference in words, or null when the two are byte for byte the same. */
-    static String difference(Item got, Item wanted) {
-        if (got.partition() != wanted.partition()) {
-            return "partition " + got.partition() + ", wanted " + wanted.partition();
+    static String difference(Item got, Item expected) {
+        if (got.partition() != expected.partition()) {
+            return "partition " + got.partition() + ", expected " + expected.partition();
         }
-        if (!Arrays.equals(got.key(), wanted.key())) {
-            return "key " + shorten(got.key()) + ", wanted " + shorten(wanted.key());
+        if (!Arrays.equals(got.key(), expected.key())) {
+            return "key " + shorten(got.key()) + ", expected " + shorten(expected.key());
         }
-        if (!Arrays.equals(got.value(), wanted.value())) {
-            return "value " + shorten(got.value()) + ", wanted " + shorten(wanted.value());
+        if (!Arrays.equals(got.value(), expected.value())) {
+            return "value " + shorten(got.value()) + ", expected " + shorten(expected.value());
         }
-        if (got.timestamp() != wanted.timestamp()) {
-            return "timestamp " + got.timestamp() + ", wanted " + wanted.timestamp();
+        if (got.timestamp() != expected.timestamp()) {
+            return "timestamp " + got.timestamp() + ", expected " + expected.timestamp();
         }
-        if (got.headers().size() != wanted.headers().size()) {
-            return got.headers().size() + " headers, wanted " + wanted.headers().size();
+        if (got.headers().size() != expected.headers().size()) {
+            return got.headers().size() + " headers, expected " + expected.headers().size();
         }
-        for (int h = 0; h < wanted.headers().size(); h++) {
+        for (int h = 0; h < expected.headers().size(); h++) {
             Header a = got.headers().get(h);
-            Header b = wanted.headers().get(h);
+            Header b = expected.headers().get(h);
             if (!a.name().equals(b.name()) || !Arrays.equals(a.value(), b.value())) {
-                return "header " + a.name() + "=" + shorten(a.value()) + ", wanted " + b.name()
+                return "header " + a.name() + "=" + shorten(a.value()) + ", expected " + b.name()
                         + "=" + shorten(b.value());
             }
         }

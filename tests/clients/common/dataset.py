@@ -1,7 +1,6 @@
-"""The records every client writes and reads back, made from a seed.
+"""Deterministic test records, generated from seeds.
 
-The same rules are written once per language, see `tests/clients/README.md`. Nothing here speaks
-to a broker.
+Every language implements the same rules, which are specified under "Test data" in `tests/clients/README.md`.
 """
 
 from dataclasses import dataclass, field
@@ -10,24 +9,24 @@ CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 PARTITIONS = 3
 RECORDS = 40
 MIB = 1 << 20
-"""Bytes in the value of the two large records of each partition."""
+"""Value size in bytes of the two large records in each partition."""
 TOPIC_LIMIT = 4 * MIB
 """`max.message.bytes` of the topics that hold large records."""
 DEFAULT_LIMIT = 1_048_588
 """Kafka's default `max.message.bytes`."""
 BASE_MS = 1_700_000_000_000
-BULK = 10_000
-TEXTS = 8_000
-"""Lines of text: 1.7 MB, so that a batch of 1 MB fills."""
+BULK_RECORDS = 10_000
+TEXT_RECORDS = 8_000
+"""Number of JSON text records. They total 1.7 MB, enough to fill a 1 MB batch."""
 LARGE_BATCH = 1_000_000
-"""Bytes of a batch, where a client's own limit is lower."""
+"""Batch size in bytes for text records, set on clients whose default is lower."""
 LINGER_MS = 30_000
-"""How long a batch of text waits for more, so that it fills however slow the machine is: until it is full, or the producer flushes."""
+"""`linger.ms` for text records. Long enough that a batch is sent only when full or flushed, even on a slow machine."""
 
 
 @dataclass
 class Record:
-    """One record; `timestamp` in milliseconds, `None` where the client cannot choose it."""
+    """A test record. `timestamp` is in milliseconds, or `None` if the client cannot set it."""
 
     partition: int
     key: bytes | None
@@ -37,7 +36,7 @@ class Record:
 
 
 def random_bytes(seed: int, length: int) -> bytes:
-    """`length` bytes of xorshift32, four a step, little end first. `seed` is not a multiple of 2^32."""
+    """Returns `length` bytes of xorshift32 output, 4 little-endian bytes per step. `seed` must be nonzero mod 2^32."""
     state = (seed * 2654435761) & 0xFFFFFFFF
     out = bytearray()
     for _ in range((length + 3) // 4):
@@ -49,7 +48,7 @@ def random_bytes(seed: int, length: int) -> bytes:
 
 
 def repeated_bytes(seed: int, length: int) -> bytes:
-    """`length` bytes that compress well: 16 random ones over and over."""
+    """Returns `length` compressible bytes: a random 16-byte block, repeated."""
     return (random_bytes(seed, 16) * (length // 16 + 1))[:length]
 
 
@@ -65,8 +64,8 @@ def value_of(seed: int, i: int) -> bytes | None:
     if i % 7 == 5:
         return b""
     length = MIB if i in (20, 21) else (i * i * 7) % 3000 + 1
-    make = repeated_bytes if i % 2 else random_bytes
-    return make(seed * 4 + 1, length)
+    generate = repeated_bytes if i % 2 else random_bytes
+    return generate(seed * 4 + 1, length)
 
 
 def headers_of(seed: int, i: int) -> list:
@@ -79,12 +78,12 @@ def headers_of(seed: int, i: int) -> list:
 
 
 def timestamp_of(partition: int, i: int) -> int:
-    """Out of order on purpose: a search by time has to look at records, not only at batches."""
+    """Returns out-of-order timestamps, so that a lookup by time must inspect records and not only batch headers."""
     return BASE_MS + (i * 37) % RECORDS * 1000 + partition
 
 
 def records_of(codec: str, partition: int) -> list[Record]:
-    """The records of one partition in offset order."""
+    """Returns the records of one partition in offset order."""
     first = CODECS.index(codec) * 100_000 + partition * 1000 + 1
     return [
         Record(
@@ -99,38 +98,36 @@ def records_of(codec: str, partition: int) -> list[Record]:
 
 
 def all_records(codec: str, partitions: int = PARTITIONS) -> list[Record]:
-    """The records of all partitions, interleaved as they are to be sent."""
+    """Returns the records of all partitions, interleaved in send order."""
     by_partition = [records_of(codec, p) for p in range(partitions)]
     return [records[i] for i in range(RECORDS) for records in by_partition]
 
 
 def bulk_records() -> list[Record]:
-    """Many small ones for one partition, so that requests are pipelined."""
-    return [
-        Record(0, b"%d" % i, random_bytes(7_000_000 + i, 100), [], BASE_MS + i) for i in range(BULK)
-    ]
+    """Returns many small records for one partition, so that produce requests are pipelined."""
+    return [Record(0, b"%d" % i, random_bytes(7_000_000 + i, 100), [], BASE_MS + i) for i in range(BULK_RECORDS)]
 
 
 def text_of(i: int) -> bytes:
-    """Line `i` of a shop's log, as JSON."""
+    """Returns line `i` of a synthetic web shop log, as JSON."""
     r = random_bytes(8_000_000 + i, 16)
     level = ("debug", "info", "warn", "error")[r[0] % 4]
     action = ("view", "search", "order", "return")[r[1] % 4]
-    shelf = ("shoes", "books", "garden", "toys")[r[2] % 4]
+    category = ("shoes", "books", "garden", "toys")[r[2] % 4]
     return (
         f'{{"time":{BASE_MS + i},"level":"{level}","user":{r[3] + 256 * r[4]},"action":"{action}",'
-        f'"path":"/{shelf}/{r[5] + 256 * r[6]}","ms":{r[7]},"session":"{r[8:].hex()}",'
+        f'"path":"/{category}/{r[5] + 256 * r[6]}","ms":{r[7]},"session":"{r[8:].hex()}",'
         '"agent":"Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0"}'
     ).encode()
 
 
 def text_records() -> list[Record]:
-    """Text for one partition."""
-    return [Record(0, None, text_of(i), [], BASE_MS + i) for i in range(TEXTS)]
+    """Returns the JSON text records, all for partition 0."""
+    return [Record(0, None, text_of(i), [], BASE_MS + i) for i in range(TEXT_RECORDS)]
 
 
 def first_at_or_after(records: list[Record], timestamp: int) -> int | None:
-    """What ListOffsets must answer: the first offset whose record is not older."""
+    """Returns the expected ListOffsets result: the first offset with a timestamp >= `timestamp`, or `None`."""
     for offset, record in enumerate(records):
         if record.timestamp >= timestamp:
             return offset

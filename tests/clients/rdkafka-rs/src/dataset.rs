@@ -1,4 +1,4 @@
-//! The records written and read back, made from a seed by the rules of tests/clients/README.md.
+//! Deterministic test records. The rules are specified under "Test data" in tests/clients/README.md.
 
 pub const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 pub const PARTITIONS: i32 = 3;
@@ -9,11 +9,11 @@ pub const TOPIC_LIMIT: usize = 4 * MIB;
 /// Kafka's default `max.message.bytes`.
 pub const DEFAULT_LIMIT: usize = 1_048_588;
 pub const BASE_MS: i64 = 1_700_000_000_000;
-pub const BULK: usize = 10_000;
-/// Lines of text: 1.7 MB, so that a batch of 1 MB fills.
-const TEXTS: usize = 8_000;
+pub const BULK_RECORDS: usize = 10_000;
+/// Number of JSON text records. They total 1.7 MB, enough to fill a 1 MB batch.
+const TEXT_RECORDS: usize = 8_000;
 
-/// One record; the timestamp in milliseconds.
+/// A test record. The timestamp is in milliseconds.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Item {
     pub partition: i32,
@@ -23,7 +23,7 @@ pub struct Item {
     pub timestamp: i64,
 }
 
-/// `length` bytes of xorshift32, four a step, little end first.
+/// Returns `length` bytes of xorshift32 output, 4 little-endian bytes per step.
 pub fn random_bytes(seed: u32, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(2_654_435_761);
     let mut out = Vec::with_capacity(length + 3);
@@ -37,7 +37,7 @@ pub fn random_bytes(seed: u32, length: usize) -> Vec<u8> {
     out
 }
 
-/// `length` bytes that compress well: 16 random ones over and over.
+/// Returns `length` compressible bytes: a random 16-byte block, repeated.
 fn repeated_bytes(seed: u32, length: usize) -> Vec<u8> {
     random_bytes(seed, 16).into_iter().cycle().take(length).collect()
 }
@@ -73,12 +73,12 @@ fn headers_of(seed: u32, i: usize) -> Vec<(String, Option<Vec<u8>>)> {
     headers.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// Out of order on purpose: a search by time has to look at records, not only at batches.
+/// Returns out-of-order timestamps, so that a lookup by time must inspect records and not only batch headers.
 fn timestamp_of(partition: i32, i: usize) -> i64 {
     BASE_MS + (i * 37 % RECORDS) as i64 * 1000 + i64::from(partition)
 }
 
-/// The records of one partition in offset order; `codec` is an index of [`CODECS`].
+/// Returns the records of one partition in offset order. `codec` is an index into [`CODECS`].
 pub fn records_of(codec: usize, partition: i32) -> Vec<Item> {
     (0..RECORDS)
         .map(|i| {
@@ -94,13 +94,13 @@ pub fn records_of(codec: usize, partition: i32) -> Vec<Item> {
         .collect()
 }
 
-/// The records of all partitions, interleaved as they are to be sent.
+/// Returns the records of all partitions, interleaved in send order.
 pub fn all_records(codec: usize) -> Vec<Item> {
     let by_partition: Vec<_> = (0..PARTITIONS).map(|p| records_of(codec, p)).collect();
     (0..RECORDS).flat_map(|i| by_partition.iter().map(move |records| records[i].clone())).collect()
 }
 
-/// Many small ones for one partition, so that requests are pipelined.
+/// Returns `count` small records for one partition, so that produce requests are pipelined.
 pub fn bulk_records(count: usize) -> Vec<Item> {
     (0..count)
         .map(|i| Item {
@@ -113,26 +113,27 @@ pub fn bulk_records(count: usize) -> Vec<Item> {
         .collect()
 }
 
-/// Line `i` of a shop's log, as JSON.
+/// Returns line `i` of a synthetic web shop log, as JSON.
 fn text_of(i: usize) -> String {
     let r = random_bytes(8_000_000 + i as u32, 16);
     let number = |at: usize| u16::from_le_bytes([r[at], r[at + 1]]);
     let level = ["debug", "info", "warn", "error"][usize::from(r[0] % 4)];
     let action = ["view", "search", "order", "return"][usize::from(r[1] % 4)];
-    let shelf = ["shoes", "books", "garden", "toys"][usize::from(r[2] % 4)];
+    let category = ["shoes", "books", "garden", "toys"][usize::from(r[2] % 4)];
     let session: String = r[8..].iter().map(|byte| format!("{byte:02x}")).collect();
     format!(
-        r#"{{"time":{},"level":"{level}","user":{},"action":"{action}","path":"/{shelf}/{}","ms":{},"session":"{session}","#,
+        r#"{{"time":{},"level":"{level}","user":{},"action":"{action}","path":"/{category}/{}","ms":{},"#,
         BASE_MS + i as i64,
         number(3),
         number(5),
         r[7]
-    ) + r#""agent":"Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0"}"#
+    ) + &format!(r#""session":"{session}","#)
+        + r#""agent":"Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0"}"#
 }
 
-/// Text for one partition.
+/// Returns the JSON text records, all for partition 0.
 pub fn text_records() -> Vec<Item> {
-    (0..TEXTS)
+    (0..TEXT_RECORDS)
         .map(|i| Item {
             partition: 0,
             key: None,
@@ -143,7 +144,7 @@ pub fn text_records() -> Vec<Item> {
         .collect()
 }
 
-/// What ListOffsets must answer: the first offset whose record is not older.
+/// Returns the expected `ListOffsets` result: the first offset with a timestamp >= `timestamp`, if any.
 pub fn first_at_or_after(items: &[Item], timestamp: i64) -> Option<i64> {
     let at = items.iter().position(|item| item.timestamp >= timestamp)?;
     Some(at as i64)
@@ -156,12 +157,12 @@ fn shorten(bytes: Option<&Vec<u8>>) -> String {
     }
 }
 
-/// The first difference in words, `None` when the two are byte for byte the same.
-pub fn difference(got: &Item, wanted: &Item) -> Option<String> {
-    if got == wanted {
+/// Describes both records if they differ. Returns `None` if they are identical.
+pub fn difference(got: &Item, expected: &Item) -> Option<String> {
+    if got == expected {
         return None;
     }
-    let account = |item: &Item| {
+    let describe = |item: &Item| {
         let headers: Vec<_> =
             item.headers.iter().map(|(name, value)| format!("{name}={}", shorten(value.as_ref()))).collect();
         format!(
@@ -172,5 +173,5 @@ pub fn difference(got: &Item, wanted: &Item) -> Option<String> {
             shorten(item.value.as_ref())
         )
     };
-    Some(format!("got {}, wanted {}", account(got), account(wanted)))
+    Some(format!("got {}, expected {}", describe(got), describe(expected)))
 }
