@@ -30,7 +30,7 @@ impl Machine {
 
 fn commit() -> String {
     let commit = command_output("git", &["rev-parse", "--short=12", "HEAD"]);
-    let changed = command_output("git", &["status", "--porcelain", "--untracked-files=no"]);
+    let changed = command_output("git", &["status", "--porcelain", "--untracked-files=no", ":!docs/data"]);
     if changed.is_empty() { commit } else { format!("{commit} with uncommitted changes") }
 }
 

@@ -83,7 +83,7 @@ struct RunArgs {
     #[arg(long, value_delimiter = ',', default_values_t = Section::ALL)]
     sections: Vec<Section>,
     /// Run one round with small workloads. Use this as a smoke test; the results are not meaningful.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "out")]
     quick: bool,
     /// Number of measured rounds, excluding warm-up.
     #[arg(long)]

@@ -111,8 +111,8 @@ impl Tools {
         make_directory(&package)?;
         let manifest = format!(
             "[package]\nname = \"librdkafka-sources\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[lib]\npath = \
-             \"lib.rs\"\n\n[dependencies]\nrdkafka-sys = {{ version = \"={RDKAFKA_SYS_VERSION}\", default-features = false \
-             }}\n\n[workspace]\n"
+             \"lib.rs\"\n\n[dependencies]\nrdkafka-sys = {{ version = \"={RDKAFKA_SYS_VERSION}\", default-features = \
+             false }}\n\n[workspace]\n"
         );
         write(&package.join("Cargo.toml"), &manifest)?;
         write(&package.join("lib.rs"), "")?;

@@ -6,8 +6,8 @@ use chronik_storage::checkpoint::CheckpointError;
 
 use crate::directory::DataDirError;
 
-/// Operator instructions for a cluster node whose local copy of the metadata is unusable. They are safe only if other
-/// nodes have the metadata.
+/// Operator instructions for a cluster node whose local copy of the metadata is unusable. They are safe only if the
+/// other nodes have an active controller without this node.
 pub const REJOIN_INSTRUCTIONS: &str = "To rejoin the cluster, remove __meta-0 from this node's data directory, then start the node with --join and the \
      address of another node. It fetches the metadata from the cluster and keeps its partition data";
 
@@ -25,8 +25,10 @@ pub enum StartError {
     MetadataLog(OpenError),
     /// This node's copy of the metadata log or snapshot is corrupt.
     #[error(
-        "the local metadata is corrupt: {0}. If no other node has the metadata, __meta-0 is the only copy: do not \
-         remove it. The following steps apply only if other nodes have the metadata. {REJOIN_INSTRUCTIONS}"
+        "the local metadata is corrupt: {0}. Do not remove __meta-0: it may hold the only copy of committed metadata. \
+         If this node belongs to a multi-node cluster, wait until the other nodes have an active controller, then \
+         start it with --join and the address of another node. It then moves __meta-0 aside, fetches the metadata \
+         from the cluster and keeps its partition data"
     )]
     MetadataCorrupt(OpenError),
     /// The metadata log ends before its checkpointed recovery point, so durable metadata is missing.
@@ -126,7 +128,8 @@ pub enum StartError {
     /// The controller did not bump the leader epochs or shrink the ISRs of partitions that may have lost records.
     #[error(
         "cannot complete recovery: the leader epochs and ISRs of the recovered partitions could not be updated: {0}. \
-         Check that the other nodes are running and have an active controller, then start this node again"
+         Resolve this cause, then start this node again. In a multi-node cluster, also check that the other nodes are \
+         running and have an active controller"
     )]
     LeaderEpochBump(String),
     /// A topic listed in `KAFKA_CREATE_TOPICS` cannot be created.

@@ -47,7 +47,7 @@ pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
         }
         broker.dir.check_space(broker.settings.config().min_free_bytes);
         if broker.controller.log().has_failed() {
-            broker.dir.fail("a write or fsync of the metadata log failed");
+            broker.dir.fail("the metadata log has failed; see the earlier log messages");
         }
     });
 }

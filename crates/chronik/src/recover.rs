@@ -22,19 +22,19 @@ pub fn run(args: &Recover, output: Output) -> Result<(), Failure> {
     let is_confirmed = args.yes;
     let recovered = tasks.run(async move { recover_quorum(&env, &config, is_confirmed).await });
     tasks.shutdown();
-    let survey = recovered.ok_or_else(|| {
+    let recovery = recovered.ok_or_else(|| {
         Failure::Fatal(
             "quorum recovery stopped unexpectedly; run the command again without --yes to check this node's state"
                 .into(),
         )
     })?;
-    let survey = survey.map_err(|error| match error {
+    let recovery = recovery.map_err(|error| match error {
         RecoverError::Unusable(error) => start::to_failure(error),
         error => Failure::Fatal(error.to_string()),
     })?;
     let text = match output {
-        Output::Json => format!("{:#}\n", format_json(&survey, is_confirmed)),
-        Output::Table => format_text(&survey, is_confirmed),
+        Output::Json => format!("{:#}\n", format_json(&recovery, is_confirmed)),
+        Output::Table => format_text(&recovery, is_confirmed),
     };
     io::stdout()
         .write_all(text.as_bytes())
@@ -49,13 +49,13 @@ fn members(removed_members: &[RemovedMember]) -> Report {
     report
 }
 
-fn format_json(survey: &RecoveryReport, is_recovered: bool) -> Value {
-    let leaderless = survey.leaderless.iter().map(|LeaderlessPartition { topic, partition, has_replica }| {
+fn format_json(recovery: &RecoveryReport, is_recovered: bool) -> Value {
+    let leaderless = recovery.leaderless.iter().map(|LeaderlessPartition { topic, partition, has_replica }| {
         json!({ "topic": topic, "partition": partition, "has_replica": has_replica })
     });
     json!({
-        "cluster_id": survey.cluster_id, "node": survey.node_id, "epoch": survey.log_position.epoch, "log_end": survey.log_position.log_end,
-        "committed_end": survey.committed_end, "removed_members": members(&survey.removed_members).json(),
+        "cluster_id": recovery.cluster_id, "node": recovery.node_id, "epoch": recovery.log_position.epoch, "log_end": recovery.log_position.log_end,
+        "committed_end": recovery.committed_end, "removed_members": members(&recovery.removed_members).json(),
         "leaderless_partitions": leaderless.collect::<Vec<_>>(), "recovered": is_recovered,
     })
 }
@@ -94,8 +94,8 @@ fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
     text
 }
 
-fn format_text(survey: &RecoveryReport, is_recovered: bool) -> String {
-    let RecoveryReport { cluster_id, node_id, log_position, committed_end, removed_members, leaderless } = survey;
+fn format_text(recovery: &RecoveryReport, is_recovered: bool) -> String {
+    let RecoveryReport { cluster_id, node_id, log_position, committed_end, removed_members, leaderless } = recovery;
     let last = if is_recovered {
         "Recovery complete: node {node} is now the only member of the metadata quorum. Next steps:\n\
              \x20 1. Start node {node}.\n\

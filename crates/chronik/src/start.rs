@@ -22,7 +22,7 @@ pub fn run(args: &Start) -> Result<(), Failure> {
     }
     let ephemeral = args.ephemeral.then(EphemeralDir::create).transpose()?;
     let ephemeral_dir = ephemeral.as_ref().map(EphemeralDir::data_dir);
-    if let Some(token) = args.join.as_ref().filter(|nodes| token::is_token(nodes)) {
+    if let Some(token) = args.join.as_ref().filter(|value| token::is_token(value)) {
         token::install(token, &settings::data_dir(args, ephemeral_dir.as_deref())?)?;
     }
     let resolved = settings::resolve(args, ephemeral_dir.as_deref())?;
@@ -74,7 +74,7 @@ pub fn run(args: &Start) -> Result<(), Failure> {
             Err(Failure::Storage(format!("{reason}. {REJOIN_INSTRUCTIONS}")))
         } else if broker.has_failed() {
             Err(Failure::Storage(
-                "the broker stopped because its data directory failed; see the log for the I/O error".into(),
+                "the broker stopped because its data directory failed; see the log for the cause".into(),
             ))
         } else {
             Ok(StopPhase::Serving)

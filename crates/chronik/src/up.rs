@@ -125,7 +125,7 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     let _ = print(&nodes, &children, &port_warnings, is_secure.then(|| dir.join(SECURE_SUBDIR)).as_deref());
     let watch = |(index, child)| watch(nodes.clone(), index, child, args, running.clone());
     let waits: Vec<_> = (0..).zip(children).map(watch).collect();
-    let all_joined = waits.into_iter().map(thread::JoinHandle::join).all(|all_joined| all_joined.is_ok());
+    let all_joined = waits.into_iter().map(thread::JoinHandle::join).all(|joined| joined.is_ok());
     // Wait for a signal even if all children have exited, because the user may have restarted them manually.
     if signal.join().is_err() || !all_joined {
         return Err(Failure::Fatal("a thread that monitors the nodes panicked".to_owned()));
@@ -291,12 +291,12 @@ fn last_lines(log: &Path) -> String {
     lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
-fn print(nodes: &[Node], running: &[Child], port_warnings: &[String], secure: Option<&Path>) -> std::io::Result<()> {
+fn print(nodes: &[Node], children: &[Child], port_warnings: &[String], secure: Option<&Path>) -> std::io::Result<()> {
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
     let mut out = stdout().lock();
     writeln!(out, "Chronik {}: {} nodes are ready", env!("CARGO_PKG_VERSION"), nodes.len())?;
     writeln!(out, "  bootstrap.servers  {}", addresses.join(","))?;
-    for (node, child) in nodes.iter().zip(running) {
+    for (node, child) in nodes.iter().zip(children) {
         let Node { id, address, http, log, .. } = node;
         writeln!(out, "  node {id}  {address}  pid {}  http://{http}/metrics  {}", child.id(), log.display())?;
     }

@@ -1,4 +1,4 @@
-//! `chronik balance`: evens out replica and preferred leader counts across nodes while minimizing the data copied.
+//! `chronik balance`: balances replica and preferred leader counts across nodes while minimizing the data copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,12 +25,12 @@ pub struct Args {
 pub async fn run(args: Args) -> Result<(), CliError> {
     let client = &mut args.common.client()?;
     let metadata = client.metadata(None, false).await?;
-    let replicas = ReplicaPlanner::load(client, &metadata).await?;
+    let planner = ReplicaPlanner::load(client, &metadata).await?;
     let mut nodes = placement_candidates(client, &metadata).await?;
     nodes.iter_mut().for_each(|node| node.load = BrokerLoad::default());
     // Reassignments in progress are left running. Their replicas count toward the load of the target nodes.
-    for (topic, partition) in partitions(&metadata).filter(|(topic, p)| replicas.is_reassigning(topic, p.index)) {
-        for (index, id) in replicas.target(topic, partition).into_iter().enumerate() {
+    for (topic, partition) in partitions(&metadata).filter(|(topic, p)| planner.is_reassigning(topic, p.index)) {
+        for (index, id) in planner.target(topic, partition).into_iter().enumerate() {
             if let Some(node) = nodes.iter_mut().find(|node| node.id == id) {
                 node.load.replicas += 1;
                 node.load.leaders += u64::from(index == 0);
@@ -44,38 +44,40 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         sizes.extend(leader_sizes.map(|((topic, partition), bytes)| ((leader, topic, partition), bytes)));
     }
     let stable_partitions =
-        || partitions(&metadata).filter(|(topic, partition)| !replicas.is_reassigning(topic, partition.index));
-    let share = |(topic, partition): (&str, &chronik_client::PartitionInfo)| PartitionReplicas {
+        || partitions(&metadata).filter(|(topic, partition)| !planner.is_reassigning(topic, partition.index));
+    let to_assignment = |(topic, partition): (&str, &chronik_client::PartitionInfo)| PartitionReplicas {
         replicas: partition.replicas.clone(),
         bytes: sizes.get(&(partition.leader, topic.to_owned(), partition.index)).copied().unwrap_or(0),
     };
-    let mut shares: Vec<_> = stable_partitions().map(share).collect();
-    balance(&nodes, &mut shares);
+    let mut assignments: Vec<_> = stable_partitions().map(to_assignment).collect();
+    balance(&nodes, &mut assignments);
 
     let mut report = Report::new(&["topic", "partition", "from", "to", "bytes", "preferred_leader", "result"]);
-    let changed =
-        stable_partitions().zip(shares).filter(|((_, partition), share)| partition.replicas != share.replicas);
+    let changed = stable_partitions()
+        .zip(assignments)
+        .filter(|((_, partition), assignment)| partition.replicas != assignment.replicas);
     let changed: Vec<_> = changed.collect();
-    let targets =
-        changed.iter().map(|((topic, p), share)| ((*topic).to_owned(), p.index, Some(share.replicas.clone())));
+    let targets = changed
+        .iter()
+        .map(|((topic, p), assignment)| ((*topic).to_owned(), p.index, Some(assignment.replicas.clone())));
     let failed = if args.dry_run { Vec::new() } else { client.reassign(&targets.collect::<Vec<_>>()).await? };
-    for ((topic, partition), share) in changed {
+    for ((topic, partition), assignment) in changed {
         let difference = |ids: &[i32], excluded: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
         };
-        let from = difference(&partition.replicas, &share.replicas);
-        let to = difference(&share.replicas, &partition.replicas);
+        let from = difference(&partition.replicas, &assignment.replicas);
+        let to = difference(&assignment.replicas, &partition.replicas);
         if let Some((_, _, e)) = failed.iter().find(|(name, index, _)| name == topic && *index == partition.index) {
             report.add_api_error(vec![json!(topic), json!(partition.index)], e);
             continue;
         }
-        let leader = share.replicas.first().filter(|first| partition.replicas.first() != Some(*first));
+        let leader = assignment.replicas.first().filter(|first| partition.replicas.first() != Some(*first));
         let result = match (args.dry_run, to.is_empty()) {
             (true, _) => "would be moved",
             (false, true) => "moved",
             (false, false) => "reassignment started",
         };
-        let bytes = share.bytes * to.len() as u64;
+        let bytes = assignment.bytes * to.len() as u64;
         let ids = |ids: Vec<i32>| if ids.is_empty() { Value::Null } else { json!(ids) };
         report.add_row(vec![
             json!(topic),

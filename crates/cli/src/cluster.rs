@@ -110,7 +110,8 @@ async fn status(client: &mut Client, output: Output) -> Result<(), CliError> {
         }
         Output::Table => {
             print_line(&format!(
-                "cluster {cluster_id}  topics {topics}  partitions {count}  without leader {leaderless}  under-replicated {under_replicated}"
+                "cluster {cluster_id}  topics {topics}  partitions {count}  without leader {leaderless}  \
+                 under-replicated {under_replicated}"
             ))?;
             print_table(brokers)?;
             if let (Ok(Some(quorum)), Some(members)) = (&quorum, members) {

@@ -108,7 +108,7 @@ fn for_each_batch(
             CliError::Failed(format!("{} at byte {position}: {reason}", segment.path.display()))
         };
         for batch in BatchReader::open(&segment)? {
-            let batch = batch.map_err(|fault| error_at(fault.position, fault.reason))?;
+            let batch = batch.map_err(|invalid| error_at(invalid.position, invalid.reason))?;
             let entries = decode(&batch).map_err(|e| error_at(batch.position, e))?;
             visit(&batch, entries)?;
         }

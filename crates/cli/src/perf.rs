@@ -171,9 +171,9 @@ async fn run_produce(client: &mut Client, args: &Produce) -> Result<Value, CliEr
         producer.push(None, clock.wall_ms(), None, Some(&value), &[]);
         batch_records += 1;
         if producer.pending_bytes() >= args.batch_bytes || record + 1 == args.records {
-            let sent = Instant::now();
+            let sent_at = Instant::now();
             flush(client, &mut producer).await?;
-            samples.push(sent.elapsed());
+            samples.push(sent_at.elapsed());
             progress.add(batch_records);
             batch_records = 0;
         }
@@ -189,12 +189,12 @@ async fn run_consume(client: &mut Client, args: &Consume) -> Result<Value, CliEr
     }
     let mut fetcher = Fetcher::new(Isolation::ReadUncommitted, FetchLimits::default());
     let mut ends = Vec::new();
-    let last = query_offsets(client, &partitions, OffsetSpec::Latest).await?;
+    let end_offsets = query_offsets(client, &partitions, OffsetSpec::Latest).await?;
     for ((topic, partition), first) in query_offsets(client, &partitions, OffsetSpec::Earliest).await? {
         let failed = |e| CliError::Failed(format!("{topic} partition {partition}: {e}"));
         fetcher.seek(&topic, partition, first.map_err(failed)?);
         let key = (topic, partition);
-        if let Some(Ok(end)) = last.get(&key) {
+        if let Some(Ok(end)) = end_offsets.get(&key) {
             ends.push((key, *end));
         }
     }

@@ -151,12 +151,12 @@ pub async fn run(args: Args) -> Result<(), CliError> {
         timestamp_ms: args.timestamp,
         ..LineFormat::default()
     };
-    let mut lines = LineProducer::new(&mut client, &args.topic, options, format).await?;
-    let result = lines.send_all(tokio::io::stdin()).await;
+    let mut producer = LineProducer::new(&mut client, &args.topic, options, format).await?;
+    let result = producer.send_all(tokio::io::stdin()).await;
     if args.common.output == Output::Table {
         return result;
     }
-    let mut report = lines.report(&args.topic);
+    let mut report = producer.report(&args.topic);
     if let Err(failure) = result {
         eprintln!("chronik: {failure}");
         report.add_failure(vec![json!(args.topic)], &failure.to_string());
@@ -195,9 +195,9 @@ impl<'a> LineProducer<'a> {
             )));
         }
         let progress = Progress::new("records sent");
-        let (sent, lost, clock) = (BTreeMap::new(), BTreeMap::new(), RealClock::default());
+        let (sent, failed, clock) = (BTreeMap::new(), BTreeMap::new(), RealClock::default());
         let batch_bytes = max_batch_bytes(client, topic).await;
-        Ok(LineProducer { client, producer, format, clock, progress, sent, failed: lost, line_number: 0, batch_bytes })
+        Ok(LineProducer { client, producer, format, clock, progress, sent, failed, line_number: 0, batch_bytes })
     }
 
     /// Sends every line of `input` and waits for the results. The last line does not need a trailing newline.

@@ -54,7 +54,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns [`ClientError::NoBroker`] if no broker can be reached.
+    /// Returns [`ClientError::NoBroker`] if connecting or authenticating fails for every address.
     pub async fn any_broker(&mut self) -> Result<&mut BrokerConnection, ClientError> {
         if self.bootstrap_connection.as_ref().is_none_or(BrokerConnection::is_broken) {
             self.bootstrap_connection = None;

@@ -57,6 +57,9 @@ pub enum ClientError {
     /// A response lacks the result for an item in the request. Contains the name of the API.
     #[error("the {0} response is missing a requested result")]
     IncompleteResponse(&'static str),
+    /// A password was to be stored for a mechanism other than SCRAM.
+    #[error("passwords can be stored only for SCRAM mechanisms")]
+    NotScram,
     /// A response contains an ACL with a malformed principal or an unknown resource type, pattern type, operation or
     /// permission type.
     #[error("the broker returned an ACL that this client cannot parse; the broker may be newer than this client")]

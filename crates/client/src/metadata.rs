@@ -128,6 +128,6 @@ pub(crate) fn topic_name(name: &str) -> TopicName {
     TopicName(str_bytes(name))
 }
 
-pub(crate) fn str_bytes(str_bytes: &str) -> StrBytes {
-    StrBytes::from_string(str_bytes.to_owned())
+pub(crate) fn str_bytes(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }

@@ -150,8 +150,8 @@ impl Client {
         let mut by_leader: BTreeMap<i32, Vec<&T>> = BTreeMap::new();
         for item in items {
             let (topic, index) = partition_of(item);
-            let existing = metadata.topics.iter().find(|(name, _)| name == topic).map(|(_, topic)| topic);
-            let error = match existing {
+            let topic_metadata = metadata.topics.iter().find(|(name, _)| name == topic).map(|(_, topic)| topic);
+            let error = match topic_metadata {
                 Some(Ok(info)) => match info.leader(index) {
                     Ok(leader) => {
                         by_leader.entry(leader).or_default().push(item);

@@ -79,7 +79,7 @@ impl Client {
             match change {
                 CredentialChange::Set { mechanism, password, iterations } => {
                     let salt = Random::from_os().bytes(SALT_BYTES);
-                    let hash = mechanism.hash().ok_or(ClientError::IncompleteResponse("passwords of PLAIN"))?;
+                    let hash = mechanism.hash().ok_or(ClientError::NotScram)?;
                     let salted_password = hash.salted_password(password.reveal(), &salt, *iterations);
                     upsertions.push(
                         ScramCredentialUpsertion::default()

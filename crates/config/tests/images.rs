@@ -182,7 +182,7 @@ fn sasl_listener_loads_mechanisms_and_users() {
     };
     let listener = ("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:9092");
     let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"hunter2\" \
-                 user_admin=\"hunter2\" user_ann=\"a;b\";";
+         user_admin=\"hunter2\" user_ann=\"a;b\";";
     let prefixed = ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", plain);
     for login in [prefixed, ("KAFKA_SASL_JAAS_CONFIG", plain)] {
         let config = resolved(&[listener, ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN,SCRAM-SHA-512"), login]);

@@ -424,16 +424,16 @@ impl Engine {
     /// elect a replacement themselves.
     pub fn transfer_to_voter_ahead(&mut self) {
         let progress = self.progress();
-        let Some(own) = progress.iter().find(|candidate| candidate.member == self.options.id) else { return };
+        let Some(own) = progress.iter().find(|peer| peer.member == self.options.id) else { return };
         let members = self.node.raft.prs();
-        let is_ahead = |candidate: &&Progress| {
-            let is_responsive = candidate.silent_ticks < self.options.election_ticks as u64;
-            is_responsive && candidate.log_end > own.log_end && members.conf().voters().contains(candidate.member)
+        let is_ahead = |peer: &&Progress| {
+            let is_responsive = peer.silent_ticks < self.options.election_ticks as u64;
+            is_responsive && peer.log_end > own.log_end && members.conf().voters().contains(peer.member)
         };
         let ahead = progress.iter().filter(is_ahead);
         if self.node.raft.lead_transferee.is_none()
-            && members.has_quorum(&ahead.clone().map(|candidate| candidate.member).collect())
-            && let Some(furthest) = ahead.min_by_key(|candidate| Reverse(candidate.log_end))
+            && members.has_quorum(&ahead.clone().map(|peer| peer.member).collect())
+            && let Some(furthest) = ahead.min_by_key(|peer| Reverse(peer.log_end))
         {
             self.transfer(furthest.member);
         }
@@ -490,7 +490,7 @@ impl Engine {
         if self.node.raft.state != StateRole::Leader {
             return Vec::new();
         }
-        let to_progress = |(member, to_progress): (&MemberId, &raft::Progress)| {
+        let to_progress = |(member, raft_progress): (&MemberId, &raft::Progress)| {
             // Followers only exchange messages with the leader, so a new leader measures each member's silence from its
             // own election. The previous leader is counted as silent for one additional election timeout, but no
             // longer, because it may be reachable again.
@@ -499,7 +499,7 @@ impl Engine {
             let last_contact = self.last_contact.get(member).copied().unwrap_or(0).max(measured_since);
             let is_self = *member == self.options.id;
             let silent_ticks = if is_self { 0 } else { self.ticks - last_contact };
-            Progress { member: *member, log_end: to_progress.matched as Offset, silent_ticks }
+            Progress { member: *member, log_end: raft_progress.matched as Offset, silent_ticks }
         };
         let mut progress: Vec<_> = self.node.raft.prs().iter().map(to_progress).collect();
         progress.sort_unstable_by_key(|progress| progress.member);

@@ -199,7 +199,7 @@ fn leader_rejoin_triggers_rebalance() {
 fn group_is_stored_as_empty_after_last_member_leaves() {
     let mut fixture = ClassicFixture::new(SETTINGS);
     let (first, _) = fixture.join_single_member(join(""));
-    assert_eq!(fixture.leave(&[(&first, None), ("nobody", None)]), [Ok(()), Err(ErrorCode::UnknownMemberId)]);
+    assert_eq!(fixture.leave(&[(&first, None), ("absent", None)]), [Ok(()), Err(ErrorCode::UnknownMemberId)]);
     assert_eq!(
         (fixture.group.state(), fixture.group.generation(), fixture.group.protocol()),
         (ClassicState::Empty, 2, None)

@@ -278,14 +278,14 @@ impl History {
             let [(key, one), (other_key, other)] = pair else { unreachable!("windows(2) yields pairs") };
             assert!(key != other_key, "partition {key:?} is owned by both {one} and {other}");
         }
-        let new = self.members.iter().filter(|member| member.is_member);
-        let new = new.map(|member| (&member.client.member_id, &member.client.owned));
+        let consumers = self.members.iter().filter(|member| member.is_member);
+        let consumers = consumers.map(|member| (&member.client.member_id, &member.client.owned));
         let classic = self
             .classic_members
             .iter()
             .filter(|classic| classic.is_member)
             .map(|classic| (&classic.client.member_id, &classic.client.owned));
-        for (member_id, owned) in new.chain(classic) {
+        for (member_id, owned) in consumers.chain(classic) {
             if !present.contains(&member_id.as_str()) {
                 // The member was removed and finds out with its next heartbeat.
                 continue;

@@ -36,16 +36,16 @@ fn file_contents_and_directory_entries_are_synced_separately() {
     let disk = disk_with_a();
     create(&disk, "/a", b"new and longer");
     create(&disk, "/b", b"b").sync_data().unwrap();
-    let named = disk_with_a();
-    create(&named, "/b", b"b");
-    named.sync_dir(path("/")).unwrap();
+    let dir_synced = disk_with_a();
+    create(&dir_synced, "/b", b"b");
+    dir_synced.sync_dir(path("/")).unwrap();
 
     assert_eq!(contents(&disk, "/a").unwrap(), b"new and longer", "unsynced writes must be visible before the crash");
     disk.crash(CrashMode::KeepNone);
     assert_eq!(contents(&disk, "/a").unwrap(), b"old");
     assert_eq!(contents(&disk, "/b"), None, "a synced file must be lost if its directory was not synced");
-    named.crash(CrashMode::KeepNone);
-    assert_eq!(contents(&named, "/b").unwrap(), b"", "an unsynced file must be empty if only its directory was synced");
+    dir_synced.crash(CrashMode::KeepNone);
+    assert_eq!(contents(&dir_synced, "/b").unwrap(), b"", "syncing the directory must not persist file contents");
 }
 
 #[test]

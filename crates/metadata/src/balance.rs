@@ -47,7 +47,7 @@ pub fn balance(nodes: &[BrokerCandidate], partitions: &mut Vec<PartitionReplicas
     }
     let leader_counts = available.iter().map(|id| (*id, nodes[id].load.leaders)).collect();
     let partitions_to_move = std::mem::take(partitions);
-    let mut balance = Balancer {
+    let mut balancer = Balancer {
         nodes,
         available,
         partitions: partitions_to_move,
@@ -55,11 +55,11 @@ pub fn balance(nodes: &[BrokerCandidate], partitions: &mut Vec<PartitionReplicas
         leader_counts,
         transferable: BTreeMap::new(),
     };
-    (0..balance.partitions.len()).for_each(|index| balance.spread_across_racks(index));
-    while balance.move_one_replica() {}
-    (0..balance.partitions.len()).for_each(|index| balance.track_leader(index, true));
-    while balance.move_one_leader() {}
-    *partitions = balance.partitions;
+    (0..balancer.partitions.len()).for_each(|index| balancer.spread_across_racks(index));
+    while balancer.move_one_replica() {}
+    (0..balancer.partitions.len()).for_each(|index| balancer.track_leader(index, true));
+    while balancer.move_one_leader() {}
+    *partitions = balancer.partitions;
 }
 
 impl Balancer<'_> {

@@ -124,7 +124,7 @@ pub enum CreateTopicError {
     /// The name is reserved for an internal topic.
     #[error("cannot create topic '{0}': the name is reserved for an internal topic")]
     Internal(String),
-    /// The named topic already has the requested name or ID.
+    /// The requested name or topic ID is already in use. Contains the name of the existing topic.
     #[error("topic '{0}' already exists")]
     Exists(String),
     /// The name differs from that of an existing topic only in `.` and `_`.
@@ -591,7 +591,8 @@ pub enum FeatureUpdateError {
     },
     /// The level is lower than the current one, but the upgrade type is not a downgrade.
     #[error(
-        "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade."
+        "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
+         downgrade."
     )]
     DowngradeNotAllowed,
     /// The level is higher than the current one, but the upgrade type is a downgrade.

@@ -181,7 +181,7 @@ pub struct QuorumMember {
     /// The ID of the member's data directory.
     #[prost(message, required, tag = "3")]
     pub directory_id: Id,
-    /// The role: [`QuorumMember::REMOVED_REASON`], [`QuorumMember::OBSERVER`] or [`QuorumMember::VOTER`].
+    /// The role: [`QuorumMember::REMOVED`], [`QuorumMember::OBSERVER`] or [`QuorumMember::VOTER`].
     #[prost(int32, tag = "4")]
     pub role: i32,
     /// The host at which other nodes connect to the member.

@@ -734,7 +734,7 @@ pub struct RaiseLeaderEpochs {
     #[serde(rename = "above")]
     pub above_epoch: LeaderEpoch,
     /// Whether the broker crashed and may have lost records that it acknowledged as a leader or follower. If so, it is
-    /// removed from each ISR that has another live member. Older versions omit this field or know it as `is_unsynced`.
+    /// removed from each ISR that has another live member. `false` if the request omits the field.
     #[serde(default, rename = "is_unsynced")]
     pub has_crashed: bool,
     /// Whether the broker flushed records before acknowledging them (`flush.mode=sync`), so that only disk corruption

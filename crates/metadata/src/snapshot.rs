@@ -2,7 +2,7 @@
 //! canonical order, and a CRC. Equal images at the same offset and epoch produce identical bytes.
 //!
 //! ```text
-//! magic "CHRONIK\0" | format u16 | feature level u32 | last offset i64 | epoch i32 | records u64   34 bytes, big-endian
+//! magic "CHRONIK\0" | format u16 | feature level u32 | last offset i64 | epoch i32 | records u64  34 bytes, big-endian
 //! records × ( length u32 | envelope and payload )
 //! CRC-32C u32 of all preceding bytes
 //! ```

@@ -93,7 +93,8 @@ fn invalid_acls_are_rejected_and_valid_ones_are_created() {
         (with_codes(CLUSTER, LITERAL, 7, 3), "The only valid name for the CLUSTER resource is kafka-cluster"),
         (
             with_principal("a"),
-            "Could not parse principal from `a` (no colon is present separating the principal type from the principal name)",
+            "Could not parse principal from `a` (no colon is present separating the principal type from the \
+             principal name)",
         ),
         (with_principal("User:"), "Could not parse principal from `User:` (its type or its name is empty)"),
         (acl_on(LITERAL, "t\0"), "The resource name, principal and host must not contain control characters"),

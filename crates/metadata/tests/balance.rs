@@ -112,19 +112,19 @@ fn random_clusters_are_balanced() {
             assert_eq!(after.replicas.iter().collect::<BTreeSet<_>>().len(), factor, "seed {seed}");
             assert!(spread(after) >= spread(before), "seed {seed}: {before:?} became {after:?} in {racks:?}");
         }
-        let counts = |counts: &dyn Fn(&PartitionReplicas, i32) -> bool| {
-            let count_on = |id| partitions.iter().filter(|partition| counts(partition, id)).count();
+        let imbalance = |is_counted: &dyn Fn(&PartitionReplicas, i32) -> bool| {
+            let count_on = |id| partitions.iter().filter(|partition| is_counted(partition, id)).count();
             let all: Vec<_> = (1..=count).map(count_on).collect();
             all.iter().max().expect("there is at least one broker")
                 - all.iter().min().expect("there is at least one broker")
         };
         let has_no_racks = racks.iter().all(|rack| rack.is_empty());
         assert!(
-            !has_no_racks || counts(&|partition, id| partition.replicas.contains(&id)) <= 1,
+            !has_no_racks || imbalance(&|partition, id| partition.replicas.contains(&id)) <= 1,
             "seed {seed}: {partitions:?}"
         );
         assert!(
-            !has_no_racks || counts(&|partition, id| partition.replicas[0] == id) <= 1,
+            !has_no_racks || imbalance(&|partition, id| partition.replicas[0] == id) <= 1,
             "seed {seed}: {partitions:?}"
         );
         let first_result = partitions.clone();

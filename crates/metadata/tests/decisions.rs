@@ -67,8 +67,8 @@ fn manual_assignments_are_validated() {
     let uneven = assigned(&[(0, &[1, 2]), (1, &[1])]);
     assert_eq!(uneven, E::ReplicaCountMismatch { partition: 1, found: 1, expected: 2 }.into());
     assert_eq!(uneven.code().code(), 39);
-    let numbers = NewTopic { assignments: vec![(0, vec![1])], ..new_topic("t", 1, -1) };
-    assert_eq!(creation_error(numbers).code().code(), 42);
+    let with_counts = NewTopic { assignments: vec![(0, vec![1])], ..new_topic("t", 1, -1) };
+    assert_eq!(creation_error(with_counts).code().code(), 42);
 
     let mut controller = with_brokers(1, 3, false);
     let assignments = vec![(1, vec![2, 3]), (0, vec![3, 1])];
@@ -213,7 +213,7 @@ fn delete_topic_errors_use_kafka_error_codes() {
     let ids = ["a", "b", "c"].map(|name| create_topic(&mut controller, new_topic(name, 1, 1)).topic_id);
     let unknown = Uuid::from_u128(9);
     let topics = vec![
-        by_name("nobody"),
+        by_name("absent"),
         TopicRef::Id(unknown),
         by_name("__meta"),
         by_name("a"),
@@ -241,7 +241,7 @@ fn partition_count_can_only_increase() {
             controller.pending_image().partition_count(),
         )
     };
-    assert_eq!(grow("nobody", 2, None, false), (3, 2));
+    assert_eq!(grow("absent", 2, None, false), (3, 2));
     for count in [-1, 0, 1, 2] {
         assert_eq!(grow("t", count, None, false), (37, 2), "{count}");
     }
@@ -269,14 +269,14 @@ fn configs_are_set_unset_and_replaced() {
         let Request::SetConfigs(mut request) = set_configs(topic.clone(), changes) else { panic!() };
         request.resources[0].replace = replace;
         let decision = controller.handle(1, Request::SetConfigs(request));
-        let now = controller
+        let configs = controller
             .pending_image()
             .configs(&topic)
             .iter()
             .map(|(k, v)| format!("{k}={v}"))
             .collect::<Vec<_>>()
             .join(" ");
-        (decision.records.len(), now)
+        (decision.records.len(), configs)
     };
     assert_eq!(change(&[("a", Some("1")), ("b", Some("2"))], false), (2, "a=1 b=2".to_owned()));
     assert_eq!(
@@ -300,7 +300,7 @@ fn config_errors_use_kafka_error_codes() {
     };
     let topic = |name: &str| ConfigResource::Topic(name.to_owned());
     let resources = vec![
-        changes(topic("nobody"), &["a"]),
+        changes(topic("absent"), &["a"]),
         changes(ConfigResource::Broker(Some(9)), &["a"]),
         changes(ConfigResource::Broker(Some(1)), &["a"]),
         changes(ConfigResource::Broker(None), &["a", "a"]),
@@ -350,12 +350,12 @@ fn broker_can_be_unregistered_only_without_replicas() {
     controller.handle(1, set_configs(ConfigResource::Broker(Some(3)), &[("k", Some("v"))]));
     let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(3)(image) };
     send_heartbeat(&mut controller, 0, unready).expect("the broker is registered");
-    let mut leave =
+    let mut unregister =
         |broker_id| controller.handle(1, Request::UnregisterBroker(UnregisterBroker { broker_id })).response;
     let has_replicas = UnregisterBrokerError::HasReplicas { broker: 2, replicas: 1 };
-    assert_eq!(leave(2), Response::UnregisterBroker(Err(has_replicas)));
-    assert_eq!(leave(3), Response::UnregisterBroker(Ok(())));
-    assert_eq!(leave(3), Response::UnregisterBroker(Err(UnregisterBrokerError::Unknown(3))));
+    assert_eq!(unregister(2), Response::UnregisterBroker(Err(has_replicas)));
+    assert_eq!(unregister(3), Response::UnregisterBroker(Ok(())));
+    assert_eq!(unregister(3), Response::UnregisterBroker(Err(UnregisterBrokerError::Unknown(3))));
     assert!(
         controller.pending_image().broker_configs(Some(3)).is_empty(),
         "unregistering a broker removes its configs"
@@ -739,8 +739,8 @@ fn offset_deletion_removes_only_earlier_commits() {
 #[test]
 fn group_and_offset_limits_are_enforced() {
     let limits = Limits { max_groups: 1, max_committed_offsets: 2, ..Limits::default() };
-    let rules = ControllerConfig { limits, ..ControllerConfig::default() };
-    let mut controller = Controller::new(1, 1, with_brokers(1, 1, false).pending_image().clone(), rules);
+    let config = ControllerConfig { limits, ..ControllerConfig::default() };
+    let mut controller = Controller::new(1, 1, with_brokers(1, 1, false).pending_image().clone(), config);
     create_topic(&mut controller, new_topic("t", 9, 1));
     let id = topic_id(&controller, "t");
     let mut commits =

@@ -55,9 +55,9 @@ fn session_expiry_fences_broker_and_elects_new_leader() {
     advance_time(&mut controller, SESSION_MS, SESSION_MS, &[3]);
     assert!(is_fenced(&controller, 2) && !is_fenced(&controller, 3));
     assert_eq!(controller.silence_ms(2, SESSION_MS), Some(SESSION_MS));
-    let now = partition(controller.pending_image());
-    assert_eq!((now.leader, now.isr(), now.elr()), (3, &[3, 1][..], &[][..]));
-    assert_eq!((now.leader_epoch, now.partition_epoch), (1, 1));
+    let current = partition(controller.pending_image());
+    assert_eq!((current.leader, current.isr(), current.elr()), (3, &[3, 1][..], &[][..]));
+    assert_eq!((current.leader_epoch, current.partition_epoch), (1, 1));
     // The returning broker is unfenced but stays out of the ISR until it catches up.
     send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(2)).expect("the broker is registered");
     assert!(!is_fenced(&controller, 2));
@@ -218,8 +218,11 @@ fn leadership_moves_before_a_stopping_broker_is_fenced() {
     send_heartbeat(&mut controller, 0, leave(2)).expect("the broker is registered");
     for now_ms in (0..HANDOVER_DELAY_MS).step_by(50) {
         run_ticks(&mut controller, now_ms);
-        let now = partition(controller.pending_image());
-        assert_eq!((now.leader, now.leader_epoch, now.isr(), is_fenced(&controller, 2)), (3, 1, &[2, 3, 1][..], false));
+        let state = partition(controller.pending_image());
+        assert_eq!(
+            (state.leader, state.leader_epoch, state.isr(), is_fenced(&controller, 2)),
+            (3, 1, &[2, 3, 1][..], false)
+        );
     }
     create_topic(&mut controller, NewTopic { assignments: vec![(0, vec![2, 3])], ..new_topic("new", -1, -1) });
     assert_eq!(controller.pending_image().load(2).leaders, 0, "a stopping broker must not lead new partitions");
@@ -240,8 +243,8 @@ fn only_isr_and_elr_members_are_elected() {
     set_min_isr(&mut controller, ConfigResource::Topic("t".to_owned()), "2");
     let unready = |id| move |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(id)(image) };
     let state = |controller: &Controller| {
-        let now = partition(controller.pending_image());
-        (now.leader, now.isr().to_vec(), now.elr().to_vec())
+        let current = partition(controller.pending_image());
+        (current.leader, current.isr().to_vec(), current.elr().to_vec())
     };
     send_heartbeat(&mut controller, 0, unready(2)).expect("the broker is registered");
     assert_eq!(state(&controller), (3, vec![3, 1], vec![]));
@@ -322,8 +325,8 @@ fn crashed_local_broker_is_removed_from_shared_isrs() {
     };
     controller.handle(0, Request::RaiseLeaderEpochs(request));
     let state = |topic_id, index| {
-        let now = controller.pending_image().partition(topic_id, index).expect("the topic exists");
-        (now.leader, now.leader_epoch, now.isr().to_vec(), now.elr().to_vec())
+        let current = controller.pending_image().partition(topic_id, index).expect("the topic exists");
+        (current.leader, current.leader_epoch, current.isr().to_vec(), current.elr().to_vec())
     };
     assert_eq!(state(topic_id, 0), (2, 1, vec![2], vec![]));
     assert_eq!(state(topic_id, 1), (2, 0, vec![2], vec![]));
@@ -356,8 +359,8 @@ fn report_crash(controller: &mut Controller) -> (i32, Vec<i32>, Vec<i32>) {
         was_flushed: true,
     };
     controller.handle(0, Request::RaiseLeaderEpochs(request));
-    let now = partition(controller.pending_image());
-    (now.leader, now.isr().to_vec(), now.elr().to_vec())
+    let current = partition(controller.pending_image());
+    (current.leader, current.isr().to_vec(), current.elr().to_vec())
 }
 
 /// The broker has truncated any corrupt tail of its log. If it stayed the leader, its followers would truncate those
@@ -463,8 +466,8 @@ fn isr_change_requires_current_epochs_and_valid_members() {
     }
     assert_eq!(partition(controller.pending_image()).isr(), [2, 3, 1]);
     assert_eq!(alter(&mut controller, &valid), Ok(()));
-    let now = partition(controller.pending_image());
-    assert_eq!((now.isr(), now.leader, now.leader_epoch, now.partition_epoch), (&[2, 3][..], 2, 0, 1));
+    let current = partition(controller.pending_image());
+    assert_eq!((current.isr(), current.leader, current.leader_epoch, current.partition_epoch), (&[2, 3][..], 2, 0, 1));
     assert_eq!(alter(&mut controller, &valid), Err(95), "a repeated request has a stale partition epoch");
 }
 
@@ -482,14 +485,14 @@ fn fencing_100_000_replicas_is_batched_and_survives_failover() {
         partitions().filter(|partition| partition.isr().contains(&2)).count()
     };
     assert_eq!(in_sync(controller.pending_image()), 100_000);
-    let leave = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
+    let unready = |image: &Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
     let (mut remaining, mut entries) = (100_000, 0);
     while !is_fenced(&controller, 2) {
         if entries % 3 == 0 {
             controller =
                 Controller::new(1, 2 + entries, controller.pending_image().clone(), ControllerConfig::default());
             let committed = controller.pending_image().clone();
-            controller.heartbeat(0, &committed, leave(&committed)).expect("the broker is registered");
+            controller.heartbeat(0, &committed, unready(&committed)).expect("the broker is registered");
         }
         let records = controller.tick(0).records;
         assert!(records.iter().map(Record::encoded_len).sum::<usize>() < 600_000);
@@ -523,8 +526,8 @@ fn low_disk_moves_leadership_and_full_disk_fences() {
         [(Low, &[][..], &[2, 3, 1][..]), (Full, &[2], &[3, 1]), (Writable, &[], &[3, 1])]
     {
         assert_eq!(report_disks(&mut controller, [Writable, disk, Writable]), fenced_for_disk);
-        let now = partition(controller.pending_image());
-        assert_eq!((now.leader, now.isr(), is_fenced(&controller, 2)), (3, isr, disk == Full), "{disk:?}");
+        let current = partition(controller.pending_image());
+        assert_eq!((current.leader, current.isr(), is_fenced(&controller, 2)), (3, isr, disk == Full), "{disk:?}");
     }
 }
 

@@ -129,7 +129,8 @@ apis! {
     CreateTopics = 19, 2..=7, Controller, Sequential, "CREATE on the cluster or the topic", CreateTopicsRequest => CreateTopicsResponse;
     DeleteTopics = 20, 1..=6, Controller, Sequential, "DELETE on the topic", DeleteTopicsRequest => DeleteTopicsResponse;
     DeleteRecords = 21, 0..=2, PartitionLeader, Sequential, "DELETE on the topic", DeleteRecordsRequest => DeleteRecordsResponse;
-    InitProducerId = 22, 0..=5, AnyBroker, Sequential, "WRITE on the transactional ID; without a transactional ID, IDEMPOTENT_WRITE on the cluster or WRITE on any \
+    InitProducerId = 22, 0..=5, AnyBroker, Sequential,
+        "WRITE on the transactional ID; without a transactional ID, IDEMPOTENT_WRITE on the cluster or WRITE on any \
          topic", InitProducerIdRequest => InitProducerIdResponse;
     OffsetForLeaderEpoch = 23, 2..=4, PartitionLeader, Sequential, "DESCRIBE on the topic", OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
     DescribeAcls = 29, 1..=3, AnyBroker, Sequential, "DESCRIBE on the cluster", DescribeAclsRequest => DescribeAclsResponse;
@@ -144,7 +145,8 @@ apis! {
     CreateDelegationToken = 38, 1..=3, Controller, Sequential, "CREATE_TOKENS on the token owner (a User resource), unless the owner is the requesting principal", CreateDelegationTokenRequest => CreateDelegationTokenResponse;
     RenewDelegationToken = 39, 1..=2, Controller, Sequential, "", RenewDelegationTokenRequest => RenewDelegationTokenResponse;
     ExpireDelegationToken = 40, 1..=2, Controller, Sequential, "", ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
-    DescribeDelegationToken = 41, 1..=3, AnyBroker, Sequential, "DESCRIBE on the token or DESCRIBE_TOKENS on its owner, unless the requesting principal is the token's \
+    DescribeDelegationToken = 41, 1..=3, AnyBroker, Sequential,
+        "DESCRIBE on the token or DESCRIBE_TOKENS on its owner, unless the requesting principal is the token's \
          owner, requester or renewer", DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
     DeleteGroups = 42, 0..=2, Coordinator, Sequential, "DELETE on the group", DeleteGroupsRequest => DeleteGroupsResponse;
     ElectLeaders = 43, 0..=2, Controller, Sequential, "ALTER on the cluster", ElectLeadersRequest => ElectLeadersResponse;

@@ -375,8 +375,8 @@ impl RecordValidator<'_> {
             let (earliest, latest) = (self.earliest, self.latest);
             self.rejected.add(index, || {
                 format!(
-                    "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within \
-                     [{earliest}, {latest}]"
+                    "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be \
+                     within [{earliest}, {latest}]"
                 )
             });
         }

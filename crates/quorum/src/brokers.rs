@@ -22,7 +22,7 @@ pub(crate) fn report_changes(
     for record in records {
         let broker = match record {
             Record::RegisterBroker(broker) => broker,
-            // A tick only removes replicas from brokers that have been offline for too long.
+            // In a tick, replicas are removed only from brokers that have been offline for too long.
             Record::PartitionChange(change) => {
                 let removing = change.removing.iter().flat_map(|removing| &removing.ids);
                 let is_fenced = |node: &&BrokerId| image.broker(**node).is_some_and(|broker| broker.fenced);
@@ -34,7 +34,9 @@ pub(crate) fn report_changes(
         let node = broker.broker_id;
         match silence_ms(node) {
             _ if !broker.fenced => tracing::info!(node, "broker unfenced"),
-            None => tracing::info!(node, "broker fenced because it is shutting down or its disk cannot accept writes"),
+            None => {
+                tracing::info!(node, "broker fenced: it is shutting down or has exited, or its disk is full or failed")
+            }
             Some(ms) => {
                 tracing::warn!(node, "broker fenced: no heartbeat for {ms} ms");
                 metrics.timed_out_brokers.fetch_add(1, Ordering::Relaxed);

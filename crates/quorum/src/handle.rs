@@ -268,7 +268,7 @@ impl ControllerHandle {
         }
     }
 
-    /// Sends a [`BrokerHeartbeat`] to the active controller. The response waits for the metadata log only while a
+    /// Sends a [`BrokerHeartbeat`] to the active controller. The response does not wait for a commit, except while the
     /// controller is activating or resigning.
     ///
     /// # Errors

@@ -193,7 +193,7 @@ pub trait MetadataLog: Send + Sync + 'static {
     }
 
     /// Marks the log as failed, so that this node stops participating in the quorum as it would after a disk failure.
-    /// Used when the local metadata has diverged or the node has been removed.
+    /// Used when the local metadata has diverged or the node has been removed. A standalone node ignores the call.
     fn mark_failed(&self, reason: String);
 
     /// Returns the metrics of this log and its controller.

@@ -87,7 +87,7 @@ impl QuorumMetrics {
     /// Records the duration and outcome of a forwarded request.
     pub(crate) fn record_forwarded(&self, lane: Lane, elapsed: Duration, error: Option<&SubmitError>) {
         let outcome = match error {
-            None => "answered",
+            None => "completed",
             Some(SubmitError::Busy) => "busy",
             Some(SubmitError::NotController) => "not_controller",
             Some(SubmitError::OutcomeUnknown) => "unknown",

@@ -102,15 +102,15 @@ async fn format_1_upgrade_survives_power_loss_at_any_point() {
     with_timeout(log.close()).await;
     let history = disk.history();
     let mut replay = history.replay();
-    let mut images = 0;
+    let mut crash_states = 0;
     loop {
         let min_topics = acknowledged.iter().filter(|boundary| **boundary <= replay.boundary()).count();
-        for (crash_mode, image) in replay.images(replay.boundary() as u64, 12) {
+        for (crash_mode, crashed) in replay.images(replay.boundary() as u64, 12) {
             let context = format!("{crash_mode:?} at {}", replay.boundary());
             let mut hash = None;
             // Recovering again after a second crash must give the same result.
             for _ in 0..2 {
-                let log = open(&image, options()).await.unwrap_or_else(|error| panic!("{context}: {error}"));
+                let log = open(&crashed, options()).await.unwrap_or_else(|error| panic!("{context}: {error}"));
                 check_contents(&log.image());
                 let topic_count = log.image().topics().filter(|topic| topic.name().starts_with("topic-")).count();
                 assert!(
@@ -118,15 +118,15 @@ async fn format_1_upgrade_survives_power_loss_at_any_point() {
                     "{context}: recovered {topic_count} topics, but {min_topics} were acknowledged"
                 );
                 assert_eq!(*hash.get_or_insert(log.image().hash()), log.image().hash(), "{context}");
-                image.crash(CrashMode::KeepNone);
+                crashed.crash(CrashMode::KeepNone);
             }
-            images += 1;
+            crash_states += 1;
         }
         if replay.step().is_none() {
             break;
         }
     }
-    assert!(images > 100, "only {images} crash states were tested");
+    assert!(crash_states > 100, "only {crash_states} crash states were tested");
 }
 
 /// A recovery point checkpoint written under format 1 refers to the same offsets.

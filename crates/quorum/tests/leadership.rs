@@ -350,7 +350,7 @@ async fn create_topics_waits_for_an_active_controller() {
     assert_eq!(create_task.await.expect("no task has panicked").map(|results| error_code(&results)), Ok(38));
 }
 
-/// No other node takes over, so the controller must retry.
+/// No other node takes over after a failed activation, so the controller must retry it.
 #[tokio::test]
 async fn activation_is_retried_after_disk_full() {
     let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());
@@ -378,8 +378,8 @@ enum ForwardedRequest {
     Submit { epoch: Option<LeaderEpoch>, request: chronik_metadata::Request },
 }
 
-/// Such a request was queued during an election. Its sender has already reported an unknown outcome, and may have sent
-/// newer requests to the next controller.
+/// A request for an earlier epoch can remain queued through an election. Its sender has already reported an unknown
+/// outcome, and may have sent newer requests to the next controller.
 #[tokio::test]
 async fn request_forwarded_to_earlier_epoch_is_not_processed() {
     let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());

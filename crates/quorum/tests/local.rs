@@ -72,22 +72,22 @@ async fn power_loss_never_loses_an_acknowledged_entry() {
     with_timeout(log.close()).await;
     let history = disk.history();
     let mut replay = history.replay();
-    let mut images = 0;
+    let mut crash_states = 0;
     loop {
         let min_topics = acknowledged.iter().filter(|boundary| **boundary <= replay.boundary()).count() as u64;
-        for (crash_mode, image) in replay.images(replay.boundary() as u64, 12) {
+        for (crash_mode, crashed) in replay.images(replay.boundary() as u64, 12) {
             let context = format!("{crash_mode:?} at {}", replay.boundary());
-            let hash = check_recovered(&image, &log_options, min_topics, sent, &context).await;
+            let hash = check_recovered(&crashed, &log_options, min_topics, sent, &context).await;
             // Recovering again after a second crash must give the same result.
-            image.crash(CrashMode::KeepNone);
-            assert_eq!(check_recovered(&image, &log_options, min_topics, sent, &context).await, hash, "{context}");
-            images += 1;
+            crashed.crash(CrashMode::KeepNone);
+            assert_eq!(check_recovered(&crashed, &log_options, min_topics, sent, &context).await, hash, "{context}");
+            crash_states += 1;
         }
         if replay.step().is_none() {
             break;
         }
     }
-    assert!(images > 500, "only {images} crash states were tested");
+    assert!(crash_states > 500, "only {crash_states} crash states were tested");
 }
 
 async fn check_recovered(disk: &SimDisk, options: &LocalOptions, min_topics: u64, sent: u64, context: &str) -> u128 {
@@ -138,7 +138,7 @@ fn batch_positions(bytes: &[u8]) -> Vec<usize> {
 
 /// A corrupt batch that is followed by valid ones was acknowledged, so recovery must not truncate it as a torn tail.
 #[tokio::test]
-async fn mid_log_corruption_fails_open_and_reports_file_and_offset() {
+async fn log_corrupt_in_the_middle_fails_to_open_and_reports_file_and_offset() {
     for clean in [false, true] {
         for victim in [0, 7, 18] {
             let disk = new_disk(1);
@@ -174,7 +174,7 @@ async fn mid_log_corruption_fails_open_and_reports_file_and_offset() {
 
 /// The checksum detects a changed byte that still decodes as a valid record, even after a clean shutdown.
 #[tokio::test]
-async fn corrupt_but_decodable_record_fails_open() {
+async fn log_with_corrupt_but_decodable_record_fails_to_open() {
     let disk = new_disk(1);
     let log = open(&disk, one_segment()).await.expect("the log opens");
     for number in 0..5 {
@@ -298,7 +298,7 @@ impl Tasks for JobDroppingTasks {
     }
 }
 
-/// The log's contents are unknown after this, so the next shutdown must not count as clean.
+/// The log's contents are unknown after an I/O job panics, so the next shutdown must not count as clean.
 #[tokio::test]
 async fn log_fails_if_its_io_job_panics() {
     for is_closing in [false, true] {
@@ -362,7 +362,7 @@ async fn snapshot_is_triggered_by_byte_threshold() {
 }
 
 #[tokio::test]
-async fn corrupt_or_misnamed_snapshot_fails_open() {
+async fn log_with_corrupt_or_misnamed_snapshot_fails_to_open() {
     let disk = new_disk(1);
     with_topics(&disk, snapshot_options(), 50).await;
     let log = open(&disk, snapshot_options()).await.expect("the log opens");
@@ -383,7 +383,7 @@ async fn corrupt_or_misnamed_snapshot_fails_open() {
 }
 
 #[tokio::test]
-async fn log_shorter_than_recovery_point_fails_open() {
+async fn log_shorter_than_recovery_point_fails_to_open() {
     for emptied in [false, true] {
         let disk = new_disk(1);
         with_topics(&disk, one_segment(), 5).await;
@@ -531,7 +531,7 @@ async fn oversized_entry_fails_rest_of_proposal_but_not_the_log() {
 
 /// The error identifies a record type written by a newer version.
 #[tokio::test]
-async fn unknown_record_type_fails_open() {
+async fn log_with_unknown_record_type_fails_to_open() {
     let disk = new_disk(1);
     let log = open(&disk, one_segment()).await.expect("the log opens");
     let records = vec![Record::FeatureLevel(FeatureLevel { level: 1 })];
@@ -602,8 +602,8 @@ async fn log_truncated_at_any_byte_opens_with_accepted_end() {
     }
 }
 
-/// Otherwise a restart would find several members in the log but no `quorum-state` file, and would refuse to open the
-/// only copy of the metadata.
+/// If a member were added first, a restart would find several members in the log but no `quorum-state` file, and would
+/// refuse to open the only copy of the metadata.
 #[tokio::test]
 async fn no_member_is_added_before_quorum_state_is_written() {
     let disk = new_disk(1);

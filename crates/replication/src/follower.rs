@@ -74,7 +74,7 @@ pub enum FollowerAction {
     ListOffsets,
     /// Discard the response, because the log or the leader epoch has changed since the request was sent.
     Ignore,
-    /// Retry after `replica.fetch.backoff.ms`.
+    /// Retry after a backoff.
     BackOff,
     /// Report that the fetched batch overlaps the end of the local log, which means that one of the two logs is
     /// corrupt. Then retry as for `BackOff`.

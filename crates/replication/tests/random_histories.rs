@@ -58,8 +58,8 @@ fn unclean_elections_converge_and_report_data_loss() {
 /// Each fault breaks a rule that a widely used broker once lacked or that a careless change could break. Some faults
 /// are detected in only one of thousands of runs.
 ///
-/// If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test performs ten times that many runs and counts how many of them detect
-/// each fault.
+/// If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test performs ten times that many runs and counts how many of them
+/// detect each fault.
 #[test]
 fn each_injected_fault_is_detected() {
     let run_override = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| 10 * runs);

@@ -180,10 +180,10 @@ impl Acls {
     fn unindex_prefix(&mut self, pattern: &ResourcePattern) {
         let key = (pattern.resource_type, pattern.name.len());
         if pattern.pattern_type == PatternType::Prefixed
-            && let Some(patterns) = self.prefix_lengths.get_mut(&key)
+            && let Some(count) = self.prefix_lengths.get_mut(&key)
         {
-            *patterns -= 1;
-            if *patterns == 0 {
+            *count -= 1;
+            if *count == 0 {
                 self.prefix_lengths.remove(&key);
             }
         }

@@ -197,7 +197,7 @@ mod tests {
             ("CN=serviceuser,OU=ServiceUsers,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "serviceuser"),
             ("CN=adminUser,OU=Admin,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "adminuser@admin"),
             ("O=x,cn=Some.One,C=DE", "some.one"),
-            ("OU=nobody,O=x", "OU=nobody,O=x"),
+            ("OU=absent,O=x", "OU=absent,O=x"),
         ] {
             assert_eq!(user(rules, subject).as_deref(), Some(expected), "{subject}");
         }

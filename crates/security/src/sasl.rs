@@ -329,8 +329,8 @@ impl ClientExchange {
             None if mechanism == Mechanism::OAuthBearer => (ClientMessage::encode(password), ClientState::Finished),
             None => (format!("\0{user}\0{password}").into_bytes(), ClientState::Finished),
             Some(hash) => {
-                let (first, login) = ScramClient::begin(hash, user, nonce);
-                (first, ClientState::AwaitingServerFirst(login))
+                let (first, client) = ScramClient::begin(hash, user, nonce);
+                (first, ClientState::AwaitingServerFirst(client))
             }
         };
         (first, ClientExchange { password: Password(password.to_owned()), state })
@@ -339,10 +339,10 @@ impl ClientExchange {
     /// Starts a SCRAM exchange that authenticates with a delegation token. Otherwise the same as
     /// [`ClientExchange::begin`].
     pub fn begin_delegated(hash: Hash, token_id: &str, password: &str, nonce: &str) -> (Vec<u8>, Self) {
-        let (first, login) = ScramClient::begin_delegated(hash, token_id, nonce);
+        let (first, client) = ScramClient::begin_delegated(hash, token_id, nonce);
         (
             first,
-            ClientExchange { password: Password(password.to_owned()), state: ClientState::AwaitingServerFirst(login) },
+            ClientExchange { password: Password(password.to_owned()), state: ClientState::AwaitingServerFirst(client) },
         )
     }
 
@@ -355,8 +355,8 @@ impl ClientExchange {
     pub fn respond(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, ScramError> {
         match std::mem::replace(&mut self.state, ClientState::Finished) {
             ClientState::Finished => Ok(None),
-            ClientState::AwaitingServerFirst(login) => {
-                let (proof, expected) = login.respond(&self.password.0, token)?;
+            ClientState::AwaitingServerFirst(client) => {
+                let (proof, expected) = client.respond(&self.password.0, token)?;
                 self.state = ClientState::AwaitingServerFinal(expected);
                 Ok(Some(proof))
             }

@@ -310,8 +310,8 @@ impl Challenge {
         if !bool::from(self.hash.digest(&client_key).ct_eq(&self.credential.stored_key)) {
             return Err(ScramError::WrongPassword);
         }
-        let proof = self.hash.hmac(&self.credential.server_key, auth_message.as_bytes());
-        Ok(format!("v={}", BASE64.encode(proof)).into_bytes())
+        let server_signature = self.hash.hmac(&self.credential.server_key, auth_message.as_bytes());
+        Ok(format!("v={}", BASE64.encode(server_signature)).into_bytes())
     }
 }
 

@@ -146,7 +146,7 @@ fn allows_any_does_not_scan_all_acls() {
     let rules = AuthorizerRules::default();
     let start = std::time::Instant::now();
     for _ in 0..1_000 {
-        for (principal, expected) in [(&ann, true), (&bob, true), (&eve, false), (&Principal::user("nobody"), false)] {
+        for (principal, expected) in [(&ann, true), (&bob, true), (&eve, false), (&Principal::user("absent"), false)] {
             let requester = Requester { principal, host: "10.0.0.1" };
             assert_eq!(
                 acls.allows_any(&rules, requester, Operation::Write, ResourceType::Topic),

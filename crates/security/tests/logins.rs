@@ -86,10 +86,7 @@ fn plain_requires_a_valid_user_and_password() {
     let step = |token: &str| ServerExchange::new(Mechanism::Plain).step(token.as_bytes(), &ACCOUNTS);
     assert_eq!(ClientExchange::begin(Mechanism::Plain, "ann", "secret", "").0, b"\0ann\0secret");
     for token in ["\0ann\0secret", "ann\0ann\0secret"] {
-        assert_eq!(
-            step(token).expect(token).authenticated.map(|proven| proven.principal),
-            Some(Principal::user("ann"))
-        );
+        assert_eq!(step(token).expect(token).authenticated.map(|user| user.principal), Some(Principal::user("ann")));
     }
     let wrong = ["\0ann\0wrong", "\0ann\0", "\0eve\0secret", "\0eve\0", "bob\0ann\0secret"];
     for token in wrong.into_iter().chain(["", "\0\0", "\0ann\0secret\0", "ann\0secret"]) {
@@ -104,7 +101,7 @@ fn plain_requires_a_valid_user_and_password() {
 fn errors_do_not_reveal_whether_a_user_exists() {
     for mechanism in [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512] {
         let attempt =
-            |user, password| verify_credentials(mechanism, user, password, &ACCOUNTS).map(|proven| proven.principal);
+            |user, password| verify_credentials(mechanism, user, password, &ACCOUNTS).map(|user| user.principal);
         assert_eq!(attempt("ann", "secret"), Ok(Principal::user("ann")));
         let (wrong, unknown) = (
             attempt("ann", "x").expect_err("wrong password should be rejected"),
@@ -159,9 +156,8 @@ fn each_jwt_claim_is_validated() {
 #[test]
 fn forged_and_unsigned_tokens_are_rejected() {
     let claims = claims("sub", json!("admin"));
-    let attempt = |token: &str| {
-        verify_credentials(Mechanism::OAuthBearer, "", token, &ACCOUNTS).map(|proven| proven.principal).ok()
-    };
+    let attempt =
+        |token: &str| verify_credentials(Mechanism::OAuthBearer, "", token, &ACCOUNTS).map(|user| user.principal).ok();
     assert_eq!(attempt(&signed(1, &claims)), Some(Principal::user("admin")));
     let public = EncodingKey::from_secret(&BASE64.decode(PUBLIC_KEY).expect("public key should be valid Base64url"))
         .expect("public key bytes should be accepted as an HMAC secret");
@@ -177,17 +173,17 @@ fn forged_and_unsigned_tokens_are_rejected() {
 
 #[test]
 fn session_keeps_its_principal_until_expiry_or_revocation() {
-    let log_in = |session: &mut SaslSession, user: &str, now_ms| {
+    let authenticate = |session: &mut SaslSession, user: &str, now_ms| {
         session.begin(Mechanism::Plain, now_ms)?;
         session.step(format!("\0{user}\0secret").as_bytes(), &ACCOUNTS, now_ms).map(|reply| reply.lifetime_ms)
     };
     let (mut session, end_ms) = (SaslSession::default(), LIFETIME_MS + GRACE_MS);
     assert!(session.requester(&ACCOUNTS, 0).is_err());
-    assert_eq!(log_in(&mut session, "ann", 0), Ok(Some(LIFETIME_MS)));
+    assert_eq!(authenticate(&mut session, "ann", 0), Ok(Some(LIFETIME_MS)));
     assert!(session.requester(&ACCOUNTS, end_ms - 1).is_ok());
     assert!(matches!(session.requester(&ACCOUNTS, end_ms), Err(SessionError::Expired(_))));
-    assert!(log_in(&mut session, "ann", end_ms).is_ok() && session.requester(&ACCOUNTS, end_ms).is_ok());
+    assert!(authenticate(&mut session, "ann", end_ms).is_ok() && session.requester(&ACCOUNTS, end_ms).is_ok());
     assert!(matches!(session.requester(&TestAccounts { is_valid: false }, end_ms), Err(SessionError::Revoked(_))));
-    assert!(matches!(log_in(&mut session, "bob", end_ms + 1_000), Err(SessionError::AuthenticationFailed(_))));
+    assert!(matches!(authenticate(&mut session, "bob", end_ms + 1_000), Err(SessionError::AuthenticationFailed(_))));
     assert!(session.requester(&ACCOUNTS, end_ms + 1_000).is_err());
 }

@@ -218,8 +218,8 @@ impl Cluster {
     /// faults have ended and all clients have finished.
     pub fn check_caught_up(&self) {
         for node in self.checked_nodes() {
-            let missing = self.checker.lock().check_caught_up(node.machine.name());
-            missing.into_iter().for_each(|violation| self.trace.report_violation(violation));
+            let violations = self.checker.lock().check_caught_up(node.machine.name());
+            violations.into_iter().for_each(|violation| self.trace.report_violation(violation));
         }
     }
 
@@ -271,12 +271,12 @@ impl Cluster {
         }
     }
 
-    /// Crashes the broker. `cut` selects a process crash or a power loss, and determines which unflushed writes
+    /// Crashes the broker. `mode` selects a process crash or a power loss, and determines which unflushed writes
     /// survive.
     ///
     /// The broker is isolated first, so its peers see no connection resets. This keeps the run deterministic, because
     /// the order in which the broker's tasks and connections are dropped is not reproducible.
-    pub fn crash(&mut self, node: usize, cut: CrashMode) {
+    pub fn crash(&mut self, node: usize, mode: CrashMode) {
         self.isolate(node);
         let Node { machine, disk, process, stop, .. } = &self.nodes[node];
         self.sim.crash(machine.name());
@@ -285,7 +285,7 @@ impl Cluster {
         process.lock().reset();
         let disk = disk.lock();
         disk.clear_faults();
-        disk.crash(cut);
+        disk.crash(mode);
     }
 
     /// Restarts a crashed broker and restores its network links.

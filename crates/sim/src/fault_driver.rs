@@ -117,9 +117,9 @@ impl FaultDriver {
         }
     }
 
-    fn crash(&mut self, cluster: &mut Cluster, cut: CrashMode) {
+    fn crash(&mut self, cluster: &mut Cluster, mode: CrashMode) {
         (self.stopping, self.resume_at) = (None, None);
-        cluster.crash(self.node, cut);
+        cluster.crash(self.node, mode);
     }
 
     fn restart(&mut self, cluster: &mut Cluster) {
@@ -137,8 +137,8 @@ impl FaultDriver {
         let now = cluster.now_ms();
         self.run.trace.note(format_args!("{} {fault:?}", self.run.broker));
         match fault {
-            Fault::Crash { cut, down_ms } => {
-                self.crash(cluster, cut);
+            Fault::Crash { mode, down_ms } => {
+                self.crash(cluster, mode);
                 self.restart_at = Some(now + down_ms);
             }
             Fault::ReplaceMetadata(_) if self.newest_metadata.is_some() => {}

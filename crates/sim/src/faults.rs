@@ -27,7 +27,7 @@ const SINGLE_BROKER_CLIENTS: usize = 6;
 #[derive(Clone, Debug)]
 pub enum Fault {
     /// The broker crashes and restarts after `down_ms`.
-    Crash { cut: CrashMode, down_ms: u64 },
+    Crash { mode: CrashMode, down_ms: u64 },
     /// A client is partitioned from the broker for `duration_ms`.
     Partition { client: &'static str, duration_ms: u64 },
     /// The broker crashes and restarts in isolation with an outdated, truncated or missing metadata log. The real log
@@ -101,9 +101,9 @@ fn basic_fault(random: &Random, clients: usize) -> Fault {
     let pick = |n: u64| random.next_u64() % n;
     match pick(10) {
         0..=4 => {
-            let cuts =
+            let modes =
                 [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).collect::<Vec<_>>();
-            Fault::Crash { cut: cuts[pick(cuts.len() as u64) as usize], down_ms: pick(1_500) }
+            Fault::Crash { mode: modes[pick(modes.len() as u64) as usize], down_ms: pick(1_500) }
         }
         5..=7 => Fault::Partition { client: CLIENTS[pick(clients as u64) as usize], duration_ms: 100 + pick(3_000) },
         8 => Fault::Disk { call: DiskCall::SyncData, failure: Failure::Eio },

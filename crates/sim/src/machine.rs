@@ -325,8 +325,9 @@ mod tests {
 
     #[test]
     fn spawn_location_skips_env_and_sim_frames() {
-        let backtrace = "   0: task\n             at ./src/machine.rs:1:2\n   1: spawn\n             at /home/crates/env/src/task.rs:3:4\n   \
-                         2: accept\n             at /home/crates/broker/src/network/listener.rs:5:6\n";
+        let backtrace = "   0: task\n             at ./src/machine.rs:1:2\n   1: spawn\n             at \
+             /home/crates/env/src/task.rs:3:4\n   2: accept\n             at \
+             /home/crates/broker/src/network/listener.rs:5:6\n";
         assert_eq!(spawn_location(backtrace), "/home/crates/broker/src/network/listener.rs:5:6");
         assert_eq!(spawn_location(""), "the simulation");
     }

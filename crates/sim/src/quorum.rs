@@ -25,8 +25,7 @@ use crate::sim_env::{self, elapsed_ms};
 
 /// The simulated time after which an unfinished run counts as stalled.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
-/// The period of the seeds that also reassign partitions and recreate topics: those with `seed % REASSIGNMENT_PERIOD ==
-/// 1`.
+/// Seeds with `seed % REASSIGNMENT_PERIOD == 1` also reassign partitions and recreate topics.
 pub const REASSIGNMENT_PERIOD: u64 = 3;
 /// The time that the cluster has to converge after faults end, in simulated milliseconds.
 const CONVERGENCE_MS: u64 = 15_000;

@@ -183,8 +183,8 @@ impl Compaction {
             return Ok(false);
         };
         // The checkpointed offset may belong to an earlier log in this directory, or predate a truncation.
-        let state = (first.base_offset..=*end).contains(&first_dirty_offset);
-        self.first_dirty_offset = if state { first_dirty_offset } else { first.base_offset };
+        let in_range = (first.base_offset..=*end).contains(&first_dirty_offset);
+        self.first_dirty_offset = if in_range { first_dirty_offset } else { first.base_offset };
         let first_dirty_index = self.first_dirty_index();
         if self.options.min_compaction_lag_ms > 0 {
             let cutoff_ms = self.now_ms.saturating_sub(self.options.min_compaction_lag_ms);

@@ -151,8 +151,8 @@ pub(crate) fn resume(shared: &Shared, segments: &mut Vec<SegmentFile>, swap: Seg
     Ok(())
 }
 
-/// Returns the offset after the last valid batch in a segment file. If original segments lie beyond this offset in a
-/// compacted segment, they contain only superseded records.
+/// Returns the offset after the last valid batch in a segment file. If the file is a `.swap` file, any of the segments
+/// it replaces that start at or after this offset contain only superseded records.
 pub(crate) fn scan_end_offset(shared: &Shared, path: &Path, segment_file: SegmentFile) -> io::Result<i64> {
     let file = shared.files.disk().open(path, OpenMode::Read)?;
     let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MAX, &[]);

@@ -30,10 +30,10 @@ pub struct RetentionResult {
 impl Log {
     /// Deletes the oldest segments according to Kafka's retention rules.
     ///
-    /// Segments below the log start offset are always eligible. If `cleanup.policy` includes `delete`, so are segments
-    /// whose maximum timestamp is older than `retention.ms` and segments without which the log still has
-    /// `retention.bytes`. A segment with offsets at or above `high_watermark` is never deleted. Before the active
-    /// segment is deleted, an empty one is rolled to preserve the log end offset.
+    /// Segments below the log start offset are always eligible. If `cleanup.policy` includes `delete`, a segment is
+    /// also eligible if its maximum timestamp is older than `retention.ms`, or if deleting it leaves at least
+    /// `retention.bytes` in the log. A segment with offsets at or above `high_watermark` is never deleted. Before the
+    /// active segment is deleted, an empty one is rolled to preserve the log end offset.
     ///
     /// Each call deletes only a few segments so that appends are not blocked for long. Repeat the call until it deletes
     /// none. Each deletion is durable before the next one starts.

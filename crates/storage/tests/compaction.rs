@@ -661,10 +661,10 @@ fn snapshot_always_covers_compacted_range() {
         let history = fixture.disk.history();
         let mut replay = history.replay();
         loop {
-            for (cut, disk) in replay.images(replay.boundary() as u64, 24) {
+            for (mode, disk) in replay.images(replay.boundary() as u64, 24) {
                 let (log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Unclean);
                 let end = before.last().map_or(0, |record| record.offset + 1);
-                assert!(log.log_end_offset() >= end, "seed {seed}, boundary {}, {cut:?}", replay.boundary());
+                assert!(log.log_end_offset() >= end, "seed {seed}, boundary {}, {mode:?}", replay.boundary());
             }
             if replay.step().is_none() {
                 break;
@@ -688,12 +688,12 @@ fn power_loss_during_compaction_loses_no_records() {
         let history = fixture.disk.history();
         let mut replay = history.replay();
         loop {
-            let cuts = replay.images(replay.boundary() as u64, 8).collect::<Vec<_>>();
-            for (cut, disk) in cuts.into_iter().chain([(CrashMode::Process, replay.image(CrashMode::Process, 0))]) {
+            let crashes = replay.images(replay.boundary() as u64, 8).collect::<Vec<_>>();
+            for (mode, disk) in crashes.into_iter().chain([(CrashMode::Process, replay.image(CrashMode::Process, 0))]) {
                 for last_shutdown in [LastShutdown::Clean, LastShutdown::Unclean] {
                     let disk = disk.image(CrashMode::Process, 0);
                     let (log, recovery) = open(&disk, &small_segments(), with_recovery_point(0), last_shutdown);
-                    assert_eq!(recovery.corrupt_ranges, [], "seed {seed}, boundary {}, {cut:?}", replay.boundary());
+                    assert_eq!(recovery.corrupt_ranges, [], "seed {seed}, boundary {}, {mode:?}", replay.boundary());
                     fixture.check(&log);
                     let left = names(&disk);
                     assert!(left.iter().all(|name| !name.contains(".log.")), "{left:?}");

@@ -247,8 +247,8 @@ fn each_crash(disk: &SimDisk, options: &LogOptions, mut check: impl FnMut(usize,
     let mut replay = history.replay();
     let mut images = 0;
     loop {
-        let cuts = replay.images(replay.boundary() as u64, 24).map(|(_, disk)| disk).collect::<Vec<_>>();
-        for disk in cuts.into_iter().chain([replay.image(CrashMode::Process, 0)]) {
+        let crashes = replay.images(replay.boundary() as u64, 24).map(|(_, disk)| disk).collect::<Vec<_>>();
+        for disk in crashes.into_iter().chain([replay.image(CrashMode::Process, 0)]) {
             let (log, recovery) = open(&disk, options, with_recovery_point(0), LastShutdown::Unclean);
             assert_eq!(recovery.corrupt_ranges, [], "at boundary {}", replay.boundary());
             check(replay.boundary(), &log);
@@ -422,7 +422,7 @@ fn snapshot_from_failed_truncation_is_removed_by_next() {
     assert_eq!((reopened.log_end_offset(), &recovery.corrupt_ranges[..]), (41, &[][..]));
 }
 
-/// Otherwise, a leader that does not know the epoch would request the same truncation forever.
+/// If the empty epoch were kept, a leader that does not know that epoch would request the same truncation forever.
 #[test]
 fn truncation_at_log_end_removes_empty_epoch() {
     let disk = disk();

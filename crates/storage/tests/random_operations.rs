@@ -159,12 +159,12 @@ impl Replica {
     }
 
     fn crash(&mut self) {
-        let cut = match self.rng.below(3) {
+        let mode = match self.rng.below(3) {
             0 => CrashMode::Process,
             1 => CrashMode::Mixed,
             _ => CrashMode::POWER_LOSS[self.rng.below(CrashMode::POWER_LOSS.len() as u64) as usize],
         };
-        self.disk.crash(cut);
+        self.disk.crash(mode);
         let before = self.end();
         self.reopen(LastShutdown::Unclean);
         let found = read_to_last(&self.log).len();
@@ -176,11 +176,11 @@ impl Replica {
         }
         assert!(
             self.end() >= self.synced,
-            "{cut:?} lost flushed records: log ends at {}, but was flushed up to {}",
+            "{mode:?} lost flushed records: log ends at {}, but was flushed up to {}",
             self.end(),
             self.synced
         );
-        assert!(cut != CrashMode::Process || self.end() == before, "a process kill should not lose records");
+        assert!(mode != CrashMode::Process || self.end() == before, "a process kill should not lose records");
         self.synced = self.end();
     }
 

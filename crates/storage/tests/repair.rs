@@ -87,7 +87,7 @@ fn flipped_bit_is_never_served_and_is_repaired() {
 
 fn last_segment(disk: &SimDisk) -> String {
     let logs = disk.names(&dir()).expect("list the directory").into_iter().filter(|name| name.ends_with(".log"));
-    logs.max().expect("collection should not be empty")
+    logs.max().expect("log should have a segment")
 }
 
 #[test]
@@ -156,15 +156,15 @@ fn zero_copy_requires_crc_check_after_restart() {
 #[test]
 fn lost_segment_files_are_detected() {
     let (pristine, batches) = write_log();
-    let mut bases: Vec<_> = pristine.names(&dir()).expect("list the directory");
-    bases.retain(|name| name.ends_with(".log"));
-    bases.sort();
-    let offset = |at: usize| bases[at][..20].parse::<i64>().expect("parse the base offset from the file name");
-    assert!(bases.len() >= 3, "{bases:?}");
+    let mut logs: Vec<_> = pristine.names(&dir()).expect("list the directory");
+    logs.retain(|name| name.ends_with(".log"));
+    logs.sort();
+    let offset = |at: usize| logs[at][..20].parse::<i64>().expect("parse the base offset from the file name");
+    assert!(logs.len() >= 3, "{logs:?}");
 
     let lose = |at: usize| {
         let disk = copy(&pristine);
-        disk.remove_file(&file(&bases[at])).expect("delete the file");
+        disk.remove_file(&file(&logs[at])).expect("delete the file");
         open(&disk, &options(), with_recovery_point(60), LastShutdown::Clean)
     };
     let (log, recovery) = lose(1);
@@ -174,7 +174,7 @@ fn lost_segment_files_are_detected() {
     let (log, recovery) = lose(0);
     assert!(recovery.lost_start);
     assert_eq!(log.log_start_offset(), offset(1));
-    let (_, recovery) = lose(bases.len() - 1);
+    let (_, recovery) = lose(logs.len() - 1);
     assert_eq!(recovery.corrupt_ranges.last().map(|range| range.to_offset), Some(batches.len() as i64));
 }
 
@@ -290,12 +290,12 @@ fn power_loss_during_segment_restore_loses_no_records() {
     let history = disk.history();
     let mut replay = history.replay();
     loop {
-        let cuts = replay.images(replay.boundary() as u64, 4).collect::<Vec<_>>();
-        for (cut, disk) in cuts.into_iter().chain([(CrashMode::Process, replay.image(CrashMode::Process, 0))]) {
+        let crashes = replay.images(replay.boundary() as u64, 4).collect::<Vec<_>>();
+        for (mode, disk) in crashes.into_iter().chain([(CrashMode::Process, replay.image(CrashMode::Process, 0))]) {
             let (mut log, recovery) = open(&disk, &options(), checkpointed, LastShutdown::Unclean);
-            assert_eq!((recovery.truncated_at, recovery.lost_start), (None, false), "{cut:?} {}", replay.boundary());
+            assert_eq!((recovery.truncated_at, recovery.lost_start), (None, false), "{mode:?} {}", replay.boundary());
             while repair_next(&mut log, &batches, 50) {}
-            assert!(read_all(&log) == batches, "{cut:?} {}", replay.boundary());
+            assert!(read_all(&log) == batches, "{mode:?} {}", replay.boundary());
         }
         if replay.step().is_none() {
             break;
@@ -399,10 +399,10 @@ fn power_loss_during_retention_reports_no_lost_segments() {
     let history = disk.history();
     let mut replay = history.replay();
     loop {
-        let cuts = replay.images(replay.boundary() as u64, 8).collect::<Vec<_>>();
-        for (cut, disk) in cuts.into_iter().chain([(CrashMode::Process, replay.image(CrashMode::Process, 0))]) {
+        let crashes = replay.images(replay.boundary() as u64, 8).collect::<Vec<_>>();
+        for (mode, disk) in crashes.into_iter().chain([(CrashMode::Process, replay.image(CrashMode::Process, 0))]) {
             let (_, recovery) = open(&disk, &options(), with_recovery_point(60), LastShutdown::Unclean);
-            assert!(!recovery.lost_start && recovery.corrupt_ranges.is_empty(), "{cut:?} {}", replay.boundary());
+            assert!(!recovery.lost_start && recovery.corrupt_ranges.is_empty(), "{mode:?} {}", replay.boundary());
         }
         if replay.step().is_none() {
             break;

@@ -219,8 +219,8 @@ impl Cluster {
         }
         let Counts([truncations, resets, mid_batch_resets]) = &mut self.counts;
         match step {
-            FollowerAction::Append { start_at: begin_at } => {
-                if let Some(at) = begin_at {
+            FollowerAction::Append { start_at } => {
+                if let Some(at) = start_at {
                     *mid_batch_resets += 1;
                     broker.reset(at);
                 }
@@ -307,9 +307,9 @@ impl Cluster {
 
     /// Simulates a power loss and restart. The broker leaves the ISR unless it is the last member.
     fn crash(&mut self, id: usize) {
-        let cut = CrashMode::POWER_LOSS[self.rng.below(CrashMode::POWER_LOSS.len() as u64) as usize];
+        let mode = CrashMode::POWER_LOSS[self.rng.below(CrashMode::POWER_LOSS.len() as u64) as usize];
         let broker = &mut self.brokers[id];
-        broker.disk.crash(cut);
+        broker.disk.crash(mode);
         broker.log = Broker::open(&broker.disk, broker.checkpointed);
         broker.epoch += 1;
         let log = broker.state();
@@ -377,7 +377,7 @@ impl Cluster {
             .iter()
             .map(|broker| broker.log.log_start_offset())
             .max()
-            .expect("collection should not be empty");
+            .expect("the cluster should have a broker");
         let contents_of = |Broker { log, high_watermark, .. }: &Broker| {
             assert_eq!(*high_watermark, log.log_end_offset(), "all records should be committed");
             let batches = read_range(log, start, *high_watermark);

@@ -117,8 +117,8 @@ fn segment_roll_time_is_spread_by_jitter() {
     let roll_ages: Vec<i64> = (0..20).map(|n| roll_age(&format!("t-{n}"))).collect();
     assert!(roll_ages.iter().all(|at| (AGE_MS - JITTER_MS..=AGE_MS + 1).contains(at)), "{roll_ages:?}");
     let (first, last) = (
-        roll_ages.iter().min().expect("collection should not be empty"),
-        roll_ages.iter().max().expect("collection should not be empty"),
+        roll_ages.iter().min().expect("roll ages should not be empty"),
+        roll_ages.iter().max().expect("roll ages should not be empty"),
     );
     assert!(last - first > JITTER_MS / 2, "{roll_ages:?}");
     assert_eq!(roll_ages[3], roll_age("t-3"), "the jitter should be deterministic");
@@ -199,11 +199,8 @@ fn retention_runs_concurrently_with_flush() {
             std::thread::yield_now();
         }
         drop(gate);
-        sync.join().expect("thread should not panic").expect("operation should succeed");
-        assert_eq!(
-            retention.join().expect("thread should not panic").expect("operation should succeed").removed_segments,
-            1
-        );
+        sync.join().expect("thread should not panic").expect("run the sync ticket");
+        assert_eq!(retention.join().expect("thread should not panic").expect("apply retention").removed_segments, 1);
     });
 }
 
@@ -363,7 +360,7 @@ fn truncation_rolls_back_records_and_producer_state() {
         log.producers().check(&header_of(&idempotent_batch(0, 1, 0, 18, 2)), NOW).is_err(),
         "the batch with sequence 16 should be removed from the producer state"
     );
-    assert!(log_names(&disk).last().expect("read should return a batch") <= &format!("{:020}.log", 16));
+    assert!(log_names(&disk).last().expect("log should have a segment") <= &format!("{:020}.log", 16));
     assert_eq!(log.synced_offset(), 16);
     log.truncate_to(3).expect("truncate the log");
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (3, 3));

@@ -328,10 +328,10 @@ async fn client_rejects_unknown_issuer_and_wrong_host_name() {
         .await
         .expect_err("an unknown issuer should be rejected");
     assert!(error.contains("UnknownIssuer"), "{error}");
-    let other = round_trip(&broker, &trusting(authority.truststore()), "elsewhere")
+    let error = round_trip(&broker, &trusting(authority.truststore()), "elsewhere")
         .await
         .expect_err("a wrong host name should be rejected");
-    assert!(other.contains("elsewhere"), "{other}");
+    assert!(error.contains("elsewhere"), "{error}");
     let any_name = ClientTls { verify_hostname: false, ..trusting(authority.truststore()) };
     assert_eq!(round_trip(&broker, &any_name, "elsewhere").await, Ok(None));
 }

@@ -166,6 +166,9 @@ pub fn measure(args: &[String]) -> Result<(), Failed> {
 }
 
 fn run_suite(dir: &Path, options: &Options, suite: &str, tests: &[Test]) -> Result<(), Failed> {
+    if tests.is_empty() {
+        return Err(Failed(format!("found no tests in the suite {suite}")));
+    }
     let column = &options.column;
     let mut results = BTreeMap::new();
     for test in tests.iter().filter(|test| options.selects(test)) {

@@ -30,7 +30,8 @@ pub fn read(path: &Path) -> Result<String, Failed> {
     fs::read_to_string(path).map_err(|e| Failed(format!("cannot read {}: {e}", path.display())))
 }
 
-/// Returns the files below `dir` that have the given extension, sorted. Skips files that `.gitignore` excludes.
+/// Returns the files below `dir` that have the given extension, sorted. Skips hidden files and directories, and files
+/// that `.gitignore` excludes.
 pub fn files_with_extension(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, Failed> {
     let mut files = Vec::new();
     for entry in ignore::WalkBuilder::new(dir).require_git(false).sort_by_file_path(Path::cmp).build() {

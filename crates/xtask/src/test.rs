@@ -85,8 +85,8 @@ fn broker() -> PathBuf {
 
 /// Runs the client integration tests with the given arguments.
 pub fn clients(args: &[String]) -> Result<(), Failed> {
-    let options = ClientsOptions::parse(broker(), args).and_then(|options| clients::run(&options));
-    options.map_err(|e| Failed(e.to_string()))
+    let result = ClientsOptions::parse(broker(), args).and_then(|options| clients::run(&options));
+    result.map_err(|e| Failed(e.to_string()))
 }
 
 /// Injects random faults into a three-node cluster for the requested duration.

@@ -240,7 +240,8 @@ mod tests {
 
     #[test]
     fn dependencies_exclude_dev_dependencies() {
-        let manifest = "[package]\nname = \"x\"\n\n[dependencies]\nbytes.workspace = true\nchronik-env = { path = \"..\" }\n\n[dev-dependencies]\nrand = \"1\"\n";
+        let manifest = "[package]\nname = \"x\"\n\n[dependencies]\nbytes.workspace = true\nchronik-env = { path = \"..\" \
+             }\n\n[dev-dependencies]\nrand = \"1\"\n";
         assert_eq!(dependencies(manifest), ["bytes", "chronik-env"]);
     }
 

@@ -27,7 +27,7 @@ const ITERATE_FIXED: usize = FIXED + 96 * MAX_DECOMPRESSED;
 
 /// Flag in the first input byte: recompute the batch checksum and, by default, set a valid length and magic byte.
 const FIX_HEADER: u8 = 1;
-const TRUNCATE_TO_SIZE: u8 = 2;
+const KEEP_LENGTH: u8 = 2;
 const ROUND_TRIP: u8 = 4;
 
 /// Byte offset of the low byte of a batch's attributes field.
@@ -54,11 +54,11 @@ pub(super) fn run(input: &[u8]) {
     check_validation(&bytes, &decode_rules(rules));
 }
 
-/// Returns the batch with a valid checksum and, unless `TRUNCATE_TO_SIZE` is set, a valid length and magic byte, so
+/// Returns the batch with a valid checksum and, unless `KEEP_LENGTH` is set, a valid length and magic byte, so
 /// that parsing reaches the records.
 fn fix_header(bytes: &[u8], mode: u8) -> Bytes {
     let mut out = BytesMut::from(bytes);
-    if mode & TRUNCATE_TO_SIZE == 0 {
+    if mode & KEEP_LENGTH == 0 {
         let length = (out.len() - LOG_OVERHEAD) as i32;
         out[8..12].copy_from_slice(&length.to_be_bytes());
         out[16] = 2;

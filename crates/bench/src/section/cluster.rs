@@ -262,7 +262,7 @@ fn await_in_sync(cluster: &Cluster, topics: u32) -> Result<(), MeasureError> {
 /// Returns the time at which a surviving node first creates a topic. Attempts run concurrently on separate connections,
 /// because an earlier attempt may be blocked waiting for the killed node.
 fn wait_for_topic_creation(survivors: &[SocketAddr], prefix: &str) -> Result<Instant, MeasureError> {
-    let (created, run_topic_creation) = channel();
+    let (created, creation_times) = channel();
     for (attempt, address) in (0..MAX_CREATE_ATTEMPTS).zip(survivors.iter().copied().cycle()) {
         let (created, name) = (created.clone(), format!("{prefix}-{attempt}"));
         std::thread::spawn(move || {
@@ -270,7 +270,7 @@ fn wait_for_topic_creation(survivors: &[SocketAddr], prefix: &str) -> Result<Ins
                 let _ = created.send(Instant::now());
             }
         });
-        if let Ok(at) = run_topic_creation.recv_timeout(CREATE_RETRY_INTERVAL) {
+        if let Ok(at) = creation_times.recv_timeout(CREATE_RETRY_INTERVAL) {
             return Ok(at);
         }
     }

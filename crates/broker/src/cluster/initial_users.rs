@@ -25,6 +25,7 @@ pub(crate) async fn create_initial_users<'a>(
     max_wait: Duration,
 ) -> Result<(), StartError> {
     let image = controller.image();
+    // The salt secret is set together with the cluster's first SCRAM credential or delegation token.
     if !image.salt_secret().is_empty() {
         return Ok(());
     }

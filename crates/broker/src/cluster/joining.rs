@@ -82,7 +82,8 @@ impl JoiningNode {
     }
 
     /// Sends a discovery request to every quorum member and returns whether this node is isolated: it cannot reach a
-    /// majority of the members, or another member knows of an active controller. The caller must not know of one.
+    /// majority of the members, or another member knows of an active controller. Call this only while this node knows
+    /// of no active controller.
     ///
     /// # Errors
     ///

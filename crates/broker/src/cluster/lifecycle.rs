@@ -160,8 +160,8 @@ impl BrokerLifecycle {
     async fn poll_members(&self) -> String {
         loop {
             sleep(ISOLATION_TIMEOUT).await;
-            // Without a controller, it is unknown whether other brokers still serve this broker's partitions, so the
-            // flag is cleared.
+            // Without a controller, it is unknown whether other brokers still serve this broker's partitions, so this
+            // broker stops treating itself as fenced for disk.
             self.is_fenced_for_disk.send_if_modified(std::mem::take);
             let is_isolated = match self.node.is_isolated(&self.controller.image(), &self.peers).await {
                 Ok(is_isolated) => is_isolated,
@@ -244,7 +244,8 @@ impl BrokerLifecycle {
         if has_changed && is_fenced_for_disk {
             warn!(
                 "disk full or failed: this broker is fenced and is disconnecting its clients so that they use other \
-                 brokers; it resumes when the disk accepts writes again"
+                 brokers. If the disk is full, the broker resumes when space is freed; if it has failed, the broker \
+                 stops and must be restarted"
             );
         }
         if let (Ok(HeartbeatResponse { majority_fingerprint: Some(majority), .. }), Some(local)) =

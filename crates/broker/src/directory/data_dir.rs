@@ -295,8 +295,9 @@ impl DataDir {
     /// restarts and recovers its logs.
     pub(crate) fn fail(&self, reason: &str) {
         if !self.failed.swap(true, Ordering::AcqRel) {
-            error!(dir = %self.path.display(), "the data directory has failed and rejects all further writes; fix the disk, then restart the broker \
-                 to recover its logs. Cause: {reason}");
+            error!(dir = %self.path.display(),
+                "the data directory has failed and rejects all further writes; resolve the cause, then restart the \
+                 broker to recover its logs. Cause: {reason}");
             self.publish_state();
         }
     }

@@ -143,7 +143,7 @@ impl Groups {
                     results
                 }
             };
-            // The response waits for durability because the last member to leave may delete the group next.
+            // Wait for durability, because the last member to leave may send DeleteGroups right after this response.
             (results, state.durable_receiver(out))
         });
         let stored = match left {

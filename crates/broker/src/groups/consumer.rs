@@ -99,7 +99,7 @@ impl Groups {
         request.check(group_id, needs_member_id, &self.snapshot(group_id).view())?;
         let new_member_id = self.env.random.uuid().to_string();
         let joins = request.is_join();
-        let classic = self.classic_settings();
+        let classic_settings = self.classic_settings();
         let handled = self.with_group(group_id, joins, |state, _, out| {
             let snapshot = InputSnapshot { may_describe: Some(may_describe), ..self.snapshot(group_id) };
             let response = state.heartbeat(&snapshot.view(), request, new_member_id, out).inspect_err(|rejection| {
@@ -112,7 +112,7 @@ impl Groups {
                     );
                 }
             })?;
-            state.maybe_downgrade(group_id, &snapshot.view(), classic, true, out);
+            state.maybe_downgrade(group_id, &snapshot.view(), classic_settings, true, out);
             Ok((response, state.durable_receiver(out)))
         });
         let to_error = |load_error| match load_error {
@@ -176,17 +176,18 @@ impl LoadedGroupState {
     }
 
     /// Converts a consumer group to a classic group if only classic members remain and the migration policy allows it.
-    /// `left` is true if the trigger is a member leaving.
+    /// If `rebalance` is true, the classic group starts a rebalance even if the consumer group was `Stable`, which is
+    /// needed after a member has left.
     pub(super) fn maybe_downgrade(
         &mut self,
         group_id: &str,
         view: &BrokerView,
         settings: ClassicSettings,
-        left: bool,
+        rebalance: bool,
         out: &mut Effects,
     ) {
         if let AnyGroup::Consumer(group) = &self.group
-            && let Some(classic) = group.downgraded(view, settings, left, out)
+            && let Some(classic) = group.downgraded(view, settings, rebalance, out)
         {
             info!(
                 group = group_id,

@@ -218,8 +218,9 @@ impl Groups {
             if index % GROUPS_PER_YIELD == 0 {
                 tokio::task::yield_now().await;
             }
-            let classic = stored.generation.as_ref().is_some_and(|generation| !generation.members.is_empty());
-            if classic || stored.consumer.as_ref().is_some_and(|consumer| consumer.members().len() > 0) {
+            let has_classic_members =
+                stored.generation.as_ref().is_some_and(|generation| !generation.members.is_empty());
+            if has_classic_members || stored.consumer.as_ref().is_some_and(|consumer| consumer.members().len() > 0) {
                 // Loading fails harmlessly for groups that another broker coordinates.
                 let _ = self.with_group(group_id, false, |_, _, _| ());
             }
@@ -305,7 +306,7 @@ impl Groups {
                     for (member_id, timeout) in group.tick(&snapshot.view()) {
                         let cause = match timeout {
                             MemberTimeout::Session => "session timeout expired",
-                            MemberTimeout::Rebalance => "partitions not revoked within the rebalance timeout",
+                            MemberTimeout::Rebalance => "it did not revoke or rejoin within the rebalance timeout",
                         };
                         info!(group = loaded.id, member_id, "removed member from consumer group: {cause}");
                     }

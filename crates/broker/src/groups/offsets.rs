@@ -210,7 +210,7 @@ impl Groups {
             };
             // The error is ignored because the group may have moved to another coordinator.
             let _ = groups.with_group(&group_id, false, |state, _, _| state.storing = false);
-            // The client may have disconnected.
+            // The send fails only if the client has disconnected.
             let _ = done.send(result);
         }));
         deleted

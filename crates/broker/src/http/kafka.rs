@@ -48,7 +48,7 @@ pub(super) fn write_exporter_metrics(text: &mut Exposition, snapshot: &Snapshot)
         text,
         snapshot,
         "under_replicated_partition",
-        "1 if any replica of the partition is outside the ISR, 0 otherwise",
+        "1 if the partition has fewer in-sync replicas than its replication factor, 0 otherwise",
         |p| Some((p.in_sync < p.replicas).into()),
     );
     text.family("kafka_consumergroup_members", MetricType::Gauge, "Number of members in the consumer group");
@@ -177,7 +177,7 @@ pub(super) fn write_jmx_metrics(text: &mut Exposition, snapshot: &Snapshot, requ
         ("server_replicamanager_leadercount", "Number of partitions that this broker leads", snapshot.counts.led_here),
         (
             "server_replicamanager_underreplicatedpartitions",
-            "Number of partitions in the cluster with a replica outside the ISR",
+            "Number of partitions in the cluster with fewer in-sync replicas than their replication factor",
             snapshot.counts.under_replicated,
         ),
         (

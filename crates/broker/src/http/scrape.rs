@@ -145,7 +145,7 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
     );
     gauge(
         "groups_active",
-        "Number of consumer groups with members on this broker",
+        "Number of groups with members that this broker coordinates",
         broker.groups.loaded_count() as u64,
     );
     gauge("groups", "Number of consumer groups in the cluster", image.group_count());
@@ -171,7 +171,7 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
     gauge("fetch_sessions", "Number of incremental fetch sessions", broker.fetch_sessions.len() as u64);
     gauge(
         "data_dir_failed",
-        "1 if the data directory has failed after an I/O error and accepts no more writes, 0 otherwise",
+        "1 if the data directory has failed and accepts no more writes, 0 otherwise",
         broker.dir.has_failed().into(),
     );
     gauge(

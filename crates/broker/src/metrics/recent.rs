@@ -31,7 +31,7 @@ impl RecentLatencies {
         window[bucket(elapsed)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Discards the older window and makes it the current one.
+    /// Clears the older window and makes it the current one.
     pub(super) fn rotate(&self) {
         let next = 1 - self.current.load(Ordering::Relaxed);
         self.windows[next].iter().for_each(|count| count.store(0, Ordering::Relaxed));

@@ -480,7 +480,7 @@ impl Connection {
             return false;
         };
         let bytes = frame.len();
-        let (response, flow) = match (self.authenticate(&frame), PeerRequest::decode(&frame)) {
+        let (response, scheduling) = match (self.authenticate(&frame), PeerRequest::decode(&frame)) {
             (Some(response), _) => (response, Scheduling::Sequential),
             (None, Some(request)) => {
                 self.is_node = true;
@@ -492,7 +492,7 @@ impl Connection {
             }
             (None, None) => self.handle_client_request(frame),
         };
-        self.requests.push_started(response, bytes, flow, cx);
+        self.requests.push_started(response, bytes, scheduling, cx);
         true
     }
 
@@ -513,10 +513,10 @@ impl Connection {
         match frame::parse_request(frame) {
             Ok(Frame::Request(request)) => {
                 let (header, body) = *request;
-                let flow = by_key(header.api_key).map_or(Scheduling::Sequential, |api| api.scheduling);
+                let scheduling = by_key(header.api_key).map_or(Scheduling::Sequential, |api| api.scheduling);
                 let origin = self.origin.clone();
                 match self.network.api.api() {
-                    Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), flow),
+                    Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), scheduling),
                     None => {
                         let network = self.network.clone();
                         let response = async move { network.api.wait().await.handle(origin, header, body).await };

@@ -31,7 +31,7 @@ struct InFlightRequest {
     /// The request's frame size in bytes, which is charged until it completes. It is 0 for a request that may wait for
     /// other clients.
     bytes: usize,
-    flow: Scheduling,
+    scheduling: Scheduling,
 }
 
 pub(super) enum PendingResponse {
@@ -51,8 +51,8 @@ impl InFlightRequest {
     }
 }
 
-/// Returns the pipelining mode of a frame's API. Unknown APIs are handled sequentially.
-fn flow(frame: &[u8]) -> Scheduling {
+/// Returns how requests of the frame's API are scheduled. Unknown APIs are handled sequentially.
+fn scheduling_of(frame: &[u8]) -> Scheduling {
     match frame::api_key(frame) {
         Some(peer::API_KEY) => Scheduling::Pipelined,
         key => key.and_then(by_key).map_or(Scheduling::Sequential, |api| api.scheduling),
@@ -89,12 +89,12 @@ impl Pipeline {
 
     /// Returns whether the most recently started request must complete before another can start.
     pub(super) fn is_blocked(&self) -> bool {
-        self.pending.back().is_some_and(|previous| previous.flow != Scheduling::Pipelined)
+        self.pending.back().is_some_and(|previous| previous.scheduling != Scheduling::Pipelined)
     }
 
     /// Returns whether the oldest in-flight request is of a type that may wait indefinitely for other clients.
     pub(super) fn is_behind_delayed_request(&self) -> bool {
-        self.pending.front().is_some_and(|request| request.flow == Scheduling::LongPoll)
+        self.pending.front().is_some_and(|request| request.scheduling == Scheduling::LongPoll)
     }
 
     /// Removes and returns the next frame if it may start. `previous_not_applied` is true if the previous request has
@@ -103,9 +103,9 @@ impl Pipeline {
         let may_start = match self.pending.back() {
             None => true,
             Some(previous) => {
-                previous.flow == Scheduling::Pipelined
+                previous.scheduling == Scheduling::Pipelined
                     && !previous_not_applied
-                    && flow(self.waiting.front()?) == Scheduling::Pipelined
+                    && scheduling_of(self.waiting.front()?) == Scheduling::Pipelined
             }
         };
         let frame = if may_start { self.waiting.pop_front() } else { None }?;
@@ -118,13 +118,13 @@ impl Pipeline {
         &mut self,
         response: PendingResponse,
         bytes: usize,
-        flow: Scheduling,
+        scheduling: Scheduling,
         cx: &mut Context<'_>,
     ) {
         // A request that may wait for other clients does not retain its frame, so it is not charged.
         let mut pending =
-            InFlightRequest { response, bytes: if flow == Scheduling::LongPoll { 0 } else { bytes }, flow };
-        if flow == Scheduling::Pipelined {
+            InFlightRequest { response, bytes: if scheduling == Scheduling::LongPoll { 0 } else { bytes }, scheduling };
+        if scheduling == Scheduling::Pipelined {
             // Poll once so that the request takes effect in order. Its response is collected when it reaches the front
             // of the queue.
             let _ = pending.poll(cx);

@@ -170,24 +170,18 @@ impl Partitions {
         Ok(partition)
     }
 
-    fn epoch_bump_request(&self, keys: &[PartitionKey], above: LeaderEpoch) -> RaiseLeaderEpochs {
+    fn epoch_bump_request(&self, keys: &[PartitionKey], above_epoch: LeaderEpoch) -> RaiseLeaderEpochs {
         let partitions = keys.iter().map(|key| (key.topic_id, key.index)).collect();
         let broker_id = self.settings.node_id();
         let broker_epoch = self.controller.image().broker(broker_id).map(|broker| broker.epoch);
-        RaiseLeaderEpochs {
-            broker_id,
-            broker_epoch,
-            partitions,
-            above_epoch: above,
-            has_crashed: false,
-            was_flushed: false,
-        }
+        RaiseLeaderEpochs { broker_id, broker_epoch, partitions, above_epoch, has_crashed: false, was_flushed: false }
     }
 
-    /// Requests that the controller bump a partition's leader epoch above `above`, the latest epoch in its log.
-    fn request_epoch_bump(&self, key: PartitionKey, above: LeaderEpoch) {
-        let request = self.epoch_bump_request(&[key], above);
-        warn!(topic_id = %encode_id(key.topic_id), partition = key.index, above, "the log has a newer leader epoch than the metadata; requesting an epoch bump from the controller before \
+    /// Requests that the controller bump a partition's leader epoch above `above_epoch`, the latest epoch in its log.
+    fn request_epoch_bump(&self, key: PartitionKey, above_epoch: LeaderEpoch) {
+        let request = self.epoch_bump_request(&[key], above_epoch);
+        warn!(topic_id = %encode_id(key.topic_id), partition = key.index, log_epoch = above_epoch,
+            "the log has a newer leader epoch than the metadata; requesting an epoch bump from the controller before \
              serving the partition");
         // The request is already queued and takes effect even though its result is not awaited.
         drop(self.controller.queue(Request::RaiseLeaderEpochs(request)));

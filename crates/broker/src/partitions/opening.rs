@@ -61,7 +61,8 @@ impl Partitions {
         };
         report_recovery(topic, key.index, &recovery);
         if log.latest_epoch() > log.options().max_leader_epoch {
-            warn!(topic = %topic, partition = key.index, epoch = log.latest_epoch(), "the log ends in a leader epoch that is newer than the metadata's, and accepts no records until the \
+            warn!(topic = %topic, partition = key.index, epoch = log.latest_epoch(),
+                "the log ends in a leader epoch that is newer than the metadata's, and accepts no records until the \
                  metadata reaches that epoch. Only if other replicas are in sync: stop this broker, remove the \
                  partition's directory, and restart the broker to replicate it again. See \"Recover a replica that \
                  lost files\" in the recovery guide");
@@ -70,20 +71,22 @@ impl Partitions {
             // The loss is persisted immediately, because the next start may find no other evidence of it.
             self.checkpoints.set_lost_before(topic.as_str(), key.index, log.log_start_offset());
             if let Err(e) = self.checkpoints.write() {
-                warn!(topic = %topic, partition = key.index, "cannot record yet that the log's first segment files are missing; retrying at the next \
+                warn!(topic = %topic, partition = key.index,
+                    "cannot record yet that the log's first segment files are missing; retrying at the next \
                      checkpoint: {e}");
             }
         }
         let lost_before = self.checkpoints.lost_before(topic.as_str(), key.index);
         if log.log_start_offset() <= lost_before {
-            error!(topic = %topic, partition = key.index, offset = lost_before, "segment files are missing: this replica has lost the records before this offset. Only if other \
+            error!(topic = %topic, partition = key.index, offset = lost_before,
+                "segment files are missing: this replica has lost the records before this offset. Only if other \
                  replicas are in sync: stop this broker, remove the partition's directory, and restart the broker to \
                  replicate it again. Otherwise see \"Recover a replica that lost files\" in the recovery guide");
         }
         let high_watermark = self.checkpoints.high_watermark(topic.as_str(), key.index);
-        let opened = PartitionParams { key, topic: topic.clone(), log, config, metadata, high_watermark, lost_before };
+        let params = PartitionParams { key, topic: topic.clone(), log, config, metadata, high_watermark, lost_before };
         let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
-        Ok(Partition::new(opened, self.settings.node_id(), now_ms, checkpoints, self.dir.clone(), self.metrics.clone()))
+        Ok(Partition::new(params, self.settings.node_id(), now_ms, checkpoints, self.dir.clone(), self.metrics.clone()))
     }
 
     pub(super) fn topic_config(&self, image: &Image, topic: &str) -> TopicConfig {
@@ -126,7 +129,8 @@ pub(super) fn report_recovery(topic: &TopicName, partition: PartitionId, recover
     for range in &recovery.corrupt_ranges {
         error!(
             topic = %topic, partition, segment = range.segment, from_offset = range.from_offset, to_offset = range.to_offset,
-            from_position = range.from_position, to_position = range.to_position, "found corrupt or missing records; this range is not served unless it is repaired from another \
+            from_position = range.from_position, to_position = range.to_position,
+                "found corrupt or missing records; this range is not served unless it is repaired from another \
                  replica, and the rest of the log remains readable"
         );
     }

@@ -58,7 +58,8 @@ impl Partitions {
                     Orphan::Stray(stray) => strays.push(stray),
                     Orphan::NoTopicId => {
                         let directory = self.directories.path_of(topic.as_str(), index);
-                        warn!(directory = %directory.display(), "ignoring a log directory that belongs to no partition on this broker and has no \
+                        warn!(directory = %directory.display(),
+                            "ignoring a log directory that belongs to no partition on this broker and has no \
                              readable topic ID in partition.metadata");
                     }
                 },

@@ -36,7 +36,8 @@ impl Partitions {
         };
         let key = PartitionKey { topic_id: topic.id, index };
         let partition = self.open_log(image, key, name, metadata).map(Arc::new).map_err(|e| {
-            error!(topic = %name, partition = index, "cannot recover the log; the replica is unavailable, and recovery is retried when it is next \
+            error!(topic = %name, partition = index,
+                "cannot recover the log; the replica is unavailable, and recovery is retried when it is next \
                  accessed: {e}");
             key
         })?;
@@ -63,14 +64,14 @@ impl Partitions {
         })
     }
 
-    /// Returns the unclean partitions whose ISR contains this broker and at least one other. `was_synced` selects those
-    /// with `flush.mode=sync` or those with `async`. Even an fsynced log can lose records, because recovery truncates
-    /// corruption at its end as a torn tail.
-    fn unclean_in_shared_isr(&self, image: &Image, was_synced: bool) -> Vec<PartitionKey> {
+    /// Returns the unclean partitions whose ISR contains this broker and at least one other. `was_flushed` selects
+    /// those with `flush.mode=sync` if true, and those with `async` if false. Even an fsynced log can lose records,
+    /// because recovery truncates corruption at its end as a torn tail.
+    fn unclean_in_shared_isr(&self, image: &Image, was_flushed: bool) -> Vec<PartitionKey> {
         let is_shared =
             |metadata: &Partition| metadata.isr().contains(&self.settings.node_id()) && metadata.isr().len() > 1;
         self.unclean_keys_where(image, |topic, metadata| {
-            is_shared(metadata) && self.is_async(image, topic) != was_synced
+            is_shared(metadata) && self.is_async(image, topic) != was_flushed
         })
     }
 
@@ -100,7 +101,7 @@ impl Partitions {
 
 fn keys_where(image: &Image, predicate: impl Fn(&Topic, &Partition) -> bool) -> Vec<PartitionKey> {
     let keys_of_topic = |topic| {
-        let matching = (0..).zip(Topic::partitions(topic)).filter(|(_, matching)| predicate(topic, matching));
+        let matching = (0..).zip(Topic::partitions(topic)).filter(|(_, metadata)| predicate(topic, metadata));
         matching.map(|(index, _)| PartitionKey { topic_id: topic.id, index }).collect::<Vec<_>>()
     };
     image.topics().flat_map(keys_of_topic).collect()
@@ -158,8 +159,8 @@ async fn bump_epochs(
 }
 
 /// Removes this broker from the ISR of every unclean partition that has another live ISR member, so that a replica that
-/// did not crash leads it. Returns when this broker shares no such ISR with another broker. The controller removes
-/// members that also crashed or that stay offline.
+/// did not crash leads it. Returns once no unclean partition has both this broker and another one in its ISR. The
+/// controller removes members that also crashed or that stay offline.
 async fn leave_shared_isrs(
     partitions: &Partitions,
     controller: &ControllerHandle,
@@ -169,7 +170,8 @@ async fn leave_shared_isrs(
     let deadline = Instant::now() + max_wait;
     loop {
         let image = images.borrow_and_update().clone();
-        let shared = [true, false].map(|was_synced| (was_synced, partitions.unclean_in_shared_isr(&image, was_synced)));
+        let shared =
+            [true, false].map(|was_flushed| (was_flushed, partitions.unclean_in_shared_isr(&image, was_flushed)));
         if shared.iter().all(|(_, keys)| keys.is_empty()) {
             return Ok(());
         }
@@ -179,10 +181,10 @@ async fn leave_shared_isrs(
                 max_wait.as_millis()
             )));
         }
-        for (was_synced, keys) in shared {
+        for (was_flushed, keys) in shared {
             for chunk in keys.chunks(PARTITIONS_PER_REQUEST) {
                 let request = partitions.epoch_bump_request(chunk, -1);
-                let request = RaiseLeaderEpochs { has_crashed: true, was_flushed: was_synced, ..request };
+                let request = RaiseLeaderEpochs { has_crashed: true, was_flushed, ..request };
                 bump_epochs(controller, request, max_wait).await?;
             }
         }

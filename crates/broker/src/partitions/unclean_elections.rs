@@ -39,8 +39,8 @@ impl Partitions {
     /// had them comes back online.
     pub(crate) fn report_unclean_elections(&self, elections: &[ElectedLeader]) {
         let image = self.controller.image();
-        for ElectedLeader { topic_id, partition, result: outcome } in elections {
-            if let (Ok(leader), Some(topic)) = (outcome, image.topic_by_id(*topic_id)) {
+        for ElectedLeader { topic_id, partition, result } in elections {
+            if let (Ok(leader), Some(topic)) = (result, image.topic_by_id(*topic_id)) {
                 self.metrics.unclean_elections.inc();
                 warn!(
                     topic = topic.name(),

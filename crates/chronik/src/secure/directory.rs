@@ -154,13 +154,13 @@ impl SecureDir {
             return Ok(nodes);
         }
         let authority = self.load_ca()?;
-        let login = self.admin_jaas_config()?;
+        let jaas_config = self.admin_jaas_config()?;
         for node in &nodes {
             let host = node.address.host.clone();
             let local = ["localhost", "127.0.0.1", "::1"].into_iter().filter(|name| node.is_local && *name != host);
             let hosts: Vec<String> = std::iter::once(host.clone()).chain(local.map(str::to_owned)).collect();
             let keystore = issue_keystore(&authority, &hosts)?;
-            let settings = server_properties(&node.address, &inter_node_addresses, login.as_deref());
+            let settings = server_properties(&node.address, &inter_node_addresses, jaas_config.as_deref());
             let truststore = files::read(&self.0.join(CA_CERT))?;
             let files = [(SETTINGS, &*settings), (KEYSTORE, &*keystore), (TRUSTSTORE, &*truststore)];
             files::create_dir_with(&self.0.join(&node.name), &files)?;
@@ -245,7 +245,7 @@ fn comma_separated(addresses: &[HostPort]) -> String {
 }
 
 /// Returns the contents of a node's `server.properties`, for `chronik start --config`.
-fn server_properties(address: &HostPort, quorum_addresses: &[HostPort], login: Option<&str>) -> String {
+fn server_properties(address: &HostPort, quorum_addresses: &[HostPort], jaas_config: Option<&str>) -> String {
     let inter_node = inter_node_address(address);
     let interface = match (address.host.contains(':'), address.is_loopback()) {
         (false, true) if address.host.parse::<IpAddr>().is_ok() => address.host.as_str(),
@@ -258,7 +258,7 @@ fn server_properties(address: &HostPort, quorum_addresses: &[HostPort], login: O
         [_] => String::new(),
         all => format!("controller.quorum.bootstrap.servers={}\n", comma_separated(all)),
     };
-    let login = login.map(|login| format!("{JAAS}={}\n", login.replace('\\', "\\\\"))).unwrap_or_default();
+    let jaas_line = jaas_config.map(|value| format!("{JAAS}={}\n", value.replace('\\', "\\\\"))).unwrap_or_default();
     format!(
         "# Clients connect to the SASL_SSL listener. Nodes connect to each other on the SSL listener.\n\
          listeners=SASL_SSL://{interface}:{},SSL://{interface}:{}\n\
@@ -273,7 +273,7 @@ fn server_properties(address: &HostPort, quorum_addresses: &[HostPort], login: O
          ssl.client.auth=required\n\
          # Clients authenticate with SCRAM. If sasl.jaas.config is set, a new cluster creates that user.\n\
          sasl.enabled.mechanisms=SCRAM-SHA-512\n\
-         {login}\
+         {jaas_line}\
          # Principals other than the super users are denied unless an ACL allows the operation.\n\
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
          super.users=User:{ADMIN_USER};User:CN={NODE_COMMON_NAME}\n",

@@ -115,8 +115,8 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     }
 }
 
-fn number_or_null(number_or_null: Option<i64>) -> Value {
-    number_or_null.map_or(Value::Null, |number| json!(number))
+fn number_or_null(number: Option<i64>) -> Value {
+    number.map_or(Value::Null, |number| json!(number))
 }
 
 fn describe_table(group: &GroupDescription, progress: &[PartitionProgress]) -> Result<(), CliError> {

@@ -262,7 +262,7 @@ impl Args {
         }
         if self.consumer && !self.producer && (self.cluster || !self.transactional_id.is_empty()) {
             let text = "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
-                        option should be specified.";
+                 option should be specified.";
             return Err(CliError::Failed(text.into()));
         }
         let mut requested = AclsByPattern::new();

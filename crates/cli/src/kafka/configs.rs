@@ -254,7 +254,8 @@ mod tests {
         };
         assert_eq!(
             entry_line(&entry),
-            "  cleanup.policy=compact sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:cleanup.policy=compact, DEFAULT_CONFIG:log.cleanup.policy=delete}"
+            "  cleanup.policy=compact sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:cleanup.policy=compact, \
+             DEFAULT_CONFIG:log.cleanup.policy=delete}"
         );
     }
 }

@@ -83,7 +83,8 @@ mod tests {
         );
         assert_eq!(
             formatted(ErrorCode::UnknownTopicOrPartition),
-            "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server does not host this topic-partition."
+            "org.apache.kafka.common.errors.UnknownTopicOrPartitionException: This server does not host this \
+             topic-partition."
         );
         let exists = ApiError { code: 36, message: Some("Topic 't' already exists.".into()) };
         assert_eq!(

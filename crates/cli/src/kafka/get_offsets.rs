@@ -45,7 +45,9 @@ fn parse_time(text: &str) -> Result<OffsetSpec, String> {
             Ok(special) => OffsetSpec::Other(special),
             Err(_) => {
                 return Err(format!(
-                    "Malformed time argument {text}. Please use -1 or latest / -2 or earliest / -3 or max-timestamp / -4 or earliest-local / -5 or latest-tiered / -6 or earliest-pending-upload, or a specified long format timestamp"
+                    "Malformed time argument {text}. Please use -1 or latest / -2 or earliest / -3 or max-timestamp / \
+                     -4 or earliest-local / -5 or latest-tiered / -6 or earliest-pending-upload, or a specified long \
+                     format timestamp"
                 ));
             }
         },
@@ -93,19 +95,21 @@ fn parse_filter(text: &str) -> Result<PartitionFilter, CliError> {
     Ok(PartitionFilter { topic, partitions })
 }
 
-fn select_partitions(metadata: &Metadata, rules: &[PartitionFilter], args: &Args) -> Vec<(String, i32, OffsetSpec)> {
+fn select_partitions(metadata: &Metadata, filters: &[PartitionFilter], args: &Args) -> Vec<(String, i32, OffsetSpec)> {
     let topics = metadata.valid_topics().filter(|topic| !(args.exclude_internal_topics && topic.internal));
     let all_partitions =
         topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic.name.clone(), p.index, args.time)));
-    all_partitions.filter(|(topic, partition, _)| rules.iter().any(|rule| rule.matches(topic, *partition))).collect()
+    all_partitions
+        .filter(|(topic, partition, _)| filters.iter().any(|filter| filter.matches(topic, *partition)))
+        .collect()
 }
 
 pub async fn run(args: Args) -> Result<(), CliError> {
     let wrap_error = |failure: CliError| CliError::Failed(format!("Error occurred: {}", errors::text(&failure)));
     let mut client = args.connection.client().map_err(wrap_error)?;
-    let rules = build_filters(&args).map_err(wrap_error)?;
+    let filters = build_filters(&args).map_err(wrap_error)?;
     let metadata = client.metadata(None, false).await.map_err(|e| wrap_error(e.into()))?;
-    let queries = select_partitions(&metadata, &rules, &args);
+    let queries = select_partitions(&metadata, &filters, &args);
     if queries.is_empty() {
         return Err(CliError::Failed(
             "Error occurred: Could not match any topic-partitions with the specified filters".into(),

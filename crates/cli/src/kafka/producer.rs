@@ -82,9 +82,9 @@ pub async fn run(args: Args) -> Result<(), CliError> {
     options.codec = args.compression_codec.unwrap_or(options.codec);
     options.acks = args.request_required_acks.unwrap_or(options.acks);
     options.idempotent &= options.acks == Acks::All;
-    let mut reader = args.reader_config.as_deref().map(settings::load_file).transpose()?.unwrap_or_default();
-    reader.extend(args.reader_properties);
-    let line_format = parse_line_format(&reader).map_err(CliError::Failed)?;
+    let mut reader_settings = args.reader_config.as_deref().map(settings::load_file).transpose()?.unwrap_or_default();
+    reader_settings.extend(args.reader_properties);
+    let line_format = parse_line_format(&reader_settings).map_err(CliError::Failed)?;
     let mut client = args.connection.client_with(&settings)?;
     if std::io::stdin().is_terminal() {
         eprintln!("Each line is sent as a record. Press Ctrl-D to finish.");

@@ -151,8 +151,8 @@ async fn create(client: &mut Client, args: &Args) -> Result<(), CliError> {
     let name = args.topic.clone().unwrap_or_default();
     if name.contains(['.', '_']) {
         print_line(
-            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. \
-             To avoid issues it is best to use either, but not both.",
+            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could \
+             collide. To avoid issues it is best to use either, but not both.",
         )?;
     }
     let assignments = args.replica_assignment.as_deref().map(parse_assignment).transpose()?.unwrap_or_default();
@@ -235,7 +235,8 @@ fn partition_line(topic: &str, p: &PartitionInfo) -> String {
     let leader = if p.leader < 0 { "none".to_owned() } else { p.leader.to_string() };
     let (index, replicas, isr) = (p.index, ids(&p.replicas), ids(&p.isr));
     format!(
-        "\tTopic: {topic}\tPartition: {index}\tLeader: {leader}\tReplicas: {replicas}\tIsr: {isr}\tElr: \tLastKnownElr: "
+        "\tTopic: {topic}\tPartition: {index}\tLeader: {leader}\tReplicas: {replicas}\tIsr: {isr}\tElr: \
+         \tLastKnownElr: "
     )
 }
 

@@ -175,10 +175,10 @@ impl Drain {
         client: &mut Client,
     ) -> Result<(BTreeSet<(String, i32)>, Vec<RejectedReassignment>), ClientError> {
         let metadata = client.metadata(None, false).await?;
-        let mut replicas = ReplicaPlanner::load(client, &metadata).await?;
+        let mut planner = ReplicaPlanner::load(client, &metadata).await?;
         let (mut targets, mut moving) = (Vec::new(), BTreeSet::new());
         for (topic, partition) in self.hosted_partitions(&metadata) {
-            match replicas.replace_node(topic, partition, self.id) {
+            match planner.replace_node(topic, partition, self.id) {
                 Some(Ok(new_replicas)) => targets.push((topic.to_owned(), partition.index, Some(new_replicas))),
                 Some(Err(_)) => continue,
                 None => {}

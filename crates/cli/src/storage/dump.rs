@@ -59,10 +59,10 @@ impl Dump {
             for batch in BatchReader::open(segment)? {
                 let batch = match batch {
                     Ok(batch) => batch,
-                    Err(fault) => {
+                    Err(invalid) => {
                         out.flush()?;
-                        let location = format!("{} at byte {}", segment.path.display(), fault.position);
-                        return Err(CliError::Failed(format!("{location}: {}", fault.reason)));
+                        let location = format!("{} at byte {}", segment.path.display(), invalid.position);
+                        return Err(CliError::Failed(format!("{location}: {}", invalid.reason)));
                     }
                 };
                 if batch.header.last_offset() < self.from {

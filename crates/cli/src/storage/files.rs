@@ -160,34 +160,34 @@ impl BatchReader {
 
     fn read(&mut self) -> Result<Batch, InvalidBatch> {
         let position = self.position;
-        let fault = |reason: String| InvalidBatch { position, reason };
+        let invalid = |reason: String| InvalidBatch { position, reason };
         let remaining = self.len - position;
         if remaining < HEADER_LEN as u64 {
-            return Err(fault(format!("truncated batch header: only {remaining} bytes remain in the segment")));
+            return Err(invalid(format!("truncated batch header: only {remaining} bytes remain in the segment")));
         }
         let mut head = [0; HEADER_LEN];
-        read_exact_at(&*self.file, &mut head, position).map_err(|e| fault(e.to_string()))?;
-        let header = BatchHeader::parse(&head).ok_or_else(|| fault("invalid batch header".into()))?;
+        read_exact_at(&*self.file, &mut head, position).map_err(|e| invalid(e.to_string()))?;
+        let header = BatchHeader::parse(&head).ok_or_else(|| invalid("invalid batch header".into()))?;
         if header.magic != 2 {
-            return Err(fault(format!("unsupported magic value {}: expected 2", header.magic)));
+            return Err(invalid(format!("unsupported magic value {}: expected 2", header.magic)));
         }
-        let size = header.size().ok_or_else(|| fault(format!("invalid batch length {}", header.batch_length)))?;
+        let size = header.size().ok_or_else(|| invalid(format!("invalid batch length {}", header.batch_length)))?;
         if size as u64 > remaining {
-            return Err(fault(format!(
+            return Err(invalid(format!(
                 "truncated batch: its size is {size} bytes, but only {remaining} bytes remain in the segment"
             )));
         }
         if header.base_offset < self.next_offset {
-            return Err(fault(format!(
+            return Err(invalid(format!(
                 "out-of-order batch: base offset is {}, expected at least {}",
                 header.base_offset, self.next_offset
             )));
         }
         let mut bytes = vec![0; size];
-        read_exact_at(&*self.file, &mut bytes, position).map_err(|e| fault(e.to_string()))?;
+        read_exact_at(&*self.file, &mut bytes, position).map_err(|e| invalid(e.to_string()))?;
         let computed = crc_of(&bytes);
         if computed != header.crc {
-            return Err(fault(format!(
+            return Err(invalid(format!(
                 "checksum mismatch: computed {computed:08x}, but the batch header has {:08x}",
                 header.crc
             )));

@@ -158,7 +158,7 @@ fn check_partition(
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), CliError> {
-    let (mut batches, mut count) = (0u64, 0u64);
+    let (mut batches, mut record_count) = (0u64, 0u64);
     let mut end = partition.segments.first().map_or(0, |segment| segment.base_offset);
     let mut finding = Value::from("good");
     let name = vec![json!(partition.topic), json!(partition.partition)];
@@ -177,14 +177,14 @@ fn check_partition(
                     match records::walk(&batch.header, body, DECOMPRESSION_LIMITS, |_| ControlFlow::Continue(())) {
                         Ok(()) => {
                             batches += 1;
-                            count += u64::try_from(batch.header.records_count).unwrap_or(0);
+                            record_count += u64::try_from(batch.header.records_count).unwrap_or(0);
                             end = batch.header.next_offset();
                             continue;
                         }
                         Err(e) => (batch.position, e.to_string()),
                     }
                 }
-                Err(fault) => (fault.position, fault.reason),
+                Err(invalid) => (invalid.position, invalid.reason),
             };
             let location = format!("{} at byte {}: {}", segment.path.display(), problem.0, problem.1);
             // After an unclean shutdown, invalid data in the last segment beyond the recovery point may be a torn
@@ -199,6 +199,6 @@ fn check_partition(
             ));
         }
     }
-    report.add_row([name, vec![json!(batches), json!(count), json!(end), finding]].concat());
+    report.add_row([name, vec![json!(batches), json!(record_count), json!(end), finding]].concat());
     Ok(())
 }

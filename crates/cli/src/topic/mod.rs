@@ -369,10 +369,10 @@ async fn change_replication_factor(
     dry_run: bool,
 ) -> Result<(), ClientError> {
     let metadata = client.metadata(None, false).await?;
-    let mut replicas = ReplicaPlanner::load(client, &metadata).await?;
+    let mut planner = ReplicaPlanner::load(client, &metadata).await?;
     let mut targets = Vec::new();
     for (name, result) in topics.iter_mut().filter(|(_, result)| result.is_ok()) {
-        match plan_reassignments(&metadata, &mut replicas, name, replication_factor) {
+        match plan_reassignments(&metadata, &mut planner, name, replication_factor) {
             Ok(partitions) => targets.extend(partitions),
             Err(e) => *result = Err(e),
         }
@@ -389,7 +389,7 @@ async fn change_replication_factor(
 /// Returns the reassignments needed to give every partition of a topic the requested replication factor.
 fn plan_reassignments(
     metadata: &Metadata,
-    replicas: &mut ReplicaPlanner,
+    planner: &mut ReplicaPlanner,
     name: &str,
     replication_factor: usize,
 ) -> Result<Vec<ReassignmentTarget>, ApiError> {
@@ -397,9 +397,9 @@ fn plan_reassignments(
     let topic = topic.ok_or_else(|| ApiError::from(ErrorCode::UnknownTopicOrPartition))??;
     let mut targets = Vec::new();
     for partition in &topic.partitions {
-        let resized = replicas.resize(name, partition, replication_factor);
+        let resized = planner.resize(name, partition, replication_factor);
         let resized = resized.map_err(|e| ApiError { code: e.code().code(), message: Some(e.to_string()) })?;
-        if resized != replicas.target(name, partition) {
+        if resized != planner.target(name, partition) {
             targets.push((name.to_owned(), partition.index, Some(resized)));
         }
     }

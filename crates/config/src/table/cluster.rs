@@ -159,7 +159,8 @@ pub(super) const KEYS: &[Key] = &[
     broker("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000"), Any, High, ReadOnly,
         "How often high watermarks are checkpointed to disk."),
     broker("replica.lag.time.max.ms", Long, Some("30000"), Any, High, ReadOnly,
-        "How long a follower can go without catching up to the leader before it is removed from the ISR.").is(Supported),
+        "How long a follower can go without catching up to the leader before it is removed from the \
+         ISR.").is(Supported),
     broker("replica.selector.class", String, None, Any, Medium, ReadOnly,
         "Determines which replica a consumer fetches from (KIP-392). By default, consumers fetch from the leader. \
          With `org.apache.kafka.common.replica.RackAwareReplicaSelector`, a consumer fetches from a replica whose \

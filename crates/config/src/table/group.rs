@@ -39,7 +39,8 @@ pub(super) const KEYS: &[Key] = &[
         "How often the members of this consumer group send heartbeats. The coordinator passes this value to the \
          members.").is(Supported),
     group("consumer.session.timeout.ms", Int, Some("45000"), AtLeast(1), &["group.consumer.session.timeout.ms"],
-        "How long the coordinator waits for a heartbeat before it removes a member from this consumer group.").is(Supported),
+        "How long the coordinator waits for a heartbeat before it removes a member from this consumer \
+         group.").is(Supported),
     group("share.assignment.interval.ms", Int, Some("1000"), AtLeast(0), &["group.share.assignment.interval.ms"],
         "Minimum time between two computations of a share group's assignment."),
     group("share.auto.offset.reset", String, Some("latest"), OneOf(&["latest", "earliest"]), &[],

@@ -57,7 +57,8 @@ pub(super) const KEYS: &[Key] = &[
     broker("group.coordinator.threads", Int, Some("4"), AtLeast(1), High, ReadOnly,
         "Number of threads that process group coordinator requests."),
     broker("group.initial.rebalance.delay.ms", Int, Some("0"), Any, Medium, ReadOnly,
-        "How long an empty classic group waits for more members before its first rebalance. Kafka's default is 3000.").is(Supported),
+        "How long an empty classic group waits for more members before its first rebalance. Kafka's \
+         default is 3000.").is(Supported),
     broker("group.max.session.timeout.ms", Int, Some("1800000"), Any, Medium, ReadOnly,
         "Longest session timeout that a member of a classic group can request.").is(Supported),
     broker("group.max.size", Int, Some("2147483647"), AtLeast(1), Medium, ReadOnly,

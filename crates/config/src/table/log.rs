@@ -16,9 +16,10 @@ pub(super) const KEYS: &[Key] = &[
         "Whether the broker creates a missing topic when a Metadata request names it and allows automatic creation. \
          The topic is created before the broker responds to that request.").is(Supported),
     broker("batch.max.decompressed.bytes", Long, Some("67108864"), AtLeast(1_048_576), Medium, ReadOnly,
-        "Maximum decompressed size of a record batch, which protects the broker's memory. The effective limit for a \
-         topic is this value or 32 times `max.message.bytes`, whichever is smaller, but never less than \
-         `max.message.bytes`. The broker stops decompressing a batch at the limit and rejects it as too large.").is(Extension),
+        "Maximum decompressed size of a record batch, which protects the broker's memory. The \
+         effective limit for a topic is this value or 32 times `max.message.bytes`, whichever is \
+         smaller, but never less than `max.message.bytes`. The broker stops decompressing a batch at \
+         the limit and rejects it as too large.").is(Extension),
     broker("compression.gzip.level", Int, Some("-1"), BetweenOr(1, 9, -1), Medium, ClusterWide,
         "The gzip level for batches that the broker compresses. -1 selects the codec's default level. Topics can \
          override this.").is(Supported),
@@ -153,8 +154,9 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum random amount, in hours, by which a segment rolls earlier than its age limit. Used only if \
          `log.roll.jitter.ms` is not set. Topics can override this with `segment.jitter.ms`.").is(Supported),
     broker("log.roll.jitter.ms", Long, None, Any, High, ClusterWide,
-        "Maximum random amount by which a segment rolls earlier than its age limit, so that partitions do not all \
-         roll at the same time. Topics can override this with `segment.jitter.ms`.").falls_back_to(&["log.roll.jitter.hours"]).is(Supported),
+        "Maximum random amount by which a segment rolls earlier than its age limit, so that \
+         partitions do not all roll at the same time. Topics can override this with \
+         `segment.jitter.ms`.").falls_back_to(&["log.roll.jitter.hours"]).is(Supported),
     broker("log.roll.ms", Long, None, Any, High, ClusterWide,
         "Age at which the broker rolls a new segment, even if the active segment is not full. Topics can override \
          this with `segment.ms`.").falls_back_to(&["log.roll.hours"]).is(Supported),

@@ -38,8 +38,9 @@ pub(super) const KEYS: &[Key] = &[
          authentication. Reading metrics then requires the Describe permission on the cluster. HTTP clients \
          authenticate with a password (Basic), a token (Bearer) or a client certificate.").is(Extension),
     broker("inter.broker.listener.name", String, None, Any, Medium, ReadOnly,
-        "Name of the listener that brokers use to replicate partitions. It also carries controller quorum traffic if \
-         there is no controller listener. If this is not set, `security.inter.broker.protocol` selects the listener.").is(Supported),
+        "Name of the listener that brokers use to replicate partitions. It also carries controller \
+         quorum traffic if there is no controller listener. If this is not set, \
+         `security.inter.broker.protocol` selects the listener.").is(Supported),
     broker("listener.security.protocol.map", String, Some("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"),
         Any, Low, ReadOnly,
         "The security protocol of each listener, as `NAME:PROTOCOL` pairs. The default covers listeners that are \
@@ -50,7 +51,8 @@ pub(super) const KEYS: &[Key] = &[
          all interfaces. Chronik's default binds only the loopback interface, whereas Kafka's (`PLAINTEXT://:9092`) \
          binds all interfaces. Unlike in Kafka, listeners cannot be added or removed without a restart.").is(Supported),
     broker("max.connection.creation.rate", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
-        "Maximum number of new connections that the broker accepts per second. Additional connections are delayed.").is(Supported),
+        "Maximum number of new connections that the broker accepts per second. Additional connections \
+         are delayed.").is(Supported),
     broker("max.connections", Int, Some("2147483647"), AtLeast(0), Medium, ClusterWide,
         "Maximum number of open connections across all listeners. At the limit, the broker closes new connections, \
          except on listeners that are dedicated to traffic between nodes.").is(Supported),
@@ -74,8 +76,9 @@ pub(super) const KEYS: &[Key] = &[
     broker("num.network.threads", Int, Some("3"), AtLeast(1), High, ClusterWide,
         "Number of network threads for each listener."),
     broker("queued.max.request.bytes", Long, Some("536870912"), AtLeast(-1), Medium, ReadOnly,
-        "Limit on the total size of the requests that the broker is reading or processing, across all connections. \
-         At the limit, connections wait until memory is released. -1 means no limit, which is Kafka's default.").is(Supported),
+        "Limit on the total size of the requests that the broker is reading or processing, across all \
+         connections. At the limit, connections wait until memory is released. -1 means no limit, \
+         which is Kafka's default.").is(Supported),
     broker("queued.max.requests", Int, Some("500"), AtLeast(1), High, ReadOnly,
         "Maximum number of requests that can wait for a handler thread. At the limit, the broker stops reading \
          requests."),

@@ -126,7 +126,8 @@ pub(super) const KEYS: &[Key] = &[
         "The accepted audiences of OAuth tokens. A token's `aud` claim must contain at least one of them. If the \
          list is empty, only tokens without an audience are accepted.").is(Supported),
     broker("sasl.oauthbearer.expected.issuer", String, None, Any, High, ReadOnly,
-        "The required issuer (`iss` claim) of OAuth tokens. If this is not set, the issuer is not checked.").is(Supported),
+        "The required issuer (`iss` claim) of OAuth tokens. If this is not set, the issuer is not \
+         checked.").is(Supported),
     broker("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), Any, Low, ReadOnly,
         "How often the broker reloads the identity provider's signing keys (JWKS). The broker also reloads them \
          within seconds if a `file:` JWKS changes or if a token refers to an unknown key.").is(Supported),
@@ -135,8 +136,9 @@ pub(super) const KEYS: &[Key] = &[
     broker("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Long, Some("100"), Any, Low, ReadOnly,
         "Initial backoff between attempts to fetch the identity provider's signing keys."),
     broker("sasl.oauthbearer.jwks.endpoint.url", String, None, Any, Medium, ReadOnly,
-        "URL of the identity provider's signing keys (JWKS). Required for `OAUTHBEARER`. Use an `https:` or `file:` \
-         URL. An `http:` URL is accepted only for a loopback address, unless `allow.insecure.listeners` is true.").is(Supported),
+        "URL of the identity provider's signing keys (JWKS). Required for `OAUTHBEARER`. Use an \
+         `https:` or `file:` URL. An `http:` URL is accepted only for a loopback address, unless \
+         `allow.insecure.listeners` is true.").is(Supported),
     broker("sasl.oauthbearer.jwt.retriever.class", Class, Some("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"),
         Any, Medium, ReadOnly,
         "Java class that obtains OAuth tokens."),
@@ -155,7 +157,8 @@ pub(super) const KEYS: &[Key] = &[
         "Java class that verifies a SASL client's credentials. Chronik accepts Kafka's built-in handlers for PLAIN, \
          SCRAM and signed OAuth tokens.").is(UnsupportedSecurity),
     broker("sasl.server.max.receive.size", Int, Some("65536"), AtLeast(1), Medium, ReadOnly,
-        "Maximum size of a request on a SASL connection that has not yet authenticated. Kafka's default is 524288.").is(Supported),
+        "Maximum size of a request on a SASL connection that has not yet authenticated. Kafka's \
+         default is 524288.").is(Supported),
     broker("security.inter.broker.protocol", String, Some("PLAINTEXT"),
         OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly,
         "Selects the inter-broker listener by its security protocol. Used only if `inter.broker.listener.name` is \

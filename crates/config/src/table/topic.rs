@@ -12,8 +12,9 @@ use super::topic;
 #[rustfmt::skip]
 pub(super) const KEYS: &[Key] = &[
     topic("cleanup.policy", List, Some("delete"), ListOf(&["compact", "delete"]), &["log.cleanup.policy"],
-        "The policy for removing old records. `delete` removes segments that exceed the retention time or size, and \
-         `compact` keeps the latest record for each key. You can list both. An empty list keeps all records.").is(Supported),
+        "The policy for removing old records. `delete` removes segments that exceed the retention \
+         time or size, and `compact` keeps the latest record for each key. You can list both. An \
+         empty list keeps all records.").is(Supported),
     topic("compression.gzip.level", Int, Some("-1"), BetweenOr(1, 9, -1), &["compression.gzip.level"],
         "The gzip level for batches that the broker compresses. -1 selects the codec's default level.").is(Supported),
     topic("compression.lz4.level", Int, Some("9"), Between(1, 17), &["compression.lz4.level"],
@@ -54,7 +55,8 @@ pub(super) const KEYS: &[Key] = &[
         "How long a tiered partition keeps segments on local disk. -2 uses `retention.ms`."),
     topic("max.compaction.lag.ms", Long, Some("9223372036854775807"),
         AtLeast(1), &["log.cleaner.max.compaction.lag.ms"],
-        "Maximum time before a record becomes eligible for compaction. Applies only to compacted topics.").is(Supported),
+        "Maximum time before a record becomes eligible for compaction. Applies only to compacted \
+         topics.").is(Supported),
     topic("max.message.bytes", Int, Some("1048588"), AtLeast(0), &["message.max.bytes"],
         "Maximum size of a record batch that a producer can send, measured after compression and including the batch \
          header.").is(Supported),
@@ -89,7 +91,8 @@ pub(super) const KEYS: &[Key] = &[
     topic("remote.storage.enable", Boolean, Some("false"), Any, &[],
         "Whether the topic uses tiered storage. Chronik does not support tiered storage and rejects `true`."),
     topic("retention.bytes", Long, Some("-1"), Any, &["log.retention.bytes"],
-        "Size limit of each partition. Above the limit, the oldest segments are deleted. -1 means no limit.").is(Supported),
+        "Size limit of each partition. Above the limit, the oldest segments are deleted. -1 means no \
+         limit.").is(Supported),
     topic("retention.ms", Long, Some("604800000"),
         AtLeast(-1), &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
         "How long records are retained. -1 means no time limit.").is(Supported),

@@ -19,8 +19,9 @@ pub(super) const KEYS: &[Key] = &[
     broker("producer.id.expiration.check.interval.ms", Int, Some("600000"), AtLeast(1), Low, ReadOnly,
         "How often expired producer IDs are removed. Used by Kafka's tests.").is(Internal),
     broker("producer.id.expiration.ms", Int, Some("86400000"), AtLeast(1), Low, ClusterWide,
-        "How long a partition keeps the state of an idempotent producer after the producer's last write. Once the \
-         state has expired, the broker can no longer detect duplicates of that producer's earlier batches.").is(Supported),
+        "How long a partition keeps the state of an idempotent producer after the producer's last \
+         write. Once the state has expired, the broker can no longer detect duplicates of that \
+         producer's earlier batches.").is(Supported),
     broker("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
         AtLeast(1), Low, ReadOnly,
         "How often the coordinator checks for timed-out transactions to abort."),

@@ -65,8 +65,8 @@ fn same_seed_produces_same_trace() {
 /// The number of seeds within which each injected fault must be detected.
 const FAULT_INJECTION_SEEDS: u64 = 400;
 
-/// At least one seed must expose each fault. If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test runs that many seeds and
-/// counts how many of them expose it.
+/// At least one seed must expose each fault. If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test runs that many seeds
+/// and counts how many of them expose it.
 #[test]
 fn each_injected_fault_is_detected() {
     let seed_override = std::env::var("CHRONIK_INJECTED_FAULT_SEEDS")

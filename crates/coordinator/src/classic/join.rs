@@ -93,9 +93,9 @@ impl ClassicGroup {
         });
         if let Err(error) = result {
             if error == ErrorCode::GroupMaxSizeReached && self.members.contains_key(&member_id) {
-                let members = self.members.len();
+                let members_before = self.members.len();
                 self.remove_member(&member_id, out);
-                self.after_removal(now_ms, members, out);
+                self.after_removal(now_ms, members_before, out);
             }
             out.respond(Some(waiter), ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
         }
@@ -260,9 +260,9 @@ impl ClassicGroup {
         member.client_id = join.client_id;
         member.client_host = join.client_host;
         // The client has abandoned its previous JoinGroup request, so that request is completed with an error.
-        let former = member.awaiting_join.take();
+        let former_waiter = member.awaiting_join.take();
         out.respond(
-            former,
+            former_waiter,
             ClassicResponse::Join(JoinResponse::rejected(join.member_id, ErrorCode::RebalanceInProgress)),
         );
         member.await_join(now_ms, waiter);

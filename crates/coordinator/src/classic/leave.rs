@@ -20,7 +20,7 @@ impl ClassicGroup {
         if self.state == ClassicState::Dead {
             return vec![Err(ErrorCode::CoordinatorNotAvailable); leaving.len()];
         }
-        let members = self.members.len();
+        let members_before = self.members.len();
         let results = leaving
             .iter()
             .map(|member| {
@@ -32,7 +32,7 @@ impl ClassicGroup {
                 Ok(())
             })
             .collect();
-        self.after_removal(now_ms, members, out);
+        self.after_removal(now_ms, members_before, out);
         results
     }
 

@@ -21,7 +21,7 @@ impl ClassicGroup {
         if self.state == ClassicState::Dead {
             return;
         }
-        let members = self.members.len();
+        let members_before = self.members.len();
         self.pending.retain(|_, deadline_ms| *deadline_ms > now_ms);
         let has_expired = |deadline_ms: Option<i64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
         let expired = self.members.iter().filter(|(_, member)| has_expired(member.deadline_ms()));
@@ -33,7 +33,7 @@ impl ClassicGroup {
         for member_id in expired {
             self.remove_member(&member_id, out);
         }
-        self.after_removal(now_ms, members, out);
+        self.after_removal(now_ms, members_before, out);
         self.end_join_if_due(now_ms, out);
     }
 

@@ -211,7 +211,7 @@ impl ConsumerGroup {
         };
         let Some(current) = self.members.get(current_id) else { return Err(unknown_member(current_id)) };
         match (*current_id == request.member_id, request.is_join()) {
-            // The same member may also be retrying its join after a lost response.
+            // The same member is sending a regular heartbeat, or retrying its join after a lost response.
             (true, _) if current.epoch != STATIC_LEAVE_EPOCH && current.classic.is_none() => {
                 check_epoch(current, request).map(|()| None)
             }
@@ -338,8 +338,8 @@ fn check_epoch(member: &Member, request: &Heartbeat) -> Result<(), ConsumerGroup
     Err(ConsumerGroupError::new(ErrorCode::FencedMemberEpoch, message))
 }
 
-fn is_subset(partitions_by_topic: &Assignment, owned: &AssignmentWithEpochs) -> bool {
-    partitions_by_topic.iter().all(|(topic_id, partitions)| {
-        owned.get(topic_id).is_some_and(|assigned| partitions.iter().all(|partition| assigned.contains_key(partition)))
+fn is_subset(owned: &Assignment, assigned: &AssignmentWithEpochs) -> bool {
+    owned.iter().all(|(topic_id, partitions)| {
+        assigned.get(topic_id).is_some_and(|epochs| partitions.iter().all(|partition| epochs.contains_key(partition)))
     })
 }

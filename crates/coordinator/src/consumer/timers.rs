@@ -7,7 +7,8 @@ use super::{BrokerView, ConsumerGroup};
 pub enum MemberTimeout {
     /// The member sent no heartbeat within the session timeout.
     Session,
-    /// The member did not revoke its partitions within the rebalance timeout.
+    /// The member did not revoke its partitions, or a classic member did not rejoin or sync, within the rebalance
+    /// timeout.
     Rebalance,
 }
 

@@ -154,9 +154,9 @@ fn start_runtime(name: String, running: &mut ThreadHandles) -> io::Result<Handle
     Ok(handle)
 }
 
-/// Sets the calling thread's nice value to 10, which gives it about a tenth of a contended CPU, so clients can still
-/// authenticate with a busy broker. Only Linux has per-thread nice values. On other systems, or if the call fails, the
-/// priority is unchanged.
+/// Sets the calling thread's nice value to 10, which gives it about a tenth of a contended CPU. Handshakes then cannot
+/// starve the workers, but clients can still authenticate while the broker is busy. Only Linux has per-thread nice
+/// values. On other systems, or if the call fails, the priority is unchanged.
 fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(10);

@@ -117,10 +117,10 @@ impl Disk for SimDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let inner = self.0.lock();
-        let now = &inner.state.visible;
-        let entries = now.dir(lookup(now, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
+        let tree = &inner.state.visible;
+        let entries = tree.dir(lookup(tree, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
         let entry = |(name, inode): (&Arc<str>, &Inode)| {
-            let len = now.contents(*inode).map(|contents| contents.len() as u64);
+            let len = tree.contents(*inode).map(|contents| contents.len() as u64);
             DirEntry { name: name.to_string(), is_dir: len.is_none(), len: len.unwrap_or(0) }
         };
         Ok(entries.iter().map(entry).collect())
@@ -128,8 +128,8 @@ impl Disk for SimDisk {
 
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
         let inner = self.0.lock();
-        let now = &inner.state.visible;
-        let entries = now.dir(lookup(now, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
+        let tree = &inner.state.visible;
+        let entries = tree.dir(lookup(tree, dir)?).ok_or(io::ErrorKind::NotADirectory)?;
         Ok(entries.keys().map(|name| name.to_string()).collect())
     }
 

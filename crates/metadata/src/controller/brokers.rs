@@ -46,7 +46,7 @@ impl EntryBuilder<'_> {
         let existing = self.image.broker(request.broker_id);
         let is_local =
             is_local_broker(&self.image, request.broker_id) && request.incarnation_id == local_incarnation_id;
-        let (broker_epoch, fenced, moved_at) = match existing {
+        let (broker_epoch, fenced, state_change_offset) = match existing {
             Some(existing) if existing.incarnation_id == request.incarnation_id => {
                 (existing.epoch, existing.fenced, existing.state_change_offset)
             }
@@ -61,7 +61,7 @@ impl EntryBuilder<'_> {
             rack: request.rack,
             fenced,
             registered_ms: self.now_ms,
-            state_change_offset: moved_at,
+            state_change_offset,
         })])?;
         Ok(RegisteredBroker { broker_epoch })
     }

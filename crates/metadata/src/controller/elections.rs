@@ -21,8 +21,8 @@ use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
 
-/// The value of `min.insync.replicas` assumed if the metadata does not set it. A leader's static config cannot be
-/// lower.
+/// The value of `min.insync.replicas` assumed if the metadata does not set it. This is safe because a leader's static
+/// config can only be the same or higher.
 const DEFAULT_MIN_ISR: usize = 1;
 /// The maximum size of an entry that changes partitions after brokers are fenced or unfenced, about 10,000 changes.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
@@ -213,9 +213,9 @@ impl EntryBuilder<'_> {
     }
 
     pub(super) fn min_insync_replicas_of(&self, topic: &str) -> usize {
-        let set = configured_min_isr(self.image.topic_configs(topic))
+        let configured = configured_min_isr(self.image.topic_configs(topic))
             .or_else(|| configured_min_isr(self.image.broker_configs(None)));
-        set.unwrap_or(DEFAULT_MIN_ISR)
+        configured.unwrap_or(DEFAULT_MIN_ISR)
     }
 
     /// Returns the records that clear the ELR of each partition whose ISR satisfies the new `min.insync.replicas` in

@@ -237,9 +237,9 @@ impl Controller {
     pub fn handle(&mut self, now_ms: i64, request: Request) -> Decision {
         let request = match request {
             Request::CoordinatorWrite(write) => {
-                let CoordinatorWrite { broker_id, since_offset: since, .. } = write;
+                let CoordinatorWrite { broker_id, since_offset, .. } = write;
                 let is_coordinator =
-                    |group_id: &str| self.pending_image.is_coordinator_since(broker_id, group_id, since);
+                    |group_id: &str| self.pending_image.is_coordinator_since(broker_id, group_id, since_offset);
                 if !write.group_ids().into_iter().all(is_coordinator) {
                     return Decision { records: Vec::new(), response: write.not_coordinator_response() };
                 }

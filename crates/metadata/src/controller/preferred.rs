@@ -28,7 +28,7 @@ impl EntryBuilder<'_> {
                 true => self.unclean_leader(partition),
                 false => self.preferred_leader(partition),
             };
-            let outcome = elected.and_then(|leader| {
+            let result = elected.and_then(|leader| {
                 let record = Record::PartitionChange(PartitionChange {
                     topic_id: topic.id.into(),
                     partition: index,
@@ -47,7 +47,7 @@ impl EntryBuilder<'_> {
                 records.push(record);
                 Ok(leader)
             });
-            results.push(ElectedLeader { topic_id: topic.id, partition: index, result: outcome });
+            results.push(ElectedLeader { topic_id: topic.id, partition: index, result });
         }
         if !records.is_empty() {
             self.add_unchecked(records);

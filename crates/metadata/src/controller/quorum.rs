@@ -178,7 +178,7 @@ impl EntryBuilder<'_> {
     }
 
     /// Takes the next step in removing a member whose node has returned without its metadata log, and returns the error
-    /// for the joining node. Refuses if the member may still be running, is the only voter, or is the active
+    /// for the joining node. Removes nothing if the member may still be running, is the only voter, or is the active
     /// controller.
     fn replace_member(
         &mut self,

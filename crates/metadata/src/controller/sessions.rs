@@ -196,10 +196,10 @@ impl BrokerSessions {
     /// shutdown, reported a full or failed disk, or is known to have exited.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         let session = self.by_broker.get(&broker_id)?;
-        let wants_out = session.last_heartbeat.is_some_and(|heartbeat| {
+        let needs_fencing = session.last_heartbeat.is_some_and(|heartbeat| {
             heartbeat.want_fence || heartbeat.want_shut_down || heartbeat.disk >= DiskState::Full
         });
-        (!wants_out && !session.has_exited).then(|| now_ms.saturating_sub(session.last_contact_ms))
+        (!needs_fencing && !session.has_exited).then(|| now_ms.saturating_sub(session.last_contact_ms))
     }
 
     /// Records that a broker's process has exited, which is known when a new process takes over its data directory or
@@ -234,20 +234,20 @@ impl BrokerSessions {
             let is_expired = now_ms.saturating_sub(session.last_contact_ms) >= self.timeout_ms;
             let is_down = self.unreachable.contains(&broker.id) || session.has_exited;
             let is_offline = (is_expired || is_down) && !is_local_broker(image, broker.id);
-            let wants_out = heartbeat.is_some_and(|heartbeat| heartbeat.want_fence || heartbeat.want_shut_down)
+            let needs_fencing = heartbeat.is_some_and(|heartbeat| heartbeat.want_fence || heartbeat.want_shut_down)
                 || full.contains(&broker.id);
             let is_in_handover =
                 session.shutdown_requested_ms.is_some_and(|since_ms| now_ms < since_ms + HANDOVER_DELAY_MS);
             let is_caught_up = heartbeat.is_some_and(|heartbeat| heartbeat.metadata_offset >= broker.epoch);
-            if !is_expired && !wants_out {
+            if !is_expired && !needs_fencing {
                 unexpired.insert(broker.id);
             }
             match broker.fenced {
-                true if is_caught_up && !is_offline && !wants_out => transitions.to_unfence.push(broker.id),
-                false if wants_out && !is_offline && is_in_handover && has_successors => {
+                true if is_caught_up && !is_offline && !needs_fencing => transitions.to_unfence.push(broker.id),
+                false if needs_fencing && !is_offline && is_in_handover && has_successors => {
                     transitions.handing_over.push(broker.id)
                 }
-                false if is_offline || wants_out => transitions.to_fence.push(broker.id),
+                false if is_offline || needs_fencing => transitions.to_fence.push(broker.id),
                 false if low.contains(&broker.id) => transitions.handing_over.push(broker.id),
                 _ => {}
             }

@@ -159,7 +159,8 @@ pub enum AclError {
     ClusterName,
     /// The principal has no colon between its type and its name.
     #[error(
-        "Could not parse principal from `{0}` (no colon is present separating the principal type from the principal name)"
+        "Could not parse principal from `{0}` (no colon is present separating the principal type from the principal \
+         name)"
     )]
     Principal(String),
     /// The type or the name of the principal is empty.

@@ -169,7 +169,7 @@ impl Interner {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let ids = |h: &ReplicaLists| h.lists().iter().map(|list| list.len()).sum::<usize>();
-        self.0.iter().map(|h| 8 + 16 + size_of::<ReplicaLists>() + 4 * ids(h)).sum()
+        let id_count = |interned: &ReplicaLists| interned.lists().iter().map(|list| list.len()).sum::<usize>();
+        self.0.iter().map(|interned| 8 + 16 + size_of::<ReplicaLists>() + 4 * id_count(interned)).sum()
     }
 }

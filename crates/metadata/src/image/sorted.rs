@@ -120,31 +120,31 @@ mod tests {
     #[test]
     fn behaves_like_a_sorted_vector() {
         let mut state = 1u64;
-        let mut index = SortedList::<u32>::default();
+        let mut list = SortedList::<u32>::default();
         let mut model = Vec::<u32>::new();
         for step in 0..20_000 {
             state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
             let slot = (state >> 33) as u32 % 3000;
-            let before = (step % 1000 == 0).then(|| (index.clone(), model.clone()));
+            let before = (step % 1000 == 0).then(|| (list.clone(), model.clone()));
             match model.binary_search(&slot) {
                 Ok(at) => {
-                    assert_eq!(index.find(|s| s.cmp(&slot)), Some(&slot));
-                    assert_eq!(index.remove(|s| s.cmp(&slot)), Some(slot));
+                    assert_eq!(list.find(|s| s.cmp(&slot)), Some(&slot));
+                    assert_eq!(list.remove(|s| s.cmp(&slot)), Some(slot));
                     model.remove(at);
                 }
                 Err(at) => {
-                    assert_eq!(index.find(|s| s.cmp(&slot)), None);
-                    assert_eq!(index.remove(|s| s.cmp(&slot)), None);
-                    assert_eq!(index.insert(slot, |s| s.cmp(&slot)), Ok(()));
-                    assert_eq!(index.insert(slot, |s| s.cmp(&slot)), Err(slot));
+                    assert_eq!(list.find(|s| s.cmp(&slot)), None);
+                    assert_eq!(list.remove(|s| s.cmp(&slot)), None);
+                    assert_eq!(list.insert(slot, |s| s.cmp(&slot)), Ok(()));
+                    assert_eq!(list.insert(slot, |s| s.cmp(&slot)), Err(slot));
                     model.insert(at, slot);
                 }
             }
             if let Some((old, old_model)) = before {
                 assert_eq!(old.iter().copied().collect::<Vec<_>>(), old_model);
-                assert_eq!(index.iter().copied().collect::<Vec<_>>(), model);
+                assert_eq!(list.iter().copied().collect::<Vec<_>>(), model);
                 let from: Vec<_> = model.iter().copied().filter(|s| *s >= slot).collect();
-                assert_eq!(index.iter_from(|s| s.cmp(&slot)).copied().collect::<Vec<_>>(), from);
+                assert_eq!(list.iter_from(|s| s.cmp(&slot)).copied().collect::<Vec<_>>(), from);
             }
         }
     }
@@ -161,11 +161,11 @@ mod tests {
 
     #[test]
     fn ordered_inserts_fill_chunks_completely() {
-        let mut index = SortedList::default();
+        let mut list = SortedList::default();
         for slot in 0..10_240 {
-            assert_eq!(index.insert(slot, |s| s.cmp(&slot)), Ok(()));
+            assert_eq!(list.insert(slot, |s| s.cmp(&slot)), Ok(()));
         }
-        assert_eq!(index.chunks.len(), 10_240 / MAX_CHUNK_LEN);
-        assert!(index.iter().copied().eq(0..10_240));
+        assert_eq!(list.chunks.len(), 10_240 / MAX_CHUNK_LEN);
+        assert!(list.iter().copied().eq(0..10_240));
     }
 }

@@ -107,7 +107,8 @@ pub enum OpenError {
         error: std::io::Error,
     },
     /// The latest snapshot is corrupt or in an unsupported format.
-    #[error("{}: cannot load the metadata snapshot, which is either corrupt or in a format that this version of Chronik \
+    #[error(
+        "{}: cannot load the metadata snapshot, which is either corrupt or in a format that this version of Chronik \
          does not support: {error}", file.display())]
     Snapshot {
         /// The snapshot file.
@@ -184,7 +185,8 @@ pub enum OpenError {
         recovery_point: Offset,
     },
     /// No snapshot reaches the log start offset.
-    #[error("{}: the metadata log starts at offset {log_start_offset}, but the snapshot that covers the earlier offsets \
+    #[error(
+        "{}: the metadata log starts at offset {log_start_offset}, but the snapshot that covers the earlier offsets \
          is missing", dir.display())]
     MissingSnapshot {
         /// The metadata log directory.

@@ -165,7 +165,8 @@ impl StandaloneWriter {
         match blocking(&*self.env.tasks, move || disk::write_vote(&location, &vote)).await? {
             Ok(()) => Some(restored),
             Err(error) => {
-                tracing::warn!(dir = %self.location.dir.display(), %error, "cannot write the quorum-state file; this node stays standalone and other nodes cannot join \
+                tracing::warn!(dir = %self.location.dir.display(), %error,
+                    "cannot write the quorum-state file; this node stays standalone and other nodes cannot join \
                      until a retry succeeds");
                 None
             }
@@ -334,7 +335,8 @@ fn write(log: &mut Log, epoch: LeaderEpoch, now_ms: i64, proposal: &Proposal) ->
     let mut write_result = WriteResult::default();
     write_result.error = append(log, epoch, now_ms, proposal, &mut write_result).err();
     log.checkpoint_epochs();
-    // A failed append may have left partial data behind, so the earlier batches of the proposal are not flushed either.
+    // A failed append may have left partial data behind, so nothing is flushed, not even the proposal's earlier
+    // batches.
     if write_result.failure.is_none()
         && let Some(ticket) = log.sync_ticket()
     {

@@ -181,8 +181,8 @@ impl Driver {
                     self.catch_panic(|driver| driver.on_flush_complete(flushed));
                     continue;
                 }
-                // The only member of a quorum needs no heartbeat or election timer, so it only ticks when it has
-                // something to retry.
+                // The only member of a quorum needs no heartbeat or election timer, so it ticks only while a read or
+                // write may need a retry.
                 _ = ticks.tick(), if !self.is_sole_member() || self.has_pending_retry() => {
                     self.catch_panic(Self::on_tick);
                     continue;
@@ -488,12 +488,15 @@ impl Driver {
             (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.published));
         self.env.tasks.run_sync(Box::new(move || {
             // Deleting old segments first frees disk space for the writes.
-            let cleanup = pending_cleanup.map(|id| (id, snapshots::delete_covered_log(&location, &mut log, id, now_ms)));
-            let failed_cleanup = cleanup.and_then(|(id, cleanup)| cleanup.err().map(|error| (id, error))).map(|(id, error)| {
-                tracing::warn!(%error, "cannot delete the metadata log segments or older snapshots that the latest snapshot covers; \
+            let cleanup =
+                pending_cleanup.map(|id| (id, snapshots::delete_covered_log(&location, &mut log, id, now_ms)));
+            let failed_cleanup =
+                cleanup.and_then(|(id, cleanup)| cleanup.err().map(|error| (id, error))).map(|(id, error)| {
+                    tracing::warn!(%error,
+                    "cannot delete the metadata log segments or older snapshots that the latest snapshot covers; \
                      retrying with the next write");
-                id
-            });
+                    id
+                });
             let result = disk::store(&location, &mut log, &writes, now_ms);
             if let Err(StoreError::OutOfResources { is_full: true }) = result {
                 published.record_disk_full(&location);

@@ -1,11 +1,11 @@
-//! The safety invariants that are checked after every step, against a global record of committed data that brokers
+//! The safety invariants that are checked after every step, against a global list of committed records that brokers
 //! cannot see.
 
 use super::*;
 
 impl Simulation {
     /// Checks that a broker's high watermark has not decreased and that its visible records match the committed ones.
-    /// Adds newly visible records to the committed record.
+    /// Appends newly visible records to `committed`.
     pub(super) fn check_visible_records(&mut self, id: usize) -> Result<(), String> {
         if self.fault == Some(Fault::UncleanElections) {
             return Ok(());

@@ -28,8 +28,8 @@ pub struct RecordChecker {
 }
 
 impl RecordChecker {
-    pub fn register_producer(&mut self, register_producer: u32, idempotent: bool) {
-        self.idempotent.insert(register_producer, idempotent);
+    pub fn register_producer(&mut self, producer: u32, idempotent: bool) {
+        self.idempotent.insert(producer, idempotent);
     }
 
     /// Records that a write was acknowledged at `position`.

@@ -20,7 +20,7 @@ use crate::files::read_files;
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Crash {
-        cut: CrashMode,
+        mode: CrashMode,
     },
     /// The process crashes, and one bit near the end of each audited partition's log is flipped before it restarts.
     Corrupt,
@@ -35,7 +35,7 @@ enum Fault {
     /// The machine loses power while all replicas are in sync. Records that were acknowledged but not flushed can be
     /// lost.
     PowerLoss {
-        cut: CrashMode,
+        mode: CrashMode,
     },
     /// The broker restarts with an empty disk.
     Wipe,
@@ -86,9 +86,9 @@ pub(super) fn schedule(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
         let other = (node + 1 + pick(brokers as u64 - 1) as usize) % brokers;
         let fault = match pick(12) {
             0..=3 => {
-                let cuts: Vec<_> =
+                let modes: Vec<_> =
                     [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).collect();
-                Fault::Crash { cut: cuts[pick(cuts.len() as u64) as usize] }
+                Fault::Crash { mode: modes[pick(modes.len() as u64) as usize] }
             }
             4 => Fault::Stop,
             5..=6 => Fault::Pause,
@@ -157,7 +157,7 @@ pub(super) fn schedule_data_loss(brokers: usize, random: &Random) -> Vec<Schedul
         let fault = match pick(4) {
             0 => Fault::Wipe,
             1 => Fault::FakeFsync,
-            _ => Fault::PowerLoss { cut: CrashMode::POWER_LOSS[pick(CrashMode::POWER_LOSS.len() as u64) as usize] },
+            _ => Fault::PowerLoss { mode: CrashMode::POWER_LOSS[pick(CrashMode::POWER_LOSS.len() as u64) as usize] },
         };
         ScheduledFault { at, node: pick(brokers as u64) as usize, fault, duration_ms: pick(1_000) }
     };
@@ -218,7 +218,7 @@ fn inject(cluster: &mut Cluster, brokers: usize, node: usize, fault: Fault) {
         failure,
     };
     match fault {
-        Fault::Crash { cut } => cluster.crash(node, cut),
+        Fault::Crash { mode } => cluster.crash(node, mode),
         Fault::Corrupt => {
             let is_replicated = all_in_sync(cluster);
             cluster.crash(node, CrashMode::Process);
@@ -229,7 +229,7 @@ fn inject(cluster: &mut Cluster, brokers: usize, node: usize, fault: Fault) {
         Fault::PowerLoss { .. } | Fault::Wipe if !can_lose_a_broker(cluster, brokers) => {
             cluster.crash(node, CrashMode::Process)
         }
-        Fault::PowerLoss { cut } => cluster.crash(node, cut),
+        Fault::PowerLoss { mode } => cluster.crash(node, mode),
         Fault::Wipe => {
             cluster.crash(node, CrashMode::Process);
             cluster.replace_disk_of_member(node, SimDisk::new(cluster.now_ms()));

@@ -298,9 +298,9 @@ fn alter_request(topic: &str, key: &'static str, value: &'static str) -> Increme
 }
 
 fn quota_request(key: &'static str, value: f64) -> AlterClientQuotasRequest {
-    let kind = EntityData::default().with_entity_type(StrBytes::from_static_str("client-id")).with_entity_name(None);
+    let entity = EntityData::default().with_entity_type(StrBytes::from_static_str("client-id")).with_entity_name(None);
     let quota = OpData::default().with_key(StrBytes::from_static_str(key)).with_value(value);
-    let entry = EntryData::default().with_entity(vec![kind]).with_ops(vec![quota]);
+    let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![quota]);
     AlterClientQuotasRequest::default().with_entries(vec![entry])
 }
 

@@ -25,7 +25,7 @@ async fn create_topic(broker: &Standalone) {
 
 /// Forms a stable group of two members, of which the first owns the partition, then crashes the broker. Returns the
 /// members and the disk.
-fn crashed(cut: CrashMode) -> (Consumer, Consumer, SimDisk) {
+fn crashed(mode: CrashMode) -> (Consumer, Consumer, SimDisk) {
     let disk = SimDisk::new(1);
     let (first, second) = simulate(&disk, &[NO_ASSIGNMENT_DELAY], async |broker| {
         create_topic(&broker).await;
@@ -39,22 +39,22 @@ fn crashed(cut: CrashMode) -> (Consumer, Consumer, SimDisk) {
         assert_eq!((first.epoch, second.epoch), (2, 2));
         (first.disconnected(), second.disconnected())
     });
-    disk.crash(cut);
+    disk.crash(mode);
     (first, second, disk)
 }
 
 #[test]
 fn crash_preserves_members_without_rebalance() {
-    for cut in [CrashMode::Process].into_iter().chain(CrashMode::POWER_LOSS) {
-        let (first, second, disk) = crashed(cut);
+    for mode in [CrashMode::Process].into_iter().chain(CrashMode::POWER_LOSS) {
+        let (first, second, disk) = crashed(mode);
         simulate(&disk, &[NO_ASSIGNMENT_DELAY], async move |broker| {
             let (mut first, mut second) = (first.reconnected(&broker).await, second.reconnected(&broker).await);
-            assert_eq!(first.heartbeat().await, (0, false), "{cut:?}");
-            assert_eq!(second.heartbeat().await, (0, false), "{cut:?}");
-            assert_eq!(first.describe().await, ("Stable".to_owned(), 2, 2), "{cut:?}");
-            assert_eq!(first.committed(first.epoch).await, Ok(7), "{cut:?}");
-            assert_eq!(first.commit(first.epoch, 9).await, 0, "{cut:?}");
-            assert_eq!(second.leave().await, 0, "{cut:?}");
+            assert_eq!(first.heartbeat().await, (0, false), "{mode:?}");
+            assert_eq!(second.heartbeat().await, (0, false), "{mode:?}");
+            assert_eq!(first.describe().await, ("Stable".to_owned(), 2, 2), "{mode:?}");
+            assert_eq!(first.committed(first.epoch).await, Ok(7), "{mode:?}");
+            assert_eq!(first.commit(first.epoch, 9).await, 0, "{mode:?}");
+            assert_eq!(second.leave().await, 0, "{mode:?}");
         });
     }
 }
@@ -90,7 +90,7 @@ fn commits_with_stale_member_epoch_are_rejected() {
         assert_eq!(second.committed(1).await, Err(STALE_MEMBER_EPOCH));
         assert_eq!(second.committed(2).await, Ok(3));
         assert_eq!(first.commit(-1, 6).await, STALE_MEMBER_EPOCH);
-        let mut non_member = Consumer::connect(&broker, GROUP, "stranger").await;
+        let mut non_member = Consumer::connect(&broker, GROUP, "outsider").await;
         assert_eq!(non_member.commit(2, 6).await, UNKNOWN_MEMBER_ID);
         assert_eq!(non_member.committed(2).await, Err(UNKNOWN_MEMBER_ID));
         assert_eq!((first.leave().await, second.leave().await), (0, 0));
@@ -180,7 +180,7 @@ fn rejected_join_does_not_change_protocol_of_empty_group() {
 fn commit_to_unknown_group_returns_version_specific_error() {
     simulate(&SimDisk::new(1), &[NO_ASSIGNMENT_DELAY], async |broker| {
         create_topic(&broker).await;
-        let mut consumer = Consumer::connect(&broker, GROUP, "nobody").await;
+        let mut consumer = Consumer::connect(&broker, GROUP, "absent").await;
         assert_eq!(consumer.commit(1, 7).await, GROUP_ID_NOT_FOUND);
         let mut old = Member::connect(&broker, GROUP).await;
         old.generation = 1;

@@ -17,7 +17,7 @@ async fn create_topic(broker: &Standalone) {
 }
 
 /// Forms a single-member group, commits an offset, then crashes the broker. Returns the member and the disk.
-fn crashed(cut: CrashMode) -> (Member, SimDisk) {
+fn crashed(mode: CrashMode) -> (Member, SimDisk) {
     let disk = SimDisk::new(1);
     let member = simulate(&disk, &[], async |broker| {
         create_topic(&broker).await;
@@ -25,20 +25,20 @@ fn crashed(cut: CrashMode) -> (Member, SimDisk) {
         assert_eq!(member.commit("t", 7, "words").await, 0);
         member.disconnected()
     });
-    disk.crash(cut);
+    disk.crash(mode);
     (member, disk)
 }
 
 #[test]
 fn crash_preserves_commits_without_rebalance() {
-    for cut in [CrashMode::Process].into_iter().chain(CrashMode::POWER_LOSS) {
-        let (member, disk) = crashed(cut);
+    for mode in [CrashMode::Process].into_iter().chain(CrashMode::POWER_LOSS) {
+        let (member, disk) = crashed(mode);
         simulate(&disk, &[], async move |broker| {
             let mut member = member.reconnected(&broker).await;
-            assert_eq!(member.heartbeat().await, 0, "{cut:?}");
-            assert_eq!(member.committed("t").await, (7, "words".into()), "{cut:?}");
-            assert_eq!(member.commit("t", 9, "").await, 0, "{cut:?}");
-            assert_eq!(member.committed("t").await, (9, String::new()), "{cut:?}");
+            assert_eq!(member.heartbeat().await, 0, "{mode:?}");
+            assert_eq!(member.committed("t").await, (7, "words".into()), "{mode:?}");
+            assert_eq!(member.commit("t", 9, "").await, 0, "{mode:?}");
+            assert_eq!(member.committed("t").await, (9, String::new()), "{mode:?}");
         });
     }
 }
@@ -207,12 +207,12 @@ fn last_leave_group_completes_only_when_empty_group_is_durable() {
         let mut member = Member::new(connect().await, GROUP).into_sole_member("all").await;
         let gate = disk_handle.block_calls(DiskCall::SyncData, "/data/__meta-0/");
         let left = tokio::spawn(async move { member.leave().await });
-        let stored = async {
+        let flush_started = async {
             while gate.blocked_calls() == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), stored)
+        tokio::time::timeout(Duration::from_secs(30), flush_started)
             .await
             .expect("the broker should start flushing the empty group");
         // During the flush, DeleteGroups must return a retriable error rather than NON_EMPTY_GROUP.
@@ -290,7 +290,7 @@ fn offset_delete_only_affects_unsubscribed_topics() {
         assert_eq!(member.leave().await, 0);
         assert_eq!(member.delete_offsets("t").await, Ok([0, UNKNOWN_TOPIC_OR_PARTITION]));
         assert_eq!(member.committed("t").await.0, -1);
-        member.switch_group("nobody".to_owned());
+        member.switch_group("absent".to_owned());
         assert_eq!(member.delete_offsets("t").await, Err(GROUP_ID_NOT_FOUND));
         // This group has only the offsets of a consumer that uses manual assignment.
         let mut manual = Member::connect(&broker, "alone").await;

@@ -118,7 +118,7 @@ fn strays_from_old_metadata_are_restored_with_newer_metadata() {
 /// outdated.
 #[test]
 fn data_is_kept_when_outdated_metadata_is_undetectable() {
-    for cut in [CrashMode::Process, CrashMode::KeepNone, CrashMode::KeepAll] {
+    for mode in [CrashMode::Process, CrashMode::KeepNone, CrashMode::KeepAll] {
         let disk = disk();
         populate_topic(&disk, "old", 3);
         copy(&disk, METADATA_DIR, "/last-week");
@@ -127,7 +127,7 @@ fn data_is_kept_when_outdated_metadata_is_undetectable() {
             client.create("new", &[]).await;
             client.produce_all("new", &numbered("new", 0..4)).await;
         });
-        disk.crash(cut);
+        disk.crash(mode);
         copy(&disk, "/last-week", METADATA_DIR);
         simulate(&disk, &[], async |broker| {
             assert_eq!(restore_and_read(&broker, "new").await, numbered("new", 0..4));
@@ -250,9 +250,9 @@ fn crash_while_restoring_stray_partition_loses_nothing() {
     assert!(history.ops().len() > 20, "the startup should have written to the disk");
     let mut replay = history.replay();
     loop {
-        for cut in [CrashMode::KeepNone, CrashMode::KeepAll, CrashMode::KeepEntries] {
+        for mode in [CrashMode::KeepNone, CrashMode::KeepAll, CrashMode::KeepEntries] {
             let boundary = replay.boundary();
-            assert_eq!(read_back(&replay.image(cut, 1), "t"), numbered("t", 0..5), "{boundary} {cut:?}");
+            assert_eq!(read_back(&replay.image(mode, 1), "t"), numbered("t", 0..5), "{boundary} {mode:?}");
         }
         if replay.step().is_none() {
             break;

@@ -152,12 +152,12 @@ fn recreated_topic_inherits_no_state_even_after_crash() {
         assert_eq!(client.read_all("t").await, numbered("new", 0..5));
         assert_eq!(client.fetch("t", 6).await.0, OFFSET_OUT_OF_RANGE);
     });
-    for (seed, cut) in [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).enumerate() {
-        simulate(&disk.image(cut, seed as u64), &[], async move |broker| {
+    for (seed, mode) in [CrashMode::Process, CrashMode::Mixed].into_iter().chain(CrashMode::POWER_LOSS).enumerate() {
+        simulate(&disk.image(mode, seed as u64), &[], async move |broker| {
             let mut client = Client::connect(&broker).await;
-            assert_eq!(client.offset("t", EARLIEST).await, 0, "{cut:?}");
-            assert_eq!(client.read_all("t").await, numbered("new", 0..5), "{cut:?}");
-            assert_eq!(client.offset("t", LATEST).await, 5, "{cut:?}");
+            assert_eq!(client.offset("t", EARLIEST).await, 0, "{mode:?}");
+            assert_eq!(client.read_all("t").await, numbered("new", 0..5), "{mode:?}");
+            assert_eq!(client.offset("t", LATEST).await, 5, "{mode:?}");
         });
     }
 }
@@ -482,9 +482,9 @@ fn idle_partition_is_evicted_and_needs_no_recovery() {
             .expect("the idle partition should be evicted");
         assert_eq!(client.read_all("idle").await, numbered("idle", 0..5), "the evicted partition should reopen");
     });
-    for (seed, cut) in [CrashMode::Process].into_iter().chain(CrashMode::POWER_LOSS).enumerate() {
-        let image = disk.image(cut, seed as u64);
-        assert_eq!(read_back(&image, "idle"), numbered("idle", 0..5), "{cut:?}");
+    for (seed, mode) in [CrashMode::Process].into_iter().chain(CrashMode::POWER_LOSS).enumerate() {
+        let image = disk.image(mode, seed as u64);
+        assert_eq!(read_back(&image, "idle"), numbered("idle", 0..5), "{mode:?}");
     }
     disk.crash(CrashMode::KeepNone);
     simulate(&disk, &[], async move |broker| {

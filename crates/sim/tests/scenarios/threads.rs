@@ -106,13 +106,13 @@ fn shutdown_is_clean_only_if_log_being_evicted_can_be_written() {
     let value = "x".repeat(50_000);
     for (times, clean) in [(1, true), (u64::MAX, false)] {
         let disk = disk();
-        let (disk_handle, all) = (disk.clone(), value.clone());
+        let (disk_handle, record_value) = (disk.clone(), value.clone());
         on_threads(&disk, &[("log.flush.offset.checkpoint.interval.ms", "20")], async move |threaded| {
             let mut client = client(&threaded).await;
             client.create("t", &[]).await;
             let closing = disk_handle.block_calls(DiskCall::Write, "/data/t-0/00000000000000000000.index");
             // A single large record is used, because the log may be evicted as soon as it has enough data for an index.
-            client.produce("t", -1, &all).await;
+            client.produce("t", -1, &record_value).await;
             until("the broker evicts the idle partition", || closing.blocked_calls() > 0).await;
             disk_handle.inject_fault(FaultRule {
                 call: DiskCall::Write,
@@ -330,8 +330,8 @@ async fn client_per_worker(threaded: &Threaded) -> Vec<Client> {
     }
     clients[0].create("other", &[]).await;
     clients[0].produce_all("other", &numbered("value", 0..1)).await;
-    for other in &mut clients {
-        assert_eq!(other.offset("other", EARLIEST).await, 0);
+    for client in &mut clients {
+        assert_eq!(client.offset("other", EARLIEST).await, 0);
     }
     clients
 }
@@ -339,12 +339,12 @@ async fn client_per_worker(threaded: &Threaded) -> Vec<Client> {
 /// Opens `gate`, which lets a fetch proceed to its next blocked read. Asserts that all `clients` are served in between,
 /// including the one on the fetch's thread.
 async fn release_and_assert_served(gate: Gate, clients: &mut [Client]) {
-    for other in &mut *clients {
-        other.begin_fetch("other", 0, 0).await;
+    for client in &mut *clients {
+        client.begin_fetch("other", 0, 0).await;
     }
     drop(gate);
-    for other in clients {
-        assert_eq!(other.end_fetch().await, (0, numbered("value", 0..1)));
+    for client in clients {
+        assert_eq!(client.end_fetch().await, (0, numbered("value", 0..1)));
     }
 }
 

@@ -11,7 +11,7 @@ use crate::client::Client;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 /// How long to wait for an expected event. It is longer than an election and a broker session timeout, but shorter than
-/// a request's timeout for metadata.
+/// the 20 seconds for which a request waits for the broker's metadata to catch up.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs `script` while the three brokers are still starting, with `settings` added to the defaults. Returns the trace.

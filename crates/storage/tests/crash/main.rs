@@ -58,14 +58,14 @@ struct Counts {
 struct FailureContext {
     seed: u64,
     boundary: usize,
-    cut: CrashMode,
+    mode: CrashMode,
     image: usize,
 }
 
 impl Drop for FailureContext {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("at seed {}, boundary {}, {:?}, image {}", self.seed, self.boundary, self.cut, self.image);
+            eprintln!("at seed {}, boundary {}, {:?}, image {}", self.seed, self.boundary, self.mode, self.image);
         }
     }
 }
@@ -120,8 +120,8 @@ fn check_run(seed: u64, counts: &mut Counts) {
 /// Checks the disk images that a power loss at the current boundary could leave.
 fn check_boundary(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Expected, counts: &mut Counts) {
     let image_seed = seed << 20 | replay.boundary() as u64;
-    for (image, (cut, disk)) in replay.images(image_seed, IMAGES_PER_BOUNDARY).enumerate() {
-        let _context = FailureContext { seed, boundary: replay.boundary(), cut, image };
+    for (image, (mode, disk)) in replay.images(image_seed, IMAGES_PER_BOUNDARY).enumerate() {
+        let _context = FailureContext { seed, boundary: replay.boundary(), mode, image };
         disk.record();
         if expected.closed {
             check_clean_start(&disk, opener, expected);
@@ -177,7 +177,7 @@ fn check_kill(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Expect
     if expected.sync_failed {
         return;
     }
-    let _context = FailureContext { seed, boundary: replay.boundary(), cut: CrashMode::Process, image: 0 };
+    let _context = FailureContext { seed, boundary: replay.boundary(), mode: CrashMode::Process, image: 0 };
     let disk = replay.image(CrashMode::Process, 0);
     workload::sync_checkpoints(&disk);
     let (log, observed) = opener.open(&disk, LastShutdown::Unclean);

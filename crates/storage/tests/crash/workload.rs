@@ -411,14 +411,14 @@ impl Driver {
 
     /// Ends one run in three with an injected write or fsync failure.
     fn finish(&mut self) {
-        let failure = match self.below(6) {
+        let call = match self.below(6) {
             0 => DiskCall::SyncData,
             1 => DiskCall::Write,
             _ => return,
         };
         self.append();
         self.disk.inject_fault(FaultRule {
-            call: failure,
+            call,
             path_contains: "events-0".to_owned(),
             after: 0,
             times: 1,
@@ -426,7 +426,7 @@ impl Driver {
         });
         let batch =
             Batch::new(self.log.log_end_offset(), self.leader_epoch, NO_PRODUCER, self.now_ms, &[vec![b'!'; 2000]]);
-        if failure == DiskCall::Write {
+        if call == DiskCall::Write {
             self.version.push(Arc::new(batch));
             self.record_fact(self.disk.boundary(), Fact::Contents(self.version.clone()));
             let batch = Arc::clone(&self.version[self.version.len() - 1]);
@@ -457,7 +457,7 @@ fn open(disk: &SimDisk, options: &LogOptions, last_shutdown: LastShutdown, now_m
         now_ms,
         BlockPool::default(),
     )
-    .expect("open the file");
+    .expect("open the log");
     assert_eq!(recovery.corrupt_ranges, [], "recovery should find no corruption");
     log
 }

@@ -169,8 +169,8 @@ fn records_of(body: &[u8]) -> Result<&[u8], WireError> {
     if reader.i32()? != 1 {
         return Err(WireError::Malformed);
     }
-    let name = usize::try_from(reader.i16()?).map_err(|_| WireError::Malformed)?;
-    reader.bytes(name)?;
+    let name_length = usize::try_from(reader.i16()?).map_err(|_| WireError::Malformed)?;
+    reader.bytes(name_length)?;
     if reader.i32()? != 1 {
         return Err(WireError::Malformed);
     }

@@ -97,20 +97,22 @@ const SECTIONS: [Section; 3] = [
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Entry {
     Run { date: String, commit: String, command: String, machine: String, rounds: u32 },
-    Measurement { row: String, subject: String, metric: String, median: f64 },
+    Measurement { row: String, subject: String, metric: String, median: Option<f64> },
     Goal { met: bool },
-    Failure {},
+    Failure { message: String },
 }
 
 /// The contents of one data file.
 #[derive(Default)]
 struct Run {
-    /// A paragraph that states the command, commit, date and machine.
+    /// A Markdown list that states the command, commit, date and machine.
     provenance: String,
     /// Medians by row, metric and subject.
     medians: BTreeMap<[String; 3], f64>,
     goals: u32,
     missed_goals: u32,
+    /// The reasons why measurements have no result, or fewer rounds than the run.
+    failures: Vec<String>,
 }
 
 impl Run {
@@ -125,13 +127,13 @@ impl Run {
                     );
                 }
                 Entry::Measurement { row, subject, metric, median } => {
-                    run.medians.insert([row, metric, subject], median);
+                    run.medians.extend(median.map(|median| ([row, metric, subject], median)));
                 }
                 Entry::Goal { met } => {
                     run.goals += 1;
                     run.missed_goals += u32::from(!met);
                 }
-                Entry::Failure {} => {}
+                Entry::Failure { message } => run.failures.push(message.replace('\n', " ")),
             }
         }
         Ok(run)
@@ -163,6 +165,7 @@ impl Run {
         if self.goals > 0 {
             text += &format!("- Goals missed: {} of {}\n", self.missed_goals, self.goals);
         }
+        text.extend(self.failures.iter().map(|failure| format!("- Failed measurement: {failure}\n")));
         Ok(text)
     }
 }
@@ -209,11 +212,12 @@ mod tests {
     }
 
     #[test]
-    fn missed_goals_are_counted_and_a_missing_measurement_is_an_error() {
-        let text = r#"{"type":"goal","met":false} {"type":"goal","met":true}
+    fn missed_goals_and_failures_are_reported_and_a_missing_measurement_is_an_error() {
+        let text = r#"{"type":"goal","met":false} {"type":"goal","met":true} {"type":"failure","message":"lost"}
             {"type":"measurement","row":"r","subject":"chronik-sync","metric":"m","median":1}"#;
         let run = Run::parse(text).expect("valid");
-        assert_eq!((run.missed_goals, run.goals), (1, 2));
+        let text = run.markdown(&Section { name: "run", chart_title: "", chart: &[], table: &[] }).expect("no table");
+        assert!(text.ends_with("- Goals missed: 1 of 2\n- Failed measurement: lost\n"), "{text}");
         let error = run.group(("label", "r", "m")).err().expect("two subjects are missing");
         assert_eq!(error.0, "no measurement of \"r\" (m) for chronik-async");
     }

@@ -108,7 +108,7 @@ fn broker_rejects_bad_input_and_stays_healthy() {
     let only = std::env::var("CHRONIK_WIRE_ONLY").unwrap_or_default();
     let initial_rss = broker.rss_kib().map_or(0, |(now, _)| now);
     let (mut executed, mut failures) = (0, Vec::new());
-    for case in cases.iter().filter(|r| r.name.contains(&only)) {
+    for case in cases.iter().filter(|case| case.name.contains(&only)) {
         executed += 1;
         let (result, mut growth, mut over_limit) = run_and_measure(&broker, case, initial_rss);
         if let Err(mismatch) = result {

@@ -128,6 +128,6 @@ fn kafka_acls_rejects_invalid_arguments() {
     );
     let rejected = cli.tool(1, ACLS, &[&bob[..], &["--topic", ""]].concat(), "").out;
     let reason = "Error while executing ACL command: org.apache.kafka.common.errors.InvalidRequestException: Invalid empty \
-                  resource name\n";
+         resource name\n";
     assert!(rejected.ends_with(reason), "{rejected}");
 }

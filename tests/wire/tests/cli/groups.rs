@@ -113,8 +113,8 @@ fn members_share_partitions_and_take_over() {
     let first = cli.spawn(&["consume", &topic, "-g", &group]);
     let second = cli.spawn(&["consume", &topic, "-g", &group]);
     wait_until("each member is assigned one partition", || {
-        let described = cli.run_with_input(0, &["group", "list", "--output", "json"], "").json();
-        if !described.as_array().into_iter().flatten().any(|row| row["group"] == *group) {
+        let listed = cli.run_with_input(0, &["group", "list", "--output", "json"], "").json();
+        if !listed.as_array().into_iter().flatten().any(|row| row["group"] == *group) {
             return false;
         }
         let described = cli.json(0, &["group", "describe", &group]);

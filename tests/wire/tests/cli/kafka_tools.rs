@@ -332,7 +332,8 @@ fn kafka_configs_alters_quotas() {
     assert!(set.starts_with(&format!("Completed updating config for user {user}.\n")), "{set}");
     let describe = || cli.tool(0, CONFIGS, &[&["--describe"], &entity[..]].concat(), "").out;
     let expected = format!(
-        "Quota configs for user-principal '{user}', client-id '{client}' are producer_byte_rate=1048576.0, request_percentage=150.5\n"
+        "Quota configs for user-principal '{user}', client-id '{client}' are producer_byte_rate=1048576.0, \
+         request_percentage=150.5\n"
     );
     wait_until("the quotas are set", || describe() == expected);
     // The quotas belong to the (user, client ID) pair, so the user entity has none.

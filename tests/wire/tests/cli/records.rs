@@ -14,8 +14,8 @@ fn produced_records_are_consumed() {
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic]);
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let sent = ["produce", &topic, "-K", ":", "-H", "from=test", "-z", codec];
-        cli.run_with_input(0, &sent, &format!("{codec}:value\nno key\n"));
+        let args = ["produce", &topic, "-K", ":", "-H", "from=test", "-z", codec];
+        cli.run_with_input(0, &args, &format!("{codec}:value\nno key\n"));
     }
     let format = "%p %o %k=%s (%K, %S) %h\\n";
     let lines = cli.run(0, &["consume", &topic, "-e", "-f", format]).lines();
@@ -75,8 +75,8 @@ fn json_output_preserves_binary_values() {
     let topic = cli.name("t");
     cli.run(0, &["topic", "create", &topic]);
     let mut conn = Conn::open(cli.bootstrap.parse().expect("address should parse")).expect("connection should open");
-    let sent = produce_one(9, Topic::named(&topic), 0, &Batch::one(b"a\xff").encode());
-    let response = conn.call(PRODUCE, 9, &sent).expect("request should get a response");
+    let request = produce_one(9, Topic::named(&topic), 0, &Batch::one(b"a\xff").encode());
+    let response = conn.call(PRODUCE, 9, &request).expect("request should get a response");
     assert_eq!(responses::error_codes(PRODUCE, 9, &response).expect("response should parse"), [0]);
     let record: Value =
         serde_json::from_str(&cli.run(0, &["consume", &topic, "-J", "-e"]).out).expect("output should be JSON");

@@ -10,10 +10,10 @@ use crate::cli::{BackgroundProcess, Cli};
 
 /// Returns a free client port whose successor, the inter-node port, is also free.
 fn free_port() -> u16 {
-    let pairs = (0..100).map(|_| free_address().expect("a port should be free").port());
+    let ports = (0..100).map(|_| free_address().expect("a port should be free").port());
     let is_free = |port: &u16| *port < u16::MAX && std::net::TcpListener::bind(("127.0.0.1", port + 1)).is_ok();
-    let mut pairs = pairs.filter(is_free);
-    pairs.next().expect("two consecutive ports should be free")
+    let mut ports = ports.filter(is_free);
+    ports.next().expect("two consecutive ports should be free")
 }
 
 fn secure(cli: &Cli, code: i32, args: &[&str]) -> String {

@@ -59,7 +59,7 @@ pub fn check_committed(nodes: &Nodes, group: &str, offset: i64) {
             let response =
                 call(nodes.address(id), OFFSET_FETCH, 9, &request).expect("OffsetFetch should get a response");
             let offsets = responses::offset_fetch(9, &response).expect("response should parse");
-            let actual: Vec<_> = offsets.iter().map(|actual| (actual.offset, actual.error)).collect();
+            let actual: Vec<_> = offsets.iter().map(|fetched| (fetched.offset, fetched.error)).collect();
             let expected = if id == coordinator { (offset, NONE) } else { (-1, NOT_COORDINATOR) };
             if actual != [expected] {
                 return Err(format!("node {id}, coordinator {coordinator}: {actual:?}"));
@@ -130,7 +130,7 @@ fn concurrent_auto_creation_creates_one_topic() {
         };
         let ids: Vec<_> = std::thread::scope(|scope| {
             let handles: Vec<_> = nodes.ids().map(|id| scope.spawn(move || request_topic_id(id))).collect();
-            handles.into_iter().map(|handles| handles.join().expect("thread should not panic")).collect()
+            handles.into_iter().map(|handle| handle.join().expect("thread should not panic")).collect()
         });
         let topic = wait_for_agreement(&nodes, (METADATA, 12), &request, |response| {
             let topic = responses::metadata(12, response).map_err(|e| e.to_string())?.topics.remove(0);

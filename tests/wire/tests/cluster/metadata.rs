@@ -18,8 +18,8 @@ const EXIT_STORAGE: Option<i32> = Some(74);
 const TOPIC: i8 = 2;
 
 /// Replaces every occurrence of `from` with `to` in the metadata log and recomputes the batch CRCs.
-fn tamper(metadata: &Path, from: &[u8], to: &[u8]) {
-    let entries = fs::read_dir(metadata)
+fn tamper(dir: &Path, from: &[u8], to: &[u8]) {
+    let entries = fs::read_dir(dir)
         .expect("metadata directory should be accessible")
         .map(|entry| entry.expect("file should be accessible").path());
     let mut replaced = 0;
@@ -39,7 +39,7 @@ fn tamper(metadata: &Path, from: &[u8], to: &[u8]) {
         }
         fs::write(&file, bytes).expect("segment file should be accessible");
     }
-    assert!(replaced > 0, "{} does not contain {}", metadata.display(), from.escape_ascii());
+    assert!(replaced > 0, "{} does not contain {}", dir.display(), from.escape_ascii());
 }
 
 #[test]

@@ -76,7 +76,8 @@ fn every_node_exports_quorum_metrics() {
 fn forwarded_requests_are_counted_on_the_forwarding_node() {
     let nodes = Nodes::start(3, &[]);
     let count = |id| {
-        let name = "chronik_forwarded_request_duration_seconds_count{request=\"metadata_change\",outcome=\"answered\"}";
+        let name =
+            "chronik_forwarded_request_duration_seconds_count{request=\"metadata_change\",outcome=\"completed\"}";
         sample(&nodes, id, name).unwrap_or(0.0)
     };
     let before: f64 = nodes.ids().map(count).sum();

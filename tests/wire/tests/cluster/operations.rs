@@ -110,11 +110,11 @@ fn member_refuses_to_join_another_cluster() {
     nodes.set_join(2, &other_cluster.peers());
     let (code, output) = nodes.start_until_exit(2);
     assert_ne!(code, Some(0), "{output}");
-    let output = output
+    let error = output
         .lines()
         .find(|line| line.contains("List only nodes of this node's own cluster in --join"))
         .unwrap_or_else(|| panic!("{output}"));
-    assert!(ids.iter().all(|id| output.contains(id.as_str())), "{output}");
+    assert!(ids.iter().all(|id| error.contains(id.as_str())), "{error}");
 
     nodes.set_join(2, &format!("{},{}", other_cluster.peers(), nodes.address(1)));
     nodes.start_one(2);

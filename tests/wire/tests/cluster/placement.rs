@@ -78,7 +78,7 @@ fn offline_node_is_replaced_and_rebalanced_on_return() {
     let mut nodes = Nodes::start(4, FAST_REPLACEMENT);
     create(nodes.address(1), &NewTopic::new("t", 8).replicas(2));
     let is_on_node_4 = |replicas: &Vec<i64>| replicas.contains(&4);
-    assert_eq!(replicas(&nodes, "t", |_| true).iter().filter(|assignment| is_on_node_4(assignment)).count(), 4);
+    assert_eq!(replicas(&nodes, "t", |_| true).iter().filter(|replicas| is_on_node_4(replicas)).count(), 4);
     nodes.kill(4);
     let assignment = replicas(&nodes, "t", |assignment| !assignment.iter().any(is_on_node_4));
     assert!(assignment.iter().all(|replicas| replicas.len() == 2), "{assignment:?}");
@@ -87,7 +87,7 @@ fn offline_node_is_replaced_and_rebalanced_on_return() {
 
     nodes.start_one(4);
     let is_balanced =
-        |assignment: &[Vec<i64>]| assignment.iter().filter(|assignment| is_on_node_4(assignment)).count() == 4;
+        |assignment: &[Vec<i64>]| assignment.iter().filter(|replicas| is_on_node_4(replicas)).count() == 4;
     eventually("the balance plan moves replicas to the node", || {
         let planned = run(&nodes, &["balance", "--dry-run"]);
         if planned.as_array().is_some_and(|rows| rows.len() >= 4) { Ok(()) } else { Err(planned.to_string()) }

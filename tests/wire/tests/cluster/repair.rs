@@ -85,7 +85,7 @@ impl TestTopic<'_> {
     /// Returns a node's segment files in offset order.
     fn segments(&self, nodes: &Nodes, id: i32) -> Vec<PathBuf> {
         let entries = fs::read_dir(nodes.log_dir(id, self.name, 0)).into_iter().flatten().flatten();
-        let logs = entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|end| end == "log"));
+        let logs = entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|ext| ext == "log"));
         let mut logs: Vec<_> = logs.collect();
         logs.sort();
         logs
@@ -101,11 +101,11 @@ impl TestTopic<'_> {
         let segments = self.segments(nodes, id);
         let log = &segments[segments.len() / 2];
         let mut bytes = fs::read(log).expect("segment file should be accessible");
-        let batch = 12 + i32::from_be_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]) as usize;
-        let middle = bytes.len() / batch / 2 * batch;
-        bytes[middle + batch / 2] ^= 1;
+        let batch_size = 12 + i32::from_be_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]) as usize;
+        let middle = bytes.len() / batch_size / 2 * batch_size;
+        bytes[middle + batch_size / 2] ^= 1;
         let file = fs::File::options().write(true).open(log).expect("segment file should be accessible");
-        std::os::unix::fs::FileExt::write_all_at(&file, &bytes[middle..middle + batch], middle as u64)
+        std::os::unix::fs::FileExt::write_all_at(&file, &bytes[middle..middle + batch_size], middle as u64)
             .expect("segment file should be writable");
     }
 
@@ -235,9 +235,9 @@ fn last_batch_with_corrupt_next_epoch_is_refetched() {
     let expected = topic.contents(&nodes, id);
     topic.await_identical_replicas(&nodes, &expected);
     topic.crash(&mut nodes, id);
-    let batch = expected.len() / RECORDS;
-    let mut corrupt = expected[..10 * batch].to_vec();
-    corrupt[9 * batch + 15] += 1;
+    let batch_size = expected.len() / RECORDS;
+    let mut corrupt = expected[..10 * batch_size].to_vec();
+    corrupt[9 * batch_size + 15] += 1;
     fs::write(&topic.segments(&nodes, id)[0], corrupt).expect("segment file should be accessible");
     nodes.start_one(id);
     topic.await_identical_replicas(&nodes, &expected);
@@ -247,7 +247,7 @@ fn corrupt_metadata(nodes: &Nodes, id: i32) {
     let log = TestTopic { name: "__meta", value_len: 0, replicas: 3 }
         .segments(nodes, id)
         .pop()
-        .expect("segment file should be accessible");
+        .expect("the metadata log should have a segment");
     let mut bytes = fs::read(&log).expect("segment file should be accessible");
     bytes[30] ^= 1;
     fs::write(&log, bytes).expect("segment file should be accessible");

@@ -260,15 +260,12 @@ fn fetch_session_distinguishes_deleted_and_recreated_topics() {
     let mut await_error = |expected| {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
-            let fetched = errors(&session.next(&[], &[]));
-            if fetched == [(0, expected), (7, UNKNOWN_TOPIC_ID)] {
+            let actual = errors(&session.next(&[], &[]));
+            if actual == [(0, expected), (7, UNKNOWN_TOPIC_ID)] {
                 return;
             }
             // Apache Kafka applies a change on its brokers only after responding.
-            assert!(
-                broker.is_apache_kafka() && Instant::now() < deadline,
-                "expected error {expected}, got {fetched:?}"
-            );
+            assert!(broker.is_apache_kafka() && Instant::now() < deadline, "expected error {expected}, got {actual:?}");
             std::thread::sleep(Duration::from_millis(10));
         }
     };
@@ -367,7 +364,7 @@ fn fetch_skips_batches_emptied_by_compaction() {
             let fetched = read_with(&mut conn, FetchParams::default(), name, at_start);
             let batches = parse_batches(&fetched.records).expect("record batches should parse");
             let first = batches.iter().find(|batch| !batch.values.is_empty());
-            // The active segment is not compacted, so the first surviving record is the one before it.
+            // The active segment (offset 7) is not compacted, so the last compacted record (offset 6) also survives.
             if first.expect("every response should contain a record").base_offset == 6 {
                 break;
             }

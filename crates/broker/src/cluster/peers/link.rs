@@ -125,7 +125,8 @@ impl LinkTask {
                     // Unsent data is discarded on close, because a request that was reported as lost must not take
                     // effect later.
                     if let Err(error) = stream.discard_unsent_on_close() {
-                        debug!(node = %self.address, "cannot configure the socket to discard unsent data on close; requests reported as lost \
+                        debug!(node = %self.address,
+                            "cannot configure the socket to discard unsent data on close; requests reported as lost \
                              may still be delivered: {error}");
                     }
                     self.connections += 1;

@@ -107,16 +107,16 @@ impl Peers {
     /// ordinary client.
     pub(crate) fn new(env: &Env, config: &BrokerConfig) -> Result<Arc<Self>, StartError> {
         let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
-        let to_controllers = Dialer::new(env, config, controllers)?;
-        let to_brokers = match brokers.index == controllers.index {
-            true => (to_controllers.clone(), None),
+        let controller_dialer = Dialer::new(env, config, controllers)?;
+        let broker_dialer = match brokers.index == controllers.index {
+            true => (controller_dialer.clone(), None),
             false => (Dialer::new(env, config, brokers)?, Some(config.listeners[brokers.index].name.clone())),
         };
         let (log, controller) = (OnceLock::new(), OnceLock::new());
         Ok(Arc::new_cyclic(|weak_self| Peers {
             env: env.clone(),
-            controller_dialer: to_controllers,
-            broker_dialer: to_brokers,
+            controller_dialer,
+            broker_dialer,
             weak_self: weak_self.clone(),
             discovery_info: watch::Sender::new(None),
             log,

@@ -252,7 +252,7 @@ impl ReplicaFetchSession {
 fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse<'_> {
     let records = data.records.as_deref().unwrap_or_default();
     let diverging = &data.diverging_epoch;
-    let response = match ErrorCode::from_code(data.error_code) {
+    let result = match ErrorCode::from_code(data.error_code) {
         Some(ErrorCode::None) if diverging.end_offset >= 0 => {
             FetchReply::Diverges(EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset })
         }
@@ -262,7 +262,7 @@ fn to_leader_response(data: &PartitionData, is_complete: bool) -> LeaderResponse
         error => FetchReply::Failed(error.unwrap_or(ErrorCode::UnknownServerError)),
     };
     LeaderResponse {
-        result: response,
+        result,
         records,
         is_complete,
         offsets: LeaderOffsets { log_start: data.log_start_offset, high_watermark: data.high_watermark },

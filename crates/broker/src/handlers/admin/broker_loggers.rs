@@ -104,8 +104,8 @@ fn level(
         Operation::Delete => Ok(None),
         Operation::Set(value) => LogLevel::from_name(value).map(Some).ok_or_else(|| {
             invalid_config(format!(
-                "Cannot set the log level of {name} to {value} as it is not a supported log level. Valid log levels are DEBUG, \
-                 ERROR, FATAL, INFO, TRACE, WARN"
+                "Cannot set the log level of {name} to {value} as it is not a supported log level. Valid log levels \
+                 are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
             ))
         }),
     }
@@ -163,8 +163,8 @@ mod tests {
                 "a",
                 set("info"),
                 config,
-                "Cannot set the log level of a to info as it is not a supported log level. Valid log levels are DEBUG, ERROR, \
-                 FATAL, INFO, TRACE, WARN",
+                "Cannot set the log level of a to info as it is not a supported log level. Valid log levels are \
+                 DEBUG, ERROR, FATAL, INFO, TRACE, WARN",
             ),
             ("1", "root", Operation::Delete, request, "Removing the log level of the root logger is not allowed"),
             (
@@ -185,8 +185,8 @@ mod tests {
             assert_eq!(alter(broker_id, &[(name, operation)]), Err((error, message.to_owned())));
         }
         assert!(
-            alter("1", &[("a", set("INFO")), ("b", set("one invalid change should fail the whole request"))]).is_err(),
-            "all of it or nothing"
+            alter("1", &[("a", set("INFO")), ("b", set("INFO"))]).is_err(),
+            "one invalid change should fail the whole request"
         );
     }
 }

@@ -83,8 +83,8 @@ fn filter(components: &[ComponentData]) -> Result<Filter, (ErrorCode, String)> {
     }
     if filter.contains_key(IP) && filter.len() > 1 {
         return invalid(
-            "Invalid entity filter component combination, IP filter component should not be used with user or clientId filter \
-             component."
+            "Invalid entity filter component combination, IP filter component should not be used with user or \
+             clientId filter component."
                 .into(),
         );
     }

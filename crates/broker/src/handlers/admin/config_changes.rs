@@ -114,11 +114,11 @@ fn missing_result_error() -> AlterConfigError {
 
 fn duplicate_logger_resources(alterations: &[ResourceAlteration]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let of_loggers = alterations
+    let logger_names = alterations
         .iter()
         .filter(|alteration| alteration.resource_type == BROKER_LOGGER)
         .map(|alteration| &alteration.resource_name);
-    of_loggers.filter(|name| !names.insert(*name)).cloned().collect()
+    logger_names.filter(|name| !names.insert(*name)).cloned().collect()
 }
 
 fn alter_loggers(

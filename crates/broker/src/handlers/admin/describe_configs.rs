@@ -107,8 +107,8 @@ fn describe(
         }
         CLIENT_METRICS => {
             let image = cx.broker.controller.image();
-            let name = ConfigResource::ClientMetrics(resource.resource_name.to_string());
-            Ok(describe_client_metrics(as_pairs(image.configs(&name))))
+            let subscription = ConfigResource::ClientMetrics(resource.resource_name.to_string());
+            Ok(describe_client_metrics(as_pairs(image.configs(&subscription))))
         }
         other => Err((ErrorCode::InvalidRequest, Some(format!("unsupported config resource type {other}")))),
     }

@@ -22,15 +22,15 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeTopicPartitionsRequest) 
         None => (String::new(), 0),
     };
     let mut names: Vec<String> = request.topics.iter().map(|t| t.name.to_string()).collect();
-    let all = names.is_empty();
-    if all {
+    let wants_all_topics = names.is_empty();
+    if wants_all_topics {
         // Unauthorized topics are filtered out before paging so that the next cursor cannot reveal one.
         let may_describe = |name: &str| cx.access.is_none_or(|access| access.can_describe_topic(name));
-        let all = image.topics().map(|topic| topic.name()).chain([META]);
-        let visible = all.filter(|name| **name >= *from_topic && may_describe(name));
+        let all_names = image.topics().map(|topic| topic.name()).chain([META]);
+        let visible = all_names.filter(|name| **name >= *from_topic && may_describe(name));
         names = visible.take(limit + 1).map(str::to_owned).collect();
     }
-    if !all && request.cursor.is_some() && !names.contains(&from_topic) {
+    if !wants_all_topics && request.cursor.is_some() && !names.contains(&from_topic) {
         // As in Kafka, the cursor must point to one of the requested topics.
         let topics = names.iter().map(|name| error_topic(name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse::default().with_topics(topics.collect()).with_next_cursor(None);

@@ -182,12 +182,12 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
         (request.max_bytes.min(i32::try_from(cx.broker.settings.config().fetch_max_bytes).unwrap_or(i32::MAX)).max(0)
             as usize)
             .min(cx.max_fetch_bytes());
-    let largest = max_bytes.min(cx.broker.responses.fetch_budget());
+    let max_response_bytes = max_bytes.min(cx.broker.responses.fetch_budget());
     let (follower, config) = (follower(&request), cx.broker.settings.config());
     let params = FetchParams {
         max_bytes,
         // As in Kafka, `min_bytes` is capped at the maximum response size.
-        min_bytes: (request.min_bytes.max(0) as usize).min(largest),
+        min_bytes: (request.min_bytes.max(0) as usize).min(max_response_bytes),
         deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
         read_committed: request.isolation_level == READ_COMMITTED,
         by_topic_id: cx.version() >= FIRST_WITH_TOPIC_IDS,
@@ -241,7 +241,7 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
         .partitions
         .iter_mut()
         .filter_map(|(_, partition)| partition.in_file.take())
-        .map(|run| run.bytes)
+        .map(|slice| slice.bytes)
         .collect();
     let mut response = respond(cx, kind, result, &params);
     current_leader::add_to_fetch(cx, &mut response);
@@ -294,7 +294,7 @@ fn has_more_available(targets: &Targets, result: &FetchResult<'_>) -> bool {
     let has_more = |(position, partition): &(u64, PartitionRead)| {
         let data = &partition.data;
         let next = match &partition.in_file {
-            Some(run) => Some(run.next_offset),
+            Some(slice) => Some(slice.next_offset),
             None => batch_headers(data.records.as_deref().unwrap_or_default()).last().map(|last| last.next_offset()),
         };
         let next = next.or_else(|| Some(targets.get(*position)?.request.fetch_offset));
@@ -461,7 +461,7 @@ fn read_one(
     from: Offset,
     params: &FetchParams,
     remaining: usize,
-    first: bool,
+    is_first: bool,
 ) -> Result<PartitionRead, ErrorCode> {
     let request = &target.request;
     // As in Kafka, any negative leader epoch skips the epoch check.
@@ -487,12 +487,12 @@ fn read_one(
     }
     let limit = remaining.min(request.partition_max_bytes.max(0) as usize);
     let mut in_file = None;
-    if request.fetch_offset < end && (limit > 0 || first) {
-        let run = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), end);
-        in_file = cx.broker.responses.is_zero_copy_enabled().then(run).flatten();
+    if request.fetch_offset < end && (limit > 0 || is_first) {
+        let slice = || partition.reader().slice(from, limit.min(MAX_PLACEHOLDER_BYTES), end);
+        in_file = cx.broker.responses.is_zero_copy_enabled().then(slice).flatten();
         let records = match &in_file {
-            Some(run) => Ok(placeholder(run.bytes.len)),
-            None => partition.reader().read(from, limit, first, end),
+            Some(slice) => Ok(placeholder(slice.bytes.len)),
+            None => partition.reader().read(from, limit, is_first, end),
         };
         data.records = Some(records.map_err(|e| read_error_code(cx, partition, target, params, &e))?);
     }

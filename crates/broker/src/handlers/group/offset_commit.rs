@@ -39,8 +39,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
         };
         let errors: Vec<_> =
             topic.partitions.iter().map(|partition| (partition.partition_index, check(partition))).collect();
-        let allowed = topic.partitions.into_iter().zip(&errors).filter(|(_, (_, error))| error.is_none());
-        let offsets: Vec<_> = allowed.map(|(partition, _)| new_offset(partition)).collect();
+        let valid = topic.partitions.into_iter().zip(&errors).filter(|(_, (_, error))| error.is_none());
+        let offsets: Vec<_> = valid.map(|(partition, _)| new_offset(partition)).collect();
         if let Some(topic_metadata) = topic_metadata.filter(|_| !offsets.is_empty()) {
             commits.push((topic_metadata.id, offsets));
         }

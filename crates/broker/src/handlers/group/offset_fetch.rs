@@ -39,16 +39,16 @@ pub(crate) fn handle(cx: &Context<'_>, request: OffsetFetchRequest) -> OffsetFet
         let mut seen = BTreeSet::new();
         // Duplicate groups and partitions are reported only once, so that a small request cannot produce a huge
         // response.
-        let named = request.groups.into_iter().filter(|requested| seen.insert(requested.group_id.clone()));
-        let groups = named.map(|requested| fetch_group(cx, &image, requested));
+        let distinct_groups = request.groups.into_iter().filter(|requested| seen.insert(requested.group_id.clone()));
+        let groups = distinct_groups.map(|requested| fetch_group(cx, &image, requested));
         return OffsetFetchResponse::default().with_groups(groups.collect());
     }
     if let Err(error) = cx.broker.groups.check_fetch(&request.group_id, None, -1) {
         return error_response(request, cx.version(), error);
     }
     let group = image.group(&request.group_id);
-    let named = |topic: OffsetFetchRequestTopic| ((topic.name, TopicId::nil()), topic.partition_indexes);
-    let requested = request.topics.map(|topics| topics.into_iter().map(named));
+    let to_requested = |topic: OffsetFetchRequestTopic| ((topic.name, TopicId::nil()), topic.partition_indexes);
+    let requested = request.topics.map(|topics| topics.into_iter().map(to_requested));
     let topics = find(&image, group, requested).into_iter().map(|((name, _), offsets)| {
         let partitions = offsets.into_iter().map(|(index, committed)| {
             OffsetFetchResponsePartition::default()
@@ -87,8 +87,8 @@ fn fetch_group(cx: &Context<'_>, image: &Image, requested: OffsetFetchRequestGro
         return OffsetFetchResponseGroup::default().with_group_id(requested.group_id).with_error_code(error.code());
     }
     let group = image.group(&requested.group_id);
-    let named = |topic: OffsetFetchRequestTopics| ((topic.name, topic.topic_id), topic.partition_indexes);
-    let topics = requested.topics.map(|topics| topics.into_iter().map(named));
+    let to_requested = |topic: OffsetFetchRequestTopics| ((topic.name, topic.topic_id), topic.partition_indexes);
+    let topics = requested.topics.map(|topics| topics.into_iter().map(to_requested));
     let topics = find(image, group, topics).into_iter().map(|((name, topic_id), offsets)| {
         let is_unknown = cx.version() >= FIRST_WITH_TOPIC_IDS && image.topic_by_id(topic_id).is_none();
         let error = if is_unknown { ErrorCode::UnknownTopicId } else { ErrorCode::None };
@@ -122,8 +122,8 @@ fn find<'a>(
                 let metadata = if id.is_nil() { image.topic(name) } else { image.topic_by_id(*id) };
                 let offset_of = |index| group.and_then(|group| group.offset(metadata?.id, index));
                 let seen = seen.entry(topic.clone()).or_default();
-                let named = indexes.into_iter().filter(|index| seen.insert(*index));
-                let offsets = named.map(|index| (index, offset_of(index))).collect();
+                let distinct_indexes = indexes.into_iter().filter(|index| seen.insert(*index));
+                let offsets = distinct_indexes.map(|index| (index, offset_of(index))).collect();
                 (topic, offsets)
             })
             .collect(),

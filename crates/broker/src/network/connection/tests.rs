@@ -43,10 +43,10 @@ fn started_request_completes_even_if_client_does_not_read() {
     let (network, disk) = (running.broker.network.clone(), running.disk.clone());
     Builder::new_current_thread().enable_all().build().expect("runtime should start").block_on(async {
         let (ours, mut client) = tokio::io::duplex(SOCKET_BUFFER_BYTES);
-        let arrival =
+        let attempt =
             ConnectionAttempt { ip: origin().peer.ip(), listener: 0, is_inter_node: false, is_unauthenticated: false };
         let guard =
-            network.connections.admit(arrival, &network.settings.config()).expect("connection should be admitted");
+            network.connections.admit(attempt, &network.settings.config()).expect("connection should be admitted");
         let connection = Connection::new(network.clone(), Box::new(ours), origin(), BlockPool::default(), guard);
         let serving = tokio::spawn(connection.serve(ClientChain::default()));
         send(&mut client, &ApiVersionsRequest::default(), 0).await;

@@ -148,8 +148,9 @@ impl Partition {
                 info!(%topic, partition, "this replica lost all of its segment files; replicating the whole log from the leader")
             }
             Err(reason) => {
-                warn!(%topic, partition, "this replica lost all of its segment files, and its log cannot be reset to replicate from the \
-                 leader: {reason}")
+                warn!(%topic, partition,
+                    "this replica lost all of its segment files, and its log cannot be reset to replicate from the \
+                     leader: {reason}")
             }
         }
     }
@@ -173,7 +174,7 @@ impl Partition {
                 Some((log_start_offset, 0))
             }
             Err(ReadError::Io(e)) => {
-                warn!(topic = %self.topic, partition = self.key.index, from, "cannot read the log; skipping the rest of this partition in the current scrub: {e}");
+                warn!(topic = %self.topic, partition = self.key.index, from_offset = from, "cannot read the log; skipping the rest of this partition in the current scrub: {e}");
                 None
             }
             Err(_) => None,

@@ -152,15 +152,13 @@ impl Partition {
         let local_log = log_state(&state.log, &state.config);
         let State { role, log, .. } = &mut *state;
         let Role::Follower(follower) = role else { return NextFetch::BackOff };
-        let mut step = follower.on_fetch_reply(position, response.result, &local_log, |epoch| epoch_end(log, epoch));
-        if step == FollowerAction::ListOffsets && response.log_end >= 0 {
-            step = follower.on_out_of_range(position, response.offsets.log_start, response.log_end, &local_log);
+        let mut action = follower.on_fetch_reply(position, response.result, &local_log, |epoch| epoch_end(log, epoch));
+        if action == FollowerAction::ListOffsets && response.log_end >= 0 {
+            action = follower.on_out_of_range(position, response.offsets.log_start, response.log_end, &local_log);
         }
-        let is_truncation = matches!(step, FollowerAction::Truncate { .. } | FollowerAction::Reset { .. });
-        let result = match step {
-            FollowerAction::Append { start_at: begin_at } => {
-                self.append_from_leader(&mut state, begin_at, response, now_ms)
-            }
+        let is_truncation = matches!(action, FollowerAction::Truncate { .. } | FollowerAction::Reset { .. });
+        let result = match action {
+            FollowerAction::Append { start_at } => self.append_from_leader(&mut state, start_at, response, now_ms),
             FollowerAction::Truncate { to, lost } => {
                 let end = state.log.end_after_truncation(to).map_err(|e| e.to_string());
                 let truncated = end.and_then(|end| self.truncate(&mut state, end, |log| log.truncate_to(to)));
@@ -173,7 +171,8 @@ impl Partition {
             FollowerAction::Ignore => return NextFetch::ResetSession,
             FollowerAction::Overlap { first } => {
                 let (topic, partition) = (&self.topic, self.key.index);
-                error!(%topic, partition, first, end = local_log.end, "the leader sent a batch that starts before this replica's log end offset; discarding the \
+                error!(%topic, partition, base_offset = first, log_end_offset = local_log.end,
+                    "the leader sent a batch that starts before this replica's log end offset; discarding the \
                      response and retrying after a backoff");
                 return NextFetch::BackOff;
             }
@@ -197,11 +196,12 @@ impl Partition {
     fn append_from_leader(
         &self,
         state: &mut MutexGuard<'_, State>,
-        begin_at: Option<Offset>,
+        start_at: Option<Offset>,
         response: &LeaderResponse<'_>,
         now_ms: i64,
     ) -> Result<(), String> {
-        // After appending such a batch, this replica would wait forever for the metadata to reach the batch's epoch.
+        // If this replica appended a batch from a newer leader epoch, it would wait forever for the metadata to reach
+        // that epoch.
         if let Some(batch_ahead) =
             batch_headers(response.records).find(|batch| batch.partition_leader_epoch > state.role.epoch())
         {
@@ -210,7 +210,7 @@ impl Partition {
                 batch_ahead.base_offset
             ));
         }
-        if let Some(at) = begin_at {
+        if let Some(at) = start_at {
             self.truncate(state, at, |log| log.truncate_fully_and_start_at(at, now_ms))?;
         }
         if !response.records.is_empty() {

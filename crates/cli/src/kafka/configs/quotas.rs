@@ -109,7 +109,8 @@ mod tests {
         };
         assert_eq!(
             format_quotas(&entry),
-            "Quota configs for user-principal 'u', the default client-id are producer_byte_rate=1024.0, request_percentage=0.5"
+            "Quota configs for user-principal 'u', the default client-id are producer_byte_rate=1024.0, \
+             request_percentage=0.5"
         );
     }
 }

@@ -158,7 +158,8 @@ fn consume_options(args: &Args, settings: &Settings) -> Result<ConsumeOptions, C
         (Some(offset), _) => offset,
         (None, Some(reset)) if args.from_beginning && reset != "earliest" => {
             return Err(CliError::Failed(format!(
-                "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one option"
+                "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one \
+                 option"
             )));
         }
         (None, Some(reset)) if args.partition.is_none() => parse_auto_offset_reset(reset).map_err(CliError::Failed)?,

@@ -176,13 +176,17 @@ mod tests {
         let (topic, end, member) = ("r.1".into(), Ok(4), None);
         let progress = [PartitionProgress { topic, partition: 0, current: Some(1), leader_epoch: None, end, member }];
         let expect = [
-            "GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             CONSUMER-ID     HOST            CLIENT-ID",
-            "rg              r.1             0          1               4               3               -               -               -",
+            "GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             \
+             CONSUMER-ID     HOST            CLIENT-ID",
+            "rg              r.1             0          1               4               3               \
+             -               -               -",
         ];
         assert_eq!(offset_lines(&empty, &progress, false), expect);
         let expect = [
-            "GROUP           TOPIC           PARTITION  LEADER-EPOCH    CURRENT-OFFSET  LOG-END-OFFSET  LAG             CONSUMER-ID     HOST            CLIENT-ID",
-            "rg              r.1             0          -               1               4               3               -               -               -",
+            "GROUP           TOPIC           PARTITION  LEADER-EPOCH    CURRENT-OFFSET  LOG-END-OFFSET  \
+             LAG             CONSUMER-ID     HOST            CLIENT-ID",
+            "rg              r.1             0          -               1               4               \
+             3               -               -               -",
         ];
         assert_eq!(offset_lines(&empty, &progress, true), expect);
     }
@@ -195,8 +199,10 @@ mod tests {
         ];
         assert_eq!(member_lines(&group(), false), expect);
         let expect = [
-            "GROUP           CONSUMER-ID            HOST            CLIENT-ID       #PARTITIONS     CURRENT-EPOCH   CURRENT-ASSIGNMENT   TARGET-EPOCH    TARGET-ASSIGNMENT",
-            "k               3B65m-fRRwKflrd6ydEpEg /127.0.0.1      me              3               1               t:0,1;u:0            1               t:0",
+            "GROUP           CONSUMER-ID            HOST            CLIENT-ID       #PARTITIONS     CURRENT-EPOCH   \
+             CURRENT-ASSIGNMENT   TARGET-EPOCH    TARGET-ASSIGNMENT",
+            "k               3B65m-fRRwKflrd6ydEpEg /127.0.0.1      me              3               1               \
+             t:0,1;u:0            1               t:0",
         ];
         assert_eq!(member_lines(&group(), true), expect);
     }
@@ -204,8 +210,10 @@ mod tests {
     #[test]
     fn state_table_matches_kafka() {
         let expect = [
-            "GROUP           COORDINATOR (ID)          ASSIGNMENT-STRATEGY  STATE                GROUP-EPOCH     TARGET-ASSIGNMENT-EPOCH   #MEMBERS",
-            "k               127.0.0.1:19392  (1)      uniform              Stable               2               1                         1",
+            "GROUP           COORDINATOR (ID)          ASSIGNMENT-STRATEGY  STATE                GROUP-EPOCH     \
+             TARGET-ASSIGNMENT-EPOCH   #MEMBERS",
+            "k               127.0.0.1:19392  (1)      uniform              Stable               2               \
+             1                         1",
         ];
         assert_eq!(state_lines(&group(), "127.0.0.1:19392", true), expect);
     }

@@ -127,7 +127,7 @@ fn print_error(text: &str) -> Result<(), CliError> {
     print_line(&format!("\nError: {text}"))
 }
 
-/// Rejects delete flag combinations that would delete more than the user intended, or nothing.
+/// Rejects `--delete` and `--delete-offsets` flag combinations that would not delete what the user specified.
 fn validate_flags(args: &Args) -> Result<(), CliError> {
     if args.delete_offsets && args.topics.is_empty() {
         return Err(CliError::Failed("Option [delete-offsets] takes the following options: [topic], [group]".into()));

@@ -25,7 +25,8 @@ pub async fn run(client: &mut Client, args: &Args, groups: &[String]) -> Result<
             Ok(description) if !matches!(description.state.as_str(), "Empty" | "Dead") => {
                 let state = description.state;
                 print_error(&format!(
-                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is \
+                     {state}."
                 ))?;
                 failed += 1;
                 continue;
