@@ -42,8 +42,8 @@ pub fn with_limit<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     install_panic_hook();
     let limit = ALLOCATOR.allocated().saturating_add(bytes);
     let _guard = LimitGuard;
-    // This fails only if another thread has allocated more than `bytes` in the meantime. The input then runs without a
-    // limit.
+    // Setting the limit fails only if another thread has allocated more than `bytes` in the meantime. The fuzz input
+    // then runs without a limit.
     let _ = ALLOCATOR.set_limit(limit);
     work()
 }

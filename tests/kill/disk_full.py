@@ -28,7 +28,7 @@ EDGE_BYTES = 2 * VALUE_BYTES
 RESUME_TIMEOUT_S = 30
 """Maximum time for the broker to log that it rejects writes, and to accept writes again after space is freed."""
 REJECTING_LOG_LINES = ("disk full: writes are rejected", "free disk space is below log.dirs.min.free.bytes:")
-ACCEPTING_LOG_LINES = ("the disk is no longer full", "free disk space has reached log.dirs.min.free.bytes again")
+ACCEPTING_LOG_LINES = ("the disk is no longer full", "free disk space is back above log.dirs.min.free.bytes")
 """Fragments of the lines that the broker logs when it starts and stops rejecting writes. In each pair, the first is for
 a full disk and the second for the `log.dirs.min.free.bytes` threshold."""
 FILL_BYTES_PER_S = 6 << 20

@@ -49,7 +49,8 @@ impl Bench {
         self.sections.contains(&section)
     }
 
-    /// Runs the selected sections. A failed measurement is recorded and does not stop the run.
+    /// Runs the groups of benchmarks that `--sections` selects. A failed measurement is recorded and does not stop the
+    /// run.
     pub fn run(&mut self) {
         let load =
             [Section::Limits, Section::Produce, Section::Latency, Section::Window, Section::Commits, Section::Fetches];

@@ -63,10 +63,9 @@ impl NodeSetup {
         Self::cluster_node(tools, broker, name, 1, ports)
     }
 
-    /// Creates the setups for a cluster of `count` nodes, with node IDs starting at 1.
+    /// Creates the data directories and picks the ports for a cluster of `count` nodes, with node IDs starting at 1.
     ///
-    /// # Errors
-    /// Returns the same errors as [`NodeSetup::new`].
+    /// # Errors Returns the same errors as [`NodeSetup::new`].
     pub fn cluster(tools: &Tools, broker: Broker, name: &str, count: usize) -> Result<Vec<Self>, LaunchError> {
         let nodes = free_ports(count).map_err(|source| LaunchError::Ports { broker, source })?;
         (1..=count).map(|id| Self::cluster_node(tools, broker, &format!("{name}-{id}"), id, nodes.clone())).collect()
@@ -276,7 +275,7 @@ impl BrokerProcess {
         self.process.id()
     }
 
-    /// Returns this broker as a benchmark target.
+    /// Returns this broker as the target of a benchmark, which clients connect to and whose resource usage is measured.
     pub fn target(&self) -> Target {
         Target { bootstrap: self.bootstrap(), pids: vec![self.pid()] }
     }

@@ -1,4 +1,4 @@
-//! Runs the benchmark clients (the probe and `rdkafka_performance`) and parses their output.
+//! Runs the benchmark clients (`rdkafka_performance` and a small C program called the probe) and parses their output.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +18,8 @@ pub struct Client {
     output_file: PathBuf,
 }
 
-/// The result of one probe run: its output fields, whether the measurement completed, and its CPU time in microseconds.
+/// The result of one run of the probe (the C benchmark client): its output fields, whether the measurement completed,
+/// and its CPU time in microseconds.
 #[derive(Debug)]
 pub struct ProbeOutput {
     pub fields: Fields,
@@ -93,11 +94,10 @@ impl Client {
         Self { probe: tools.probe(), performance: tools.rdkafka_performance(), output_file }
     }
 
-    /// Runs the probe with `arguments` and parses its result line.
+    /// Runs the probe (the C benchmark client) with `arguments` and parses its result line.
     ///
-    /// # Errors
-    /// Fails if the probe cannot be started, exceeds `timeout`, or prints no result line. An incomplete measurement is
-    /// not an error; check [`ProbeOutput::complete`].
+    /// # Errors Fails if the probe cannot be started, exceeds `timeout`, or prints no result line. An incomplete
+    /// measurement is not an error; check [`ProbeOutput::complete`].
     pub fn probe(&self, arguments: &[&str], timeout: Duration) -> Result<ProbeOutput, ToolError> {
         let run = run_tool(Command::new(&self.probe).args(arguments), timeout, &self.output_file)?;
         let name = format!("probe {}", arguments.first().unwrap_or(&""));

@@ -34,7 +34,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns a target that bootstraps from the first node and measures the resource usage of all nodes.
+    /// Returns this cluster as the target of a benchmark: clients bootstrap from the first node, and resource usage is
+    /// summed over all nodes.
     pub fn target(&self) -> Target {
         Target { bootstrap: self.setups[0].bootstrap(), pids: self.nodes.iter().map(BrokerProcess::pid).collect() }
     }

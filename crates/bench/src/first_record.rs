@@ -43,7 +43,7 @@ impl FromStr for ClientProgram {
     }
 }
 
-/// The reason that a first-record measurement failed.
+/// The reason that measuring the time from broker start to a client's first consumed record failed.
 #[derive(Debug, thiserror::Error)]
 enum FirstRecordError {
     #[error(transparent)]
@@ -119,7 +119,7 @@ fn measure(tools: &Tools, broker: Broker, client: &ClientProgram) -> Result<Timi
     let mut child = start(client, &setup.bootstrap())?;
     let lines = read_lines(&mut child);
     let input = child.stdin.take();
-    // The guard kills the client process when this function returns.
+    // The client process is killed when this variable is dropped at the end of the function.
     let _client = ChildGuard::new(child);
     wait_for("ready", &lines, READY_TIMEOUT, FirstRecordError::ClientNotReady)?;
     let process = setup.launch(tools)?;

@@ -10,14 +10,16 @@ use crate::plan::{
 use crate::results::{Metric, Results, Row};
 use crate::subject::Subject;
 
-/// The value that Chronik's result is divided by before it is compared with the bound.
+/// The baseline of a performance goal: Chronik's result is divided by it, and the ratio is compared with the goal's
+/// bound.
 #[derive(Clone, Copy, Debug)]
 enum Baseline {
-    /// The same benchmark and metric, measured on another broker.
+    /// The baseline is the same benchmark and metric, measured on another broker.
     Peer(Subject),
-    /// The given subject, benchmark and metric.
+    /// The baseline is a fixed result, identified by the system measured (a broker or the hardware), the benchmark and
+    /// the metric.
     Fixed(Subject, Row, Metric),
-    /// Another benchmark of the same Chronik configuration.
+    /// The baseline is another benchmark of the same Chronik configuration.
     SameSubject(Row, Metric),
     /// No baseline: the bound applies to the result itself.
     Absolute,
@@ -176,8 +178,8 @@ fn independent_of_other_brokers() -> Vec<Goal> {
         Goal::new(WINDOW_1K, Metric::Rate, unsynced, Bound::AtLeast(0.5)).only(Subject::ChronikSync),
         Goal::new(CLOSED_1K, Metric::Rate, disk, Bound::AtLeast(0.6)).only(Subject::ChronikSync),
         Goal::new(CLOSED_100B, Metric::P50, loopback, Bound::AtMost(8.0)),
-        // This bound is absolute because, once the partition leaders are known, the client's connection setup dominates
-        // the result for every broker.
+        // The goal for the time to the first consumed record is absolute, not relative to another broker. Once the
+        // partition leaders are known, the client's connection setup dominates this time for every broker.
         Goal::new(CONSUME_1K, Metric::FirstMessage, Baseline::Absolute, Bound::AtMost(28.0)),
         Goal::new(MANY_CREATE, Metric::Rate, Baseline::SameSubject(MANY_CREATE_FEW, Metric::Rate), Bound::AtLeast(0.8)),
         Goal::new(MANY_METADATA, Metric::P99, Baseline::Absolute, Bound::AtMost(10.0)),

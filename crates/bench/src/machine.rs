@@ -16,7 +16,8 @@ impl Machine {
     /// Inspects the machine. Call this before the benchmarks start. `directory` is the location of the broker data; its
     /// file system type is reported.
     pub fn detect(directory: &Path) -> Self {
-        // xtask appends the `--client` arguments, which contain local paths.
+        // The recorded command line omits the `--client` arguments, which `cargo xtask` appends and which contain local
+        // paths.
         let command: Vec<String> = std::env::args().skip(1).take_while(|arg| arg != "--client").collect();
         Self {
             date: command_output("date", &["-u", "+%Y-%m-%d %H:%M UTC"]),

@@ -91,7 +91,8 @@ struct RunArgs {
     /// Number of partitions in the controller failover benchmark.
     #[arg(long)]
     failover_partitions: Option<u32>,
-    /// Store the raw data in this directory, replacing that of the previous run. The results page reads docs/data.
+    /// Store the raw data in this directory, replacing that of the previous run. The documentation's benchmark results
+    /// page is generated from docs/data.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -106,7 +107,8 @@ struct FirstRecordArgs {
     /// Number of times to start each broker with each client.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// Store the raw data in this directory, replacing that of the previous run. The results page reads docs/data.
+    /// Store the raw data in this directory, replacing that of the previous run. The documentation's benchmark results
+    /// page is generated from docs/data.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }

@@ -10,7 +10,8 @@ use crate::results::Row;
 /// A produce benchmark: one producer run, after which all acknowledged records are read back.
 pub struct ProduceRow {
     pub name: Row,
-    /// The row under which the read-back is reported as a consume benchmark, if any.
+    /// The name of the result row under which reading the produced records back is reported as a consume benchmark, if
+    /// any.
     pub consume: Option<Row>,
     /// Message size in bytes.
     pub size: u32,
@@ -106,9 +107,10 @@ pub const COMMITS: [CommitRow; 4] = [
 
 /// A fetch session benchmark with `partitions` partitions, only one of which receives records.
 pub struct FetchRow {
-    /// The row for fetches that return no new records.
+    /// The name of the result row for fetches that return no new records.
     pub idle: Row,
-    /// The row for the combined cost of producing one record and completing the fetch that waits for it.
+    /// The name of the result row for the combined cost of producing one record and completing the fetch that waits for
+    /// it.
     pub waiting: Row,
     pub partitions: u32,
 }
@@ -239,13 +241,14 @@ pub struct Plan {
     pub commit_duration: Duration,
     /// Number of requests in each fetch session benchmark.
     pub fetches: u32,
-    /// Number of topics in the `topics` and `start` sections. The `topics` section creates half of them one per request
-    /// and half 100 per request.
+    /// Number of topics in the topic creation and startup benchmarks. The topic creation benchmark creates half of them
+    /// one per request and half 100 per request.
     pub topics: u32,
-    /// Number of topics in the `many` section and in the cluster metadata benchmarks.
+    /// Number of topics in the benchmarks of a broker with many topics (`--sections many`) and in the cluster metadata
+    /// benchmarks.
     pub many_topics: u32,
-    /// Number of topics in the `partitions` section. Each has `partitions_per_topic` partitions that contain one record
-    /// each.
+    /// Number of topics in the benchmark of startup with many partitions. Each has `partitions_per_topic` partitions
+    /// that contain one record each.
     pub partition_topics: u32,
     pub partitions_per_topic: u32,
     /// Number of topics created through each cluster node, one per request. `cluster_reads` is the number of metadata
@@ -259,7 +262,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the default plan: three measured rounds with the workload sizes for which the goals were set.
+    /// Returns the default benchmark plan: three measured rounds with the workload sizes that the performance goals
+    /// assume.
     pub fn full() -> Self {
         Self {
             rounds: 3,

@@ -127,7 +127,7 @@ impl ChildGuard {
         true
     }
 
-    /// Kills the process with SIGKILL by dropping the guard.
+    /// Kills the process with SIGKILL, which is what dropping this value does.
     pub fn kill(self) {}
 }
 

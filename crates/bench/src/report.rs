@@ -39,7 +39,8 @@ macro_rules! line {
     ($out:expr, $($text:tt)*) => {{ let _ = writeln!($out, $($text)*); }};
 }
 
-/// Returns the heading and description of the first-record table.
+/// Returns the heading and description of the table that shows the time from broker start until a client reads its
+/// first record.
 pub fn first_record_header(machine: &Machine, rounds: u32) -> String {
     let Machine { date, commit, hardware, .. } = machine;
     format!(

@@ -1,4 +1,4 @@
-//! Collects benchmark samples by row, subject and metric, together with the measurements that failed.
+//! Collects benchmark samples by benchmark, measured system and metric, together with the measurements that failed.
 
 use std::collections::BTreeMap;
 
@@ -118,7 +118,7 @@ impl Results {
         summary(self.samples.get(&(row, subject, metric))?)
     }
 
-    /// Returns the summary of every measurement, ordered by row, subject and metric.
+    /// Returns the median, minimum and maximum of every measurement, ordered by benchmark, measured system and metric.
     pub fn summaries(&self) -> impl Iterator<Item = ((Row, Subject, Metric), Summary)> {
         self.samples.iter().filter_map(|(key, samples)| Some((*key, summary(samples)?)))
     }

@@ -11,7 +11,7 @@ use crate::process::run_tool;
 use crate::subject::Broker;
 use crate::tools::Tools;
 
-/// Maximum time for one script to run against one broker.
+/// Maximum time for one external benchmark script to run against one broker.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Compiles `kbench.c` from the `scripts` directory and runs `produce.sh` against each broker, passing `rounds` to the

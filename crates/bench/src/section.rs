@@ -1,5 +1,5 @@
-//! The benchmark sections, one per module. Each section adds its results to the run and stops every process that it
-//! started.
+//! The groups of benchmarks that `--sections` selects, one per module. Each adds its results to the run and stops every
+//! process that it started.
 
 pub mod cluster;
 pub mod commits;

@@ -68,7 +68,8 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// All subjects, in the order in which tables list them.
+    /// Everything that results are reported for (the broker configurations and the hardware baseline), in the order in
+    /// which tables list them.
     pub const ALL: [Self; 6] =
         [Self::ChronikSync, Self::ChronikAsync, Self::Tansu, Self::Kafka, Self::KafkaFlush, Self::Machine];
     /// The Chronik configurations, for which the goals are evaluated.

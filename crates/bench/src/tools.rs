@@ -131,7 +131,7 @@ impl Tools {
         ensure_exists(&self.rdkafka_performance(), "building librdkafka")
     }
 
-    /// Compiles the probe if it is missing or its source has changed since the last build.
+    /// Compiles the probe, a small C benchmark client, if it is missing or its source has changed since the last build.
     fn prepare_probe(&self) -> Result<(), PrepareError> {
         let source = self.root.join("probe.c");
         let same = std::fs::read_to_string(&source).is_ok_and(|text| text == PROBE_SOURCE);

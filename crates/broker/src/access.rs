@@ -27,8 +27,8 @@ pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListe
     if origin.is_delegated {
         return false;
     }
-    // Any connection may act as a node only if neither the inter-node listener nor the connection's own listener
-    // requires authentication.
+    // Every connection is allowed to send inter-node requests only if authentication is off on both the inter-node
+    // listener and the connection's own listener.
     let is_open = !listener.authenticates
         && config.listeners.get(origin.listener).is_some_and(|listener_config| !listener_config.authenticates());
     if let Some(rules) = &config.authorizer {
@@ -55,8 +55,8 @@ fn is_excluded_by_acls(rules: &AuthorizerRules, image: &Image, origin: &Origin) 
     let (acls, operation, cluster) = (image.acls(), Operation::ClusterAction, ResourceType::Cluster);
     let has_cluster_action =
         |principal| acls.allows(rules, Requester { principal, host: &host(origin) }, operation, cluster, CLUSTER_NAME);
-    // The ACLs are not loaded yet during startup. If this node is a super user, assume that all nodes are and exclude
-    // other principals.
+    // During startup the ACLs are not loaded yet. If this node's principal is a super user, assume that the principals
+    // of all nodes are, and do not accept any other principal as a node.
     if image.offset() < 0 {
         return rules.super_users.contains(own_principal);
     }
@@ -82,8 +82,8 @@ fn host(origin: &Origin) -> String {
 fn uses_node_login(config: &BrokerConfig, listener: &NodeListener, origin: &Origin) -> bool {
     let is_node_user = match &listener.login {
         Some(login) => origin.principal.name == login.user,
-        // A standalone node needs no inter-node login, so a SASL listener may have none. In that case no user counts as
-        // a node.
+        // A standalone node does not need inter-node SASL credentials, so they may not be configured. In that case no
+        // user of a SASL listener is accepted as a node.
         None => config.listeners.get(listener.index).is_some_and(|listener_config| listener_config.sasl.is_none()),
     };
     origin.listener == listener.index && is_node_user
@@ -307,7 +307,8 @@ pub(crate) struct AuditedChanges {
 }
 
 impl AuditedChanges {
-    /// The resource key whose error code applies to every resource that has no error code of its own.
+    /// The wildcard key for recording a result: its error code applies to every resource of the request that has no
+    /// error code of its own.
     pub(crate) const ALL: String = String::new();
 
     /// Starts tracking a request. `requested` pairs each resource with a JSON description of its change.
@@ -319,11 +320,11 @@ impl AuditedChanges {
         &self.requested
     }
 
-    /// Records the error code of each resource's change.
+    /// Records, for the audit log, the error code with which the change to each resource completed.
     pub(crate) fn record_results(&mut self, error_codes: impl IntoIterator<Item = (String, i16)>) {
         for (resource, code) in error_codes {
-            // A success is never overwritten, so a client cannot hide a change behind a second, failing change to the
-            // same resource.
+            // A recorded success is never overwritten. Otherwise a client could hide a change from the audit log by
+            // adding a second, failing change to the same resource.
             if self.error_codes.get(&resource) != Some(&ErrorCode::None.code()) {
                 self.error_codes.insert(resource, code);
             }

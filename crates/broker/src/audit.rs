@@ -24,8 +24,8 @@ use crate::origin::Origin;
 use crate::settings::LiveSettings;
 
 const WINDOW_MS: u64 = 10_000;
-/// The maximum number of rejections logged per window for one principal and address. Further rejections are only
-/// counted.
+/// The maximum number of denials and failed authentications that are logged for one principal and address in one
+/// rate-limit window. Further ones are only counted.
 const MAX_REJECTIONS_PER_ACTOR: usize = 100;
 const MAX_REJECTIONS: usize = 1_000;
 /// The maximum total size of the events queued for the audit topic. Events beyond it appear only in the broker log and
@@ -45,8 +45,9 @@ pub(crate) struct Actor {
 pub(crate) struct Audit {
     clock: Arc<dyn Clock>,
     settings: Arc<LiveSettings>,
-    /// The rate-limit windows for unauthenticated (index 0) and authenticated (index 1) clients. They are separate so
-    /// that a flood of unauthenticated connections cannot suppress the denials of authenticated principals.
+    /// The rate-limit state for audited rejections of unauthenticated (index 0) and authenticated (index 1) clients.
+    /// The limits are separate so that a flood of unauthenticated connections cannot keep the denials of authenticated
+    /// principals out of the audit log.
     windows: [Mutex<RejectionWindow>; 2],
     queue: watch::Sender<EventQueue>,
 }
@@ -56,7 +57,8 @@ struct RejectionWindow {
     start_ms: u64,
     by_actor: BTreeMap<Actor, ActorRejections>,
     logged: usize,
-    /// The number of suppressed rejections whose actor has no entry in `by_actor`.
+    /// The number of rejections that the rate limit kept out of the audit log and that are not counted per principal
+    /// and address in `by_actor`.
     suppressed: u64,
 }
 
@@ -108,7 +110,8 @@ impl Audit {
         reason
     }
 
-    /// Replaces each expired rate-limit window and logs how many rejections it suppressed.
+    /// Starts a new window for the rate limit on audited rejections (denials and failed authentications) if the current
+    /// one has expired, and logs how many events the old window suppressed.
     pub(crate) fn rotate_windows(&self) {
         let now_ms = self.clock.monotonic_ms();
         for window in self.windows.iter().filter(|window| window.lock().start_ms + WINDOW_MS <= now_ms) {
@@ -140,7 +143,8 @@ impl Audit {
             line = event.to_string();
             queue.sequence += 1;
             queue.previous = Some(base64::encode(&Sha256::digest(&line)));
-            // Rejections may fill only half of the queue, so that changes can still be queued during a flood.
+            // Events for denials and failed authentications may fill only half of the queue, so that a flood of them
+            // leaves space for events about administrative changes.
             let limit = if event["event"] == "request" { MAX_QUEUED_BYTES } else { MAX_QUEUED_BYTES / 2 };
             if queue.bytes + line.len() <= limit {
                 queue.bytes += line.len();
@@ -180,8 +184,8 @@ impl Audit {
 }
 
 impl RejectionWindow {
-    /// Returns the event if it should be logged. Returns `None` and counts it as suppressed if it is a duplicate or a
-    /// limit is reached.
+    /// Applies the rate limit to an audit event for a denial or failed authentication. Returns the event if it should
+    /// be logged. Returns `None` and counts it as suppressed if it is a duplicate or a limit is reached.
     fn admit(&mut self, actor: &Actor, event: impl FnOnce() -> Value) -> Option<Value> {
         let is_full = self.logged >= MAX_REJECTIONS;
         if is_full && !self.by_actor.contains_key(actor) {

@@ -23,8 +23,8 @@ pub(crate) struct Origin {
     pub(crate) listener: usize,
     /// Connection ID, unique within this broker process.
     pub(crate) connection_id: u64,
-    /// Whether the most recently started request has yielded before its effects were applied. The next pipelined
-    /// request must not start while this is set.
+    /// Whether the handler of this connection's most recently started request is suspended and has not applied its
+    /// changes yet. The next pipelined request must not start while this is set.
     pub(crate) has_pending_effects: Arc<AtomicBool>,
 }
 

@@ -241,12 +241,12 @@ impl Broker {
             stop: Stop::new(&stopping),
         });
 
-        // This is the only place that sets the slot, so the call cannot fail.
+        // `monitored_slot` can be set only once, and this is the only place that sets it, so the call cannot fail.
         let _ = monitored_slot.set(monitored);
         recover(&env, &partitions, &controller, is_behind).await?;
         if is_behind {
-            // The accepted metadata loss is fully handled, so the lower recovery point is persisted. Otherwise the next
-            // start would report the same loss again.
+            // The operator chose to start despite lost metadata log records, and recovery has now handled that loss.
+            // The metadata log's lower recovery point is persisted, or the next start would report the same loss again.
             let partitions = partitions.clone();
             blocking(&*env.tasks, move || partitions.checkpoint_metadata()).await;
         }

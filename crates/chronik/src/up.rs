@@ -28,7 +28,7 @@ const LOCK_FILE: &str = ".lock";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The preferred HTTP port of the first node. The other nodes use the following ports.
 const FIRST_HTTP_PORT: u16 = 9644;
-/// The distance from a node's client port to its preferred inter-node port in a secure cluster.
+/// The number added to a node's client port to get its preferred inter-node port in a cluster that uses TLS.
 const INTER_NODE_PORT_OFFSET: u16 = 100;
 /// The subdirectory in which a secure cluster stores its certificates and credentials.
 const SECURE_SUBDIR: &str = "secure";
@@ -275,7 +275,8 @@ fn wait_until_ready(children: &mut [Child]) -> Option<usize> {
         thread::spawn(move || {
             let mut lines = output.into_iter().flat_map(|output| BufReader::new(output).lines()).map_while(Result::ok);
             let is_ready = lines.any(|line| line.starts_with(READY_MARKER));
-            // The receiver is dropped once another node has failed.
+            // A send error is ignored: it only means that another node failed to start and the caller has stopped
+            // waiting.
             let _ = sender.send((!is_ready).then_some(index));
             // Keep draining the pipe, so that the node never blocks on or fails a write to standard output.
             lines.for_each(drop);

@@ -8,7 +8,7 @@ use chronik_protocol::messages::DescribeLogDirsRequest;
 const MIN_FREE_BYTES_CONFIG: &str = "log.dirs.min.free.bytes";
 const MAX_BATCH_BYTES_CONFIG: &str = "message.max.bytes";
 
-/// The disk usage of a broker's log directory with the least free space.
+/// The disk usage of whichever log directory of a broker has the least free space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     /// The usable space in bytes, or `None` if the broker does not report it.

@@ -246,11 +246,11 @@ async fn run_e2e(client: &mut Client, args: &EndToEnd) -> Result<Value, CliError
         fill_value(&mut value, record);
         let sent_at = Instant::now();
         producer.push(Some(partition), clock.wall_ms(), None, Some(&value), &[]);
-        let sent = producer
-            .flush(client)
-            .await
-            .pop()
-            .ok_or_else(|| CliError::Failed("the producer returned no result for the record".into()))?;
+        let sent = producer.flush(client).await.pop().ok_or_else(|| {
+            CliError::Failed(
+                "cannot measure latency: the producer returned no result for the record that it sent".into(),
+            )
+        })?;
         let offset = sent.result?;
         fetcher.seek(&args.topic, partition, offset);
         while fetcher.positions().values().any(|position| *position <= offset) {

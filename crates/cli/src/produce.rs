@@ -171,9 +171,9 @@ pub struct LineProducer<'a> {
     format: LineFormat,
     clock: RealClock,
     progress: Progress,
-    /// The number of acknowledged records and the offset of the first one, by partition.
+    /// For each partition, the number of acknowledged records and the offset of the first one.
     sent: BTreeMap<i32, (usize, i64)>,
-    /// The number of unacknowledged records and their partitions, by error message.
+    /// For each error message, the number of records that failed with it and their partitions.
     failed: BTreeMap<String, (usize, BTreeSet<i32>)>,
     line_number: usize,
     /// The number of buffered bytes at which a batch is sent.
@@ -209,8 +209,8 @@ impl<'a> LineProducer<'a> {
     pub async fn send_all(&mut self, input: impl AsyncRead + Unpin) -> Result<(), CliError> {
         let read = self.read_all(input).await;
         let results = self.producer.flush(self.client).await;
-        // The delivery error takes precedence because it lists all failed records, including any that already stopped
-        // the read loop.
+        // A delivery error takes precedence over an input error, because it lists all unacknowledged records, including
+        // any whose failure stopped the reading of input.
         self.record_results(results).and(read)
     }
 
@@ -271,7 +271,8 @@ impl<'a> LineProducer<'a> {
         self.record_results(results)
     }
 
-    /// Adds completed batches to the totals. If any record has failed so far, returns an error that lists all failures.
+    /// Adds the results of completed batches to the counts of acknowledged and failed records. If any record has failed
+    /// so far, returns an error that lists all failures.
     fn record_results(&mut self, results: Vec<ProduceResult>) -> Result<(), CliError> {
         for ProduceResult { partition, records, result } in results {
             match result {

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use crate::error::CliError;
 use crate::settings::{self, Settings};
 
-/// The directory of named profiles, relative to the home directory.
+/// The directory of named profiles (files of client connection settings), relative to the home directory.
 const PROFILE_DIR: &str = ".config/chronik";
 const EXTENSION: &str = "properties";
 
-/// Loads the client settings of a profile, given by name or path. Fails if the file has any group or other permissions.
+/// Loads a profile (a properties file of client settings), given by name or path. Fails if the file grants any
+/// permissions to group or others.
 pub fn load(name: &str) -> Result<Settings, CliError> {
     let path = resolve_path(name)?;
     let metadata = path.metadata().map_err(|e| match e.kind() {

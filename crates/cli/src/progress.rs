@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// A running counter that is cleared from the terminal when dropped.
+/// A progress counter on the terminal, which is erased when this value is dropped.
 pub struct Progress(ProgressBar);
 
 impl Progress {

@@ -41,7 +41,7 @@ struct EntityArgs {
     /// Select the default for client IDs that have no quota of their own
     #[arg(long, conflicts_with = "client_id")]
     default_client_id: bool,
-    /// Select an IP address, for connection_creation_rate
+    /// Select an IP address, for the connection_creation_rate quota
     #[arg(long)]
     ip: Option<String>,
     /// Select the default for IP addresses that have no quota of their own
@@ -106,7 +106,7 @@ struct Unset {
 
 fn parse_quota(text: &str) -> Result<(String, f64), String> {
     let (key, value) = parse_key_value(text)?;
-    let value = value.parse().map_err(|_| format!("'{value}' is not a number"))?;
+    let value = value.parse().map_err(|_| format!("the quota value '{value}' is not a number"))?;
     Ok((key, value))
 }
 

@@ -28,7 +28,7 @@ pub struct Report {
 struct Row {
     cells: Vec<Value>,
     error: Option<Value>,
-    /// The number of leading cells that identify the item in an error message.
+    /// The number of leading cells that identify the row's subject (such as topic and partition) in an error message.
     id_cells: usize,
     /// Whether the row has data for all columns. Rows of failed items do not, and are omitted from the table.
     has_data: bool,
@@ -125,8 +125,8 @@ impl Report {
         Value::Array(self.rows.iter().map(object).collect())
     }
 
-    /// Formats the rows as a table with a header line, omitting failed items. Returns an empty string if there are rows
-    /// and all of them are omitted.
+    /// Formats the rows as a table with a header line, omitting the rows of failed items (such as a topic that was not
+    /// found). Returns an empty string if every row of a non-empty report is omitted.
     pub fn table(&self) -> String {
         let mut table = Table::new();
         table.load_preset(presets::NOTHING);

@@ -57,9 +57,16 @@ fn apply(options: &mut ClientOptions, key: &str, value: &str) -> Result<(), Stri
         "client.id" => value.clone_into(&mut options.client_id),
         "request.timeout.ms" | "default.api.timeout.ms" => options.request_timeout = parse_millis(value)?,
         "socket.connection.setup.timeout.ms" => options.connect_timeout = parse_millis(value)?,
-        "config.providers" if !value.is_empty() => return Err("externalized config values are not supported".into()),
+        "config.providers" if !value.is_empty() => return Err(
+            "config providers (externalized config values) are not supported by these commands; specify the values \
+             directly"
+                .into(),
+        ),
         "ssl.cipher.suites" | "ssl.engine.factory.class" if !value.is_empty() => {
-            return Err("this setting is not supported".into());
+            return Err(
+                "this setting is not supported by Chronik's command-line client; remove it from the client properties"
+                    .into(),
+            );
         }
         _ => {}
     }
@@ -87,7 +94,8 @@ fn tls_connector(settings: &Settings, protocol: SecurityProtocol) -> Result<Opti
     }
     let invalid = |invalid: StoreConfigError| format!("{}: expected {}", invalid.key, invalid.expected);
     let versions = get("ssl.enabled.protocols").unwrap_or_else(|| "TLSv1.2,TLSv1.3".to_owned());
-    // This setting is read directly because an empty value is meaningful: it disables host name verification.
+    // `ssl.endpoint.identification.algorithm` is read without treating an empty value as unset, because an empty value
+    // disables host name verification.
     let algorithm = settings.get("ssl.endpoint.identification.algorithm").map_or("https", |name| name.trim());
     if !["", "https"].contains(&algorithm.to_ascii_lowercase().as_str()) {
         return Err("ssl.endpoint.identification.algorithm: expected https, or an empty value to disable host name \

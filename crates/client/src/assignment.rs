@@ -26,8 +26,8 @@ fn encode_with_version<M: Encodable>(message: &M) -> Bytes {
     bytes.put_i16(VERSION);
     match message.encode(&mut bytes, VERSION) {
         Ok(()) => bytes.freeze(),
-        // Encoding fails only for a name longer than 32 KiB, which is not a valid topic name. The empty result is left
-        // for the broker to reject.
+        // Encoding fails only for a topic name longer than 32 KiB, which is invalid anyway. The function then returns
+        // empty bytes and leaves it to the broker to reject the request.
         Err(_) => Bytes::new(),
     }
 }

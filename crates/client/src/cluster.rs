@@ -55,8 +55,8 @@ pub struct QuorumMember {
     /// The time at which the node was last caught up with the leader, in milliseconds since the Unix epoch on the
     /// leader's clock, or `None` if unknown.
     pub last_caught_up_ms: Option<i64>,
-    /// The node's applied metadata offset and the hash of a recent metadata image, or `None` if not reported. This is a
-    /// Chronik extension.
+    /// The offset up to which the node has applied the metadata log, and a hash of its recent metadata for detecting
+    /// divergence between nodes. `None` if not reported. This is a Chronik extension.
     pub image: Option<ReplicaImage>,
 }
 

@@ -12,7 +12,7 @@ use crate::metadata::str_bytes;
 /// The type of a config resource. The discriminants are the Kafka protocol's IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceType {
-    /// A topic.
+    /// The configs of a topic.
     Topic = 2,
     /// One broker, or the cluster-wide defaults for all brokers.
     Broker = 4,
@@ -20,7 +20,7 @@ pub enum ResourceType {
     BrokerLogger = 8,
     /// A client metrics subscription (KIP-714).
     ClientMetrics = 16,
-    /// A consumer group.
+    /// The configs of a consumer group.
     Group = 32,
 }
 

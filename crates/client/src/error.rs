@@ -17,7 +17,7 @@ pub enum ClientError {
     Unreachable {
         /// The broker's address.
         address: HostPort,
-        /// A description of the failure.
+        /// A description of why the connection attempt failed.
         reason: String,
     },
     /// No bootstrap server or known broker could be reached. Contains one error message for each address tried.
@@ -57,7 +57,7 @@ pub enum ClientError {
     /// A response lacks the result for an item in the request. Contains the name of the API.
     #[error("the {0} response is missing a requested result")]
     IncompleteResponse(&'static str),
-    /// A password was to be stored for a mechanism other than SCRAM.
+    /// The caller tried to store a password for a SASL mechanism other than SCRAM.
     #[error("passwords can be stored only for SCRAM mechanisms")]
     NotScram,
     /// A response contains an ACL with a malformed principal or an unknown resource type, pattern type, operation or
@@ -72,7 +72,7 @@ pub enum ClientError {
     DeliveryTimeout {
         /// The delivery timeout that expired.
         after: Duration,
-        /// The error from the last attempt.
+        /// The error from the last attempt to send the batch.
         reason: ApiError,
     },
     /// The broker responded with an error code.

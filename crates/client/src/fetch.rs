@@ -92,9 +92,9 @@ impl std::ops::Deref for FetchedRecord {
 /// The start time and cause of a partition's temporary unavailability.
 #[derive(Clone, Debug)]
 pub struct Unavailability {
-    /// The time of the first failed attempt.
+    /// The time of the first failed attempt to reach the unavailable partition.
     pub since: Instant,
-    /// The error from the most recent attempt.
+    /// The error from the most recent attempt to reach the unavailable partition.
     pub reason: ApiError,
 }
 
@@ -345,8 +345,12 @@ impl Fetcher {
         let Some(position) = self.positions.get_mut(&(topic.to_owned(), partition)) else {
             return Ok(fetched(Ok(Vec::new())));
         };
-        let fetched_records = decode_batches(data.records.unwrap_or_default(), position, aborted, broker)
-            .map_err(|e| ClientError::Records(format!("{topic}-{partition} at offset {position}: {e}")))?;
+        let fetched_records =
+            decode_batches(data.records.unwrap_or_default(), position, aborted, broker).map_err(|e| {
+                ClientError::Records(format!(
+                    "cannot decode the records of {topic}-{partition} at offset {position}: {e}"
+                ))
+            })?;
         Ok(fetched(Ok(fetched_records)))
     }
 }

@@ -239,7 +239,8 @@ impl GroupMember {
         let Some(partition_counts) = &self.partition_counts else { return Ok(false) };
         let topics: Vec<&str> = partition_counts.keys().map(String::as_str).collect();
         match self.count_partitions(client, &topics).await {
-            // If the cluster stays unreachable, the next request reports the error.
+            // A connection failure counts as no change. If the cluster stays unreachable, the next request reports the
+            // error.
             Err(e) if e.is_disconnect() => Ok(false),
             counts => Ok(counts? != *partition_counts),
         }
@@ -315,7 +316,7 @@ impl GroupMember {
         };
         let response = client.broker(coordinator).await?.call_with(0..=5, request).await?;
         match check_error(response.error_code, None) {
-            // The coordinator has already removed this member.
+            // The coordinator has already removed this member, so leaving the group counts as successful.
             Err(ApiError { code, .. }) if code == ErrorCode::UnknownMemberId.code() => Ok(()),
             result => Ok(result?),
         }

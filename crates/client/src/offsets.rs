@@ -120,8 +120,8 @@ impl Client {
             for topic in response.topics {
                 for p in topic.partitions {
                     let result = match check_error(p.error_code, None) {
-                        // The metadata lists this partition, so its leader has not learned about it yet. The error is
-                        // mapped to one that is retried.
+                        // The metadata lists this partition, so UNKNOWN_TOPIC_OR_PARTITION means that its leader has
+                        // not learned about it yet. Mapping the error to NOT_LEADER_OR_FOLLOWER makes the lookup retry.
                         Err(e) if e.is(ErrorCode::UnknownTopicOrPartition) => {
                             Err(ErrorCode::NotLeaderOrFollower.into())
                         }

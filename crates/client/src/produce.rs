@@ -70,7 +70,7 @@ impl Default for ProducerOptions {
 pub struct ProduceResult {
     /// The partition index.
     pub partition: i32,
-    /// The number of records that this result covers.
+    /// The number of records that succeeded or failed together with this result.
     pub records: usize,
     /// The offset of the first record (-1 with `acks=0`), or the reason why the records were not acknowledged.
     pub result: Result<i64, ClientError>,
@@ -239,7 +239,8 @@ impl Producer {
         let mut completed = self.close_batches();
         loop {
             self.maybe_refresh_metadata(client).await;
-            // Each round sends one batch per partition, so a completed batch may have more batches queued behind it.
+            // Each call sends only one batch per partition, so it is repeated while batches complete, to send those
+            // queued behind them.
             while self.send_ready_batches(client, &mut completed).await {}
             self.expire_batches(&mut completed);
             let queued = self.queues.values().flat_map(|queue| &queue.batches);

@@ -36,8 +36,8 @@ impl FlushMode {
 /// The validated, typed configuration of a broker. A field's name ends with its unit, if it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerConfig {
-    /// `node.id`, or `broker.id` if only that is set. If neither is set, this is the ID for a new data directory: 1 for
-    /// a standalone node, or -1 if peers are configured, in which case the cluster assigns the ID.
+    /// `node.id`, or `broker.id` if only that is set. If neither is set, this is the ID to use for a new data
+    /// directory: 1 for a standalone node, or -1 for a node with configured peers, whose ID the cluster assigns.
     pub node_id: i32,
     /// Whether the node ID was configured explicitly. If so, it must match the ID stored in the data directory.
     pub is_node_id_set: bool,
@@ -68,12 +68,13 @@ pub struct BrokerConfig {
     pub has_audit_topic: bool,
     /// Rules from `super.users` and `allow.everyone.if.no.acl.found`, or `None` if `authorizer.class.name` is empty.
     pub authorizer: Option<AuthorizerRules>,
-    /// `allow.insecure.listeners`
+    /// `allow.insecure.listeners`: whether insecure configurations, such as a non-loopback listener without
+    /// authentication, are allowed.
     pub insecure: bool,
     /// `log.dirs`, or `log.dir` if `log.dirs` is not set. A relative path starts at the working directory.
     pub data_dir: PathBuf,
-    /// `metadata.log.accept.end.offset`: the end offset at which a metadata log that has lost flushed records is still
-    /// accepted. `None` (-1) means that such a log is not accepted.
+    /// `metadata.log.accept.end.offset`: lets the broker start from a metadata log that has lost flushed records, if
+    /// the log now ends at this offset. With `None` (-1), the broker refuses to start from such a log.
     pub accepted_metadata_end: Option<i64>,
     /// `log.dirs.min.free.bytes`. 0 disables the free space check.
     pub min_free_bytes: u64,
@@ -81,11 +82,12 @@ pub struct BrokerConfig {
     pub quota_windows: (usize, i64),
     /// Number of sample windows for the controller mutation quota (KIP-599), and the length of each window in seconds.
     pub controller_quota_windows: (usize, i64),
-    /// `metrics.max.partitions`: the maximum number of partitions, and of committed offsets, with individual metrics.
+    /// `metrics.max.partitions`: the maximum number of partitions that get their own metrics. The same limit applies
+    /// separately to committed offsets.
     pub max_metric_partitions: usize,
-    /// `log.max.open.files`
+    /// `log.max.open.files`: the maximum number of segment files that the broker keeps open.
     pub max_open_files: usize,
-    /// `flush.mode`, the default for topics that do not override it.
+    /// `flush.mode`: whether batches are fsynced before they are acknowledged. Topics can override this.
     pub flush_mode: FlushMode,
     /// `socket.send.buffer.bytes`. `None` (-1) selects the operating system's default.
     pub socket_send_buffer_bytes: Option<u32>,
@@ -110,7 +112,7 @@ pub struct BrokerConfig {
     pub queued_max_request_bytes: Option<u64>,
     /// `max.in.flight.requests.per.connection`
     pub max_in_flight_requests: usize,
-    /// `batch.max.decompressed.bytes`
+    /// `batch.max.decompressed.bytes`: the maximum size of a record batch after decompression.
     pub batch_max_decompressed_bytes: u64,
     /// `fetch.max.bytes`
     pub fetch_max_bytes: u32,
@@ -132,7 +134,7 @@ pub struct BrokerConfig {
     /// Whether `replica.selector.class` lets a consumer that sets `client.rack` fetch from a replica in its rack
     /// (KIP-392).
     pub reads_from_nearest_replica: bool,
-    /// `metadata.read.quorum`
+    /// `metadata.read.quorum`: whether metadata reads are made linearizable by a round trip to a majority of voters.
     pub metadata_read_quorum: bool,
     /// `max.incremental.fetch.session.cache.slots`
     pub max_fetch_sessions: usize,
@@ -149,7 +151,7 @@ pub struct BrokerConfig {
     /// `default.replication.factor`, or `None` if it is not set. A new topic then gets one replica per available
     /// broker, up to 3.
     pub default_replication_factor: Option<i16>,
-    /// `log.check.interval.ms`
+    /// `log.check.interval.ms`: the time between background scans of the partition logs for corruption.
     pub log_check_interval_ms: u64,
     /// `log.cleaner.enable`
     pub log_cleaner_enable: bool,
@@ -172,8 +174,8 @@ pub struct BrokerConfig {
     pub cluster_id: Option<String>,
 }
 
-/// The setting that marks a broker as drained. It must be set dynamically, because the controller acts on it and sees
-/// only dynamic settings.
+/// The setting that drains a broker: it gets no new partitions, and its leadership moves to other brokers. It must be
+/// set dynamically, because the controller acts on it and sees only dynamic settings.
 const DRAIN_KEY: &str = "broker.drain";
 
 impl BrokerConfig {
@@ -320,10 +322,12 @@ fn max_connections_by_ip(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>,
         let (address, limit) = part.rsplit_once(':')?;
         Some((address.trim_matches(['[', ']']).parse().ok()?, limit.trim().parse().ok()?))
     };
-    parts
-        .map(limit)
-        .collect::<Option<_>>()
-        .ok_or_else(|| settings.invalid_value(KEY, "ADDRESS:NUMBER pairs, separated by commas"))
+    parts.map(limit).collect::<Option<_>>().ok_or_else(|| {
+        settings.invalid_value(
+            KEY,
+            "ADDRESS:NUMBER pairs, separated by commas, each with an IP address and its connection limit",
+        )
+    })
 }
 
 /// Returns whether `replica.selector.class` names Kafka's rack-aware selector. Rejects custom selectors, because

@@ -27,7 +27,7 @@ pub enum ConfigSource {
     DynamicBrokerLogger = 6,
     /// A setting of a client metrics subscription (KIP-714).
     ClientMetrics = 7,
-    /// A group override.
+    /// A config override that is set on one group.
     Group = 8,
 }
 
@@ -38,14 +38,15 @@ impl ConfigSource {
     }
 }
 
-/// A candidate for a setting's effective value, such as a topic override or the broker's default (KIP-226).
+/// A config synonym (KIP-226): a value that one source, such as a topic override or the broker's default, gives a
+/// setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// Name of the setting that supplies this value.
     pub name: String,
     /// The value, in the unit of the setting `name`. `None` if the setting is sensitive.
     pub value: Option<String>,
-    /// Source of this value.
+    /// The configuration source that supplies this value, such as a topic override or the built-in default.
     pub source: ConfigSource,
 }
 
@@ -62,7 +63,7 @@ pub struct DescribedConfig {
     pub read_only: bool,
     /// Whether the setting is a secret, whose value is never returned.
     pub sensitive: bool,
-    /// Candidates for the effective value, highest precedence first.
+    /// The setting's synonyms (KIP-226): the value from each source that defines it, highest precedence first.
     pub synonyms: Vec<Synonym>,
     /// Type of the value.
     pub config_type: ConfigType,
@@ -73,8 +74,8 @@ pub struct DescribedConfig {
 }
 
 impl DescribedConfig {
-    /// Replaces the built-in default in this entry. Used for defaults that depend on the state of the cluster, such as
-    /// `default.replication.factor`.
+    /// Reports `value` in place of the setting's built-in default. Used for defaults that depend on the state of the
+    /// cluster, such as `default.replication.factor`.
     pub fn set_default(&mut self, value: &str) {
         if self.source == ConfigSource::Default {
             self.value = Some(value.to_owned());
@@ -91,7 +92,7 @@ impl DescribedConfig {
 
 /// The sentence appended to a setting's documentation if Chronik ignores its value. The CLI looks for it to print a
 /// warning.
-pub const NO_EFFECT_SUFFIX: &str = "This value is accepted but has no effect here.";
+pub const NO_EFFECT_SUFFIX: &str = "This value is accepted but has no effect in Chronik.";
 
 /// Describes all public topic settings, sorted by name, for a topic with the given `overrides`. `broker` must include
 /// the dynamic broker settings ([`Settings::with_dynamic`]).
@@ -143,7 +144,8 @@ fn describe_with_override(
     synonyms.extend(override_value.iter().map(|value| synonym(key, key.name, value, override_source)));
     synonyms.extend(broker_synonyms(broker, key.synonyms));
     if override_source == ConfigSource::Group && key.synonyms.is_empty() {
-        // Kafka reports the default of a group setting under the setting's own name if it has no broker equivalent.
+        // If a group setting has no broker equivalent, Kafka reports its default as a synonym with the setting's own
+        // name.
         synonyms.extend(key.default_value().iter().map(|value| synonym(key, key.name, value, ConfigSource::Default)));
     }
     let value = override_value.or_else(|| inherited_value(broker, key));
@@ -172,7 +174,7 @@ pub fn describe_broker(settings: &Settings) -> Vec<DescribedConfig> {
         let row = table::broker_key(name).filter(|key| key.is_public());
         all.extend(row.map(|key| (name, describe_broker_key(settings, key, name))));
     }
-    // `broker.id` is an alias of `node.id`, so the one that is not set reports the value of the other.
+    // `broker.id` is an alias of `node.id`. If only one of them is set, both are reported with that value.
     let (unset, set) =
         if settings.setting("broker.id").is_none() { ("broker.id", "node.id") } else { ("node.id", "broker.id") };
     if settings.setting(unset).is_none()

@@ -38,7 +38,8 @@ const LAUNCHER_VARIABLES: [&str; 29] = [
     "KAFKA_DAEMON_USER",
 ];
 
-/// `CHRONIK_` variables that are not broker settings: the log levels, and the CLI's bootstrap servers and profile.
+/// `CHRONIK_` environment variables that are not broker settings. They set the log levels, and the bootstrap servers
+/// and client settings file (profile) of the CLI.
 const NON_SETTING_VARIABLES: [&str; 3] = ["CHRONIK_LOG", "CHRONIK_BOOTSTRAP", "CHRONIK_PROFILE"];
 
 /// The broker configuration found in environment variables.
@@ -90,7 +91,8 @@ fn jaas_file_in(options: &str) -> Option<String> {
     options.find_map(|option| option.strip_prefix("-Djava.security.auth.login.config=")).map(str::to_owned)
 }
 
-/// The non-blank value with the highest rank seen so far, and that rank.
+/// Selects among alternative environment variables for one option. Holds the non-blank value with the highest
+/// precedence seen so far, and that precedence.
 #[derive(Default)]
 struct RankedValue(Option<(u8, String)>);
 

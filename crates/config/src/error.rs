@@ -12,11 +12,11 @@ pub enum ConfigError {
     /// The name is not a known setting.
     #[error("unknown setting '{key}' ({at}){}", did_you_mean(nearest))]
     UnknownKey {
-        /// The unknown name.
+        /// The setting name that was not recognized.
         key: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
-        /// The most similar known name, if there is one.
+        /// The known setting name that is closest to the unrecognized one, if any is close enough to suggest.
         nearest: Option<&'static str>,
     },
     /// A topic setting appears in the broker configuration.
@@ -24,7 +24,7 @@ pub enum ConfigError {
     TopicKey {
         /// Name of the topic setting.
         key: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
         /// The broker setting that supplies the default for topics, if there is one.
         broker_key: Option<&'static str>,
@@ -36,7 +36,7 @@ pub enum ConfigError {
         key: String,
         /// The rejected value, or a placeholder if it is a secret.
         value: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
         /// Description of the valid values.
         expected: String,
@@ -44,17 +44,17 @@ pub enum ConfigError {
     /// Two settings have incompatible values.
     #[error("conflicting settings: {key}={value} ({at}) and {other}={other_value} ({other_at})")]
     Conflict {
-        /// Name of the first setting.
+        /// Name of the first of the two conflicting settings.
         key: String,
-        /// Value of the first setting.
+        /// Value of the first of the two conflicting settings.
         value: String,
-        /// Location of the first setting.
+        /// Where the first of the two conflicting settings was specified, such as a file and line.
         at: Box<SettingLocation>,
-        /// Name of the second setting.
+        /// Name of the second of the two conflicting settings.
         other: String,
-        /// Value of the second setting.
+        /// Value of the second of the two conflicting settings.
         other_value: String,
-        /// Location of the second setting.
+        /// Where the second of the two conflicting settings was specified, such as a file and line.
         other_at: Box<SettingLocation>,
     },
     /// Security settings that Chronik does not implement or that no listener uses, each with its location.
@@ -70,11 +70,11 @@ pub enum ConfigError {
          or override this check with --insecure (allow.insecure.listeners=true)"
     )]
     IncompleteSecurity {
-        /// Name of the ineffective setting.
+        /// Name of the security setting that has no effect.
         key: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
-        /// Description of the missing configuration.
+        /// The missing setting or listener that the security setting depends on.
         needs: &'static str,
     },
     /// The listener configuration is invalid.
@@ -100,7 +100,7 @@ pub enum ListenerError {
         key: &'static str,
         /// The malformed listener.
         value: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
     /// Two listeners have the same name.
@@ -108,9 +108,9 @@ pub enum ListenerError {
     DuplicateName {
         /// The setting that lists the listeners.
         key: &'static str,
-        /// The duplicate name.
+        /// The name that two listeners share.
         name: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
     /// Two listeners would bind the same port on overlapping addresses.
@@ -118,9 +118,9 @@ pub enum ListenerError {
     DuplicatePort {
         /// The setting that lists the listeners.
         key: &'static str,
-        /// The duplicate port.
+        /// The port that two listeners share.
         port: u16,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
     /// There are no listeners, or only controller listeners.
@@ -129,7 +129,7 @@ pub enum ListenerError {
          controller.listener.names"
     )]
     NoClientListener {
-        /// Location of the setting that lists the listeners.
+        /// Where the setting that lists the listeners was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// A listener has no entry in `listener.security.protocol.map`.
@@ -140,7 +140,7 @@ pub enum ListenerError {
     NoProtocol {
         /// Name of the listener.
         name: String,
-        /// Location of the setting that lists the listener.
+        /// Where the setting that lists the listener was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// `listener.security.protocol.map` cannot be parsed.
@@ -151,7 +151,7 @@ pub enum ListenerError {
     MalformedMap {
         /// The rejected value.
         value: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
     /// A TLS listener has no keystore.
@@ -173,7 +173,7 @@ pub enum ListenerError {
     NoTruststore {
         /// Name of the listener.
         listener: String,
-        /// Location of `ssl.client.auth`.
+        /// Where `ssl.client.auth` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// Nodes connect to each other on a SASL listener, but this node has no username and password for it.
@@ -194,9 +194,9 @@ pub enum ListenerError {
     UnsupportedMechanism {
         /// Name of the listener.
         listener: String,
-        /// The unsupported mechanism.
+        /// The SASL mechanism that Chronik does not support.
         mechanism: String,
-        /// Location of `sasl.enabled.mechanisms`.
+        /// Where `sasl.enabled.mechanisms` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// A SASL listener has an empty `sasl.enabled.mechanisms`.
@@ -207,7 +207,7 @@ pub enum ListenerError {
     NoMechanism {
         /// Name of the listener.
         listener: String,
-        /// Location of `sasl.enabled.mechanisms`.
+        /// Where `sasl.enabled.mechanisms` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// A listener enables SASL/PLAIN, but its JAAS configuration has no user with a password.
@@ -231,7 +231,7 @@ pub enum ListenerError {
         listener: String,
         /// The mechanism that would send credentials in cleartext.
         mechanism: Mechanism,
-        /// Location of `sasl.enabled.mechanisms`.
+        /// Where `sasl.enabled.mechanisms` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// A listener enables OAUTHBEARER without `sasl.oauthbearer.jwks.endpoint.url`.
@@ -252,7 +252,7 @@ pub enum ListenerError {
     ExposedHttp {
         /// The HTTP server's address.
         address: String,
-        /// Location of `http.listener`.
+        /// Where `http.listener` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// An advertised listener has no matching entry in `listeners`.
@@ -260,7 +260,7 @@ pub enum ListenerError {
     AdvertisedUnknown {
         /// Name of the advertised listener.
         name: String,
-        /// Location of `advertised.listeners`.
+        /// Where `advertised.listeners` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// An advertised listener has a wildcard address or port 0.
@@ -271,7 +271,7 @@ pub enum ListenerError {
     AdvertisedUnroutable {
         /// The advertised address.
         address: String,
-        /// Location of `advertised.listeners`.
+        /// Where `advertised.listeners` was specified, such as a file and line.
         at: Box<SettingLocation>,
     },
     /// A listener would bind a non-loopback address without requiring authentication.
@@ -284,7 +284,7 @@ pub enum ListenerError {
         key: &'static str,
         /// The listener's bind address.
         address: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
 }
@@ -295,9 +295,9 @@ pub enum TopicConfigError {
     /// The name is not a known topic setting.
     #[error("Unknown topic config name: {key}{}", did_you_mean(nearest))]
     UnknownKey {
-        /// The unknown name.
+        /// The setting name that was not recognized.
         key: String,
-        /// The most similar known name, if there is one.
+        /// The known setting name that is closest to the unrecognized one, if any is close enough to suggest.
         nearest: Option<&'static str>,
     },
     /// A value has the wrong type or is out of range.
@@ -317,9 +317,9 @@ pub enum TopicConfigError {
         key: &'static str,
         /// The rejected value.
         value: i64,
-        /// Name of the setting that is the upper bound.
+        /// Name of the other setting, whose value the rejected value must not exceed.
         limit_key: &'static str,
-        /// The upper bound.
+        /// The highest value that the setting may have.
         limit: i64,
     },
     /// `remote.storage.enable` is true, but Chronik does not support tiered storage.
@@ -346,20 +346,20 @@ pub enum ResourceConfigError {
         /// Description of the valid values.
         expected: String,
     },
-    /// A group override is below the broker's minimum.
+    /// A per-group setting is below the minimum that the broker's configuration allows.
     #[error("{key} must be greater than or equal to {than}")]
     BelowMinimum {
         /// Name of the group setting.
         key: &'static str,
-        /// Name of the broker setting that is the minimum.
+        /// Name of the broker setting that defines the lowest value allowed for the group setting.
         than: &'static str,
     },
-    /// A group override is above the broker's maximum.
+    /// A per-group setting exceeds the maximum that the broker's configuration allows.
     #[error("{key} must be less than or equal to {than}")]
     AboveMaximum {
         /// Name of the group setting.
         key: &'static str,
-        /// Name of the broker setting that is the maximum.
+        /// Name of the broker setting that defines the highest value allowed for the group setting.
         than: &'static str,
     },
     /// A group's session timeout does not exceed its heartbeat interval.
@@ -370,16 +370,18 @@ pub enum ResourceConfigError {
         /// Name of the heartbeat interval setting.
         than: &'static str,
     },
-    /// A subscription's push interval, in milliseconds, is out of range.
+    /// The push interval (`interval.ms`) of a client metrics subscription is out of range.
     #[error("Invalid value {0} for interval.ms, interval must be between 100 and 3600000 (1 hour)")]
     InvalidInterval(i32),
-    /// A `match` entry has an unknown client attribute or an invalid regular expression.
+    /// A pattern in the `match` setting of a client metrics subscription has an unknown client attribute or an invalid
+    /// regular expression.
     #[error("Illegal client matching pattern: {0}")]
     InvalidPattern(String),
 }
 
 impl ResourceConfigError {
-    /// Returns true if the error code is `INVALID_REQUEST`, and false if it is `INVALID_CONFIG`.
+    /// Returns true if clients receive this error as `INVALID_REQUEST`, and false if they receive it as
+    /// `INVALID_CONFIG`.
     pub fn is_invalid_request(&self) -> bool {
         matches!(self, ResourceConfigError::UnknownClientMetricsKey(_) | ResourceConfigError::InvalidInterval(_))
     }
@@ -391,9 +393,9 @@ pub enum DynamicConfigError {
     /// The name is not a known broker setting.
     #[error("Unknown broker config name: {key}{}", did_you_mean(nearest))]
     UnknownKey {
-        /// The unknown name.
+        /// The setting name that was not recognized.
         key: String,
-        /// The most similar known name, if there is one.
+        /// The known setting name that is closest to the unrecognized one, if any is close enough to suggest.
         nearest: Option<&'static str>,
     },
     /// A value has the wrong type or is out of range.
@@ -447,26 +449,27 @@ pub enum DynamicConfigError {
 /// A problem in the configuration that does not prevent the broker from starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Warning {
-    /// A Kafka setting that Chronik ignores, or a security setting that depends on a missing setting.
+    /// A setting that has no effect: either Chronik ignores this Kafka setting, or it is a security setting that
+    /// depends on another setting that is missing.
     NoEffect {
         /// Name of the setting.
         key: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
     /// A setting that has been removed from Kafka and that Chronik ignores.
     Removed {
         /// Name of the setting.
         key: String,
-        /// Location of the setting.
+        /// Where the setting was specified, such as a file and line or an environment variable.
         at: Box<SettingLocation>,
     },
-    /// A `KAFKA_` environment variable that neither matches nor resembles a setting. This is not an error because
-    /// clients and scripts use the same prefix.
+    /// A `KAFKA_` environment variable whose name is not a setting or a likely misspelling of one. This is only a
+    /// warning, because clients and scripts use the same prefix.
     UnknownVariable {
         /// Name of the environment variable.
         name: String,
-        /// The setting name that the variable maps to.
+        /// The setting name derived from the environment variable's name.
         key: String,
     },
 }
@@ -499,6 +502,6 @@ fn did_you_mean(nearest: &Option<&'static str>) -> String {
 fn broker_advice(broker_key: &Option<&'static str>) -> String {
     match broker_key {
         Some(name) => format!("to change the default for all topics, set '{name}'"),
-        None => "it can only be set on a topic".to_owned(),
+        None => "it can only be set on a topic and has no broker-wide equivalent".to_owned(),
     }
 }

@@ -17,7 +17,7 @@ pub struct GroupsConfig {
     pub max_size: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_max_bytes: usize,
-    /// `offset.commit.acks`
+    /// `offset.commit.acks`: how durable an offset commit must be before the broker acknowledges it.
     pub commit_acks: CommitAcks,
     /// `offsets.retention.minutes`
     pub offsets_retention_minutes: i32,
@@ -30,11 +30,12 @@ pub struct GroupsConfig {
 /// The `offset.commit.acks` setting: the point at which the coordinator responds to an OffsetCommit request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAcks {
-    /// After the commit is durable on a majority of the metadata quorum's voters.
+    /// The broker responds after the offset commit is durable on a majority of the metadata quorum's voters.
     All,
-    /// After the active controller has accepted the commit, possibly before it is durable.
+    /// The broker responds after the active controller has accepted the offset commit, possibly before it is durable.
     Leader,
-    /// After the group coordinator has validated the commit, without waiting for the controller.
+    /// The broker responds after the group coordinator has validated the offset commit, without waiting for the
+    /// controller to store it.
     None,
 }
 
@@ -60,13 +61,13 @@ pub struct ConsumerGroupsConfig {
 /// The `group.consumer.migration.policy` setting: the directions in which a non-empty group can change its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// No conversion is allowed.
+    /// A non-empty group cannot be converted between the classic and the consumer protocol.
     Disabled,
     /// Only conversion from the consumer protocol to the classic protocol is allowed.
     Downgrade,
     /// Only conversion from the classic protocol to the consumer protocol is allowed.
     Upgrade,
-    /// Conversion is allowed in both directions.
+    /// A group can be converted from the classic to the consumer protocol and back.
     Bidirectional,
 }
 

@@ -25,7 +25,7 @@ pub struct InterBrokerConfig {
 /// A listener that carries traffic between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeListener {
-    /// Index into `BrokerConfig::listeners`.
+    /// Index of this listener in `BrokerConfig::listeners`.
     pub index: usize,
     /// Whether the listener requires authentication, with SASL or a client certificate.
     pub authenticates: bool,
@@ -88,7 +88,7 @@ fn inter_broker_listener_index(settings: &Settings, listeners: &[Listener]) -> R
     let named = find(&|listener| uses_protocol(listener) && listener.name == listener.security_protocol.name());
     match named.or_else(|| find(&uses_protocol)) {
         Some(index) => Ok(index),
-        // The operator did not choose a protocol, so any non-controller listener is acceptable.
+        // `security.inter.broker.protocol` is not set, so any non-controller listener can carry inter-broker traffic.
         None if settings.location(PROTOCOL).origin == ConfigOrigin::Default => Ok(find(&|_| true).unwrap_or(0)),
         None => Err(ConfigError::UnsupportedSecurity(vec![(PROTOCOL.to_owned(), settings.location(PROTOCOL))])),
     }

@@ -65,7 +65,7 @@ pub fn parse_jaas_file(text: &str) -> Result<Vec<Entry>, &'static str> {
         }
         let modules = &text[start..text.len() - lexer.0.len()];
         for ch in ['}', ';'] {
-            lexer.expect(ch, "a semicolon after each section")?;
+            lexer.expect(ch, "a semicolon after each section of the JAAS file")?;
         }
         let key = match section.strip_suffix(".KafkaServer") {
             Some(listener) => format!("listener.name.{}.sasl.jaas.config", listener.to_ascii_lowercase()),
@@ -85,17 +85,20 @@ struct JaasLexer<'a>(&'a str);
 
 impl JaasLexer<'_> {
     fn parse_module(&mut self) -> Result<LoginModule, &'static str> {
-        let class = self.next_token()?.filter(|class| !class.is_empty()).ok_or("a login module class name")?;
+        let class = self
+            .next_token()?
+            .filter(|class| !class.is_empty())
+            .ok_or("a login module class name at the start of the JAAS entry")?;
         let flag = self.next_token()?.unwrap_or_default().to_ascii_lowercase();
         if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
             return Err("`required` after the login module class name");
         }
         let mut options = BTreeMap::new();
         while let Some(key) = self.next_token()? {
-            self.expect('=', "options in the form key=\"value\"")?;
-            let value = self.next_token()?.ok_or("a value after each `=`")?;
+            self.expect('=', "options in the form key=\"value\" in the JAAS login module")?;
+            let value = self.next_token()?.ok_or("a value after each `=` in the login module's options")?;
             if options.insert(key, value).is_some() {
-                return Err("each option to appear only once");
+                return Err("each option to appear only once in a JAAS login module");
             }
         }
         self.expect(';', "a semicolon after the login module's options")?;
@@ -131,7 +134,7 @@ impl JaasLexer<'_> {
         };
         let (mut word, mut chars) = (String::new(), self.0[1..].chars());
         loop {
-            match chars.next().ok_or("a closing quote after each quoted value")? {
+            match chars.next().ok_or("a closing quote after each quoted value in the JAAS configuration")? {
                 '\\' => word.extend(chars.next()),
                 ch if ch == quote => break,
                 ch => word.push(ch),

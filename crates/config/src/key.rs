@@ -57,7 +57,7 @@ pub enum Validator {
     AtLeast(i64),
     /// An integer in the given inclusive range.
     Between(i64, i64),
-    /// An integer in the inclusive range of the first two values, or equal to the third value.
+    /// An integer from the first field to the second (inclusive), or a special value given by the third field.
     BetweenOr(i64, i64, i64),
     /// A floating-point number in the given inclusive range.
     Fraction(f64, f64),
@@ -80,11 +80,11 @@ pub enum Validator {
 /// The type of resource that a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// A broker, or all brokers.
+    /// The setting applies to one broker or to all brokers.
     Broker,
-    /// A topic.
+    /// The setting applies to a topic.
     Topic,
-    /// A consumer, share or streams group.
+    /// The setting applies to a consumer, share or streams group.
     Group,
     /// A client metrics subscription (KIP-714).
     ClientMetrics,
@@ -185,8 +185,8 @@ impl Key {
         matches!(self.status, SupportStatus::Supported | SupportStatus::Extension)
     }
 
-    /// Returns false if Chronik would accept the value `text` but ignore it, in which case the operator should be
-    /// warned. The default of an ignored setting does not need a warning, so it returns true.
+    /// Returns whether setting this key to `text` has an effect. If not, the operator should be warned. Returns true
+    /// for the default value of a setting that Chronik ignores, because that needs no warning.
     pub fn has_effect(&self, text: &str) -> bool {
         match self.status {
             SupportStatus::Removed => false,

@@ -1,8 +1,9 @@
-//! Layers of unparsed settings, and the source location of each entry for use in error messages.
+//! Unparsed settings, grouped into one layer per source (such as a file or the environment). Each setting records where
+//! it was specified, for error messages.
 
 use std::fmt;
 
-/// The source of a layer of settings. The variants are in order of increasing precedence.
+/// The source that a set of settings came from. The variants are in order of increasing precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOrigin {
     /// The built-in default from the settings table.
@@ -19,7 +20,7 @@ pub enum ConfigOrigin {
     BrokerDynamic,
 }
 
-/// The position of an entry within its source.
+/// The place within a configuration source where a setting was specified: a line, a variable or a flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryLocation {
     /// A line number in a file, starting at 1.
@@ -28,7 +29,7 @@ pub enum EntryLocation {
     Variable(String),
     /// A command-line flag, such as `--listen`.
     Argument(String),
-    /// No position is available.
+    /// The line, variable or flag that specified the setting is not known.
     Unknown,
 }
 
@@ -39,12 +40,12 @@ pub struct Entry {
     pub key: String,
     /// The unparsed value.
     pub value: String,
-    /// Position of the entry within its source.
+    /// The line, environment variable or flag that specified this setting.
     pub location: EntryLocation,
 }
 
 impl Entry {
-    /// Creates an entry without validating it.
+    /// Creates a `key=value` setting without validating it.
     pub fn new(key: impl Into<String>, value: impl Into<String>, location: EntryLocation) -> Entry {
         Entry { key: key.into(), value: value.into(), location }
     }
@@ -53,14 +54,14 @@ impl Entry {
 /// The settings from one source. If a key occurs more than once, the last entry wins, as in a Java properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layer {
-    /// Source of the entries.
+    /// The source of these settings, such as a file or the environment.
     pub origin: ConfigOrigin,
-    /// The entries, in source order.
+    /// The unparsed `key=value` settings, in the order in which the source lists them.
     pub entries: Vec<Entry>,
 }
 
 impl Layer {
-    /// Creates a layer without validating its entries.
+    /// Creates the list of settings from one source (`origin`) without validating them.
     pub fn new(origin: ConfigOrigin, entries: Vec<Entry>) -> Layer {
         Layer { origin, entries }
     }
@@ -71,7 +72,7 @@ impl Layer {
 pub struct SettingLocation {
     /// Source of the setting.
     pub origin: ConfigOrigin,
-    /// Position of the setting within that source.
+    /// The line, environment variable or flag that specified the setting.
     pub location: EntryLocation,
 }
 

@@ -193,8 +193,8 @@ pub(crate) fn resolve(settings: &Settings) -> Result<Vec<Listener>, ConfigError>
     Ok(listeners)
 }
 
-/// Returns the setting that determines the bind addresses. As in Kafka container images, this is `advertised.listeners`
-/// if it comes from an environment variable and `listeners` is not set.
+/// Returns the name of the setting that determines the bind addresses, normally `listeners`. As in Kafka container
+/// images, it is `advertised.listeners` if that comes from an environment variable and `listeners` is not set.
 pub(crate) fn listeners_key(settings: &Settings) -> &'static str {
     let advertised = "advertised.listeners";
     let is_derived =
@@ -202,8 +202,8 @@ pub(crate) fn listeners_key(settings: &Settings) -> &'static str {
     if is_derived { advertised } else { "listeners" }
 }
 
-/// Returns the bind address for an advertised address: the same port on all interfaces. A loopback address is bound
-/// unchanged unless `allow.insecure.listeners` is true.
+/// Derives a bind address from an advertised address: the same port on all interfaces. An advertised loopback address
+/// binds only loopback, unless `allow.insecure.listeners` is true.
 fn derive_bind_address(advertised: &HostPort, settings: &Settings) -> HostPort {
     let is_loopback_only = advertised.is_loopback() && !settings.bool("allow.insecure.listeners");
     let host = if is_loopback_only { &advertised.host } else { "0.0.0.0" };

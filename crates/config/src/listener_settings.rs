@@ -10,7 +10,7 @@ use crate::value::{Password, Value};
 
 pub(crate) struct ListenerSettings<'a> {
     settings: &'a Settings,
-    /// The name prefixes to try, most specific first.
+    /// The prefixes to try before a setting's name, such as `listener.name.<listener>.`, most specific first.
     prefixes: Vec<String>,
 }
 
@@ -19,13 +19,15 @@ impl<'a> ListenerSettings<'a> {
         ListenerSettings { settings, prefixes: vec![format!("listener.name.{}.", listener.to_ascii_lowercase())] }
     }
 
-    /// Returns a view in which `listener.name.<listener>.<mechanism>.<key>` has the highest precedence.
+    /// Returns the listener's settings for one SASL mechanism, in which `listener.name.<listener>.<mechanism>.<key>`
+    /// has the highest precedence.
     pub(crate) fn for_mechanism(&self, mechanism: Mechanism) -> Self {
         let mechanism_prefix = format!("{}{}.", self.prefixes[0], mechanism.name().to_ascii_lowercase());
         ListenerSettings { settings: self.settings, prefixes: [&[mechanism_prefix], &self.prefixes[..]].concat() }
     }
 
-    /// Returns the most specific prefixed name under which `key` is set, or `key` itself if there is none.
+    /// Returns the name under which `key` is set for this listener: the most specific `listener.name.*` form that is
+    /// configured, or else `key` itself.
     pub(crate) fn effective_name(&self, key: &str) -> String {
         let mut candidates = self.prefixes.iter().map(|prefix| format!("{prefix}{key}"));
         candidates.find(|name| self.settings.setting(name).is_some()).unwrap_or_else(|| key.to_owned())

@@ -11,13 +11,13 @@ pub enum PropertiesError {
          character"
     )]
     BadUnicodeEscape {
-        /// The line on which the entry begins, starting at 1.
+        /// The number of the line on which the malformed property begins, starting at 1.
         line: usize,
     },
-    /// An entry has a separator but no key.
+    /// A line has a separator (`=` or `:`) but no key before it.
     #[error("line {line}: missing key before '=' or ':'")]
     EmptyKey {
-        /// The line on which the entry begins, starting at 1.
+        /// The number of the line on which the malformed property begins, starting at 1.
         line: usize,
     },
 }
@@ -44,7 +44,7 @@ pub fn parse_properties(text: &str) -> Result<Vec<Entry>, PropertiesError> {
             let Some((_, next)) = lines.next() else { break };
             logical.push_str(next.trim_start_matches(is_blank));
         }
-        // A logical line that consists only of line continuations is empty and produces no entry.
+        // A line that consists only of continuation backslashes is empty once joined, so it defines no property.
         if !logical.is_empty() {
             entries.push(parse_entry(&logical, at + 1)?);
         }

@@ -65,7 +65,7 @@ const SESSION_HEARTBEAT_PAIRS: [(&str, &str); 3] = [
     ("streams.session.timeout.ms", "streams.heartbeat.interval.ms"),
 ];
 
-/// The client attributes that a subscription's `match` setting can select on.
+/// The client attributes that the `match` setting of a client metrics subscription can select on.
 const CLIENT_ATTRIBUTES: [&str; 7] = [
     "client_id",
     "client_instance_id",
@@ -120,8 +120,8 @@ fn parse_value(row: &Key, value: &str) -> Result<Value, ResourceConfigError> {
     })
 }
 
-/// Returns the group's override of the int setting `name`, or else the inherited value. Returns 0 if `name` is not an
-/// int setting of groups.
+/// Returns a group's value of the integer setting `name`: its override, or else the value inherited from the broker.
+/// Returns 0 if `name` is not an integer group setting.
 fn group_int(broker: &Settings, overrides: &BTreeMap<&str, &str>, name: &'static str) -> i32 {
     let Some(row) = table::group_key(name) else { return 0 };
     let override_value = overrides.get(name).and_then(|text| row.parse(text).ok());

@@ -23,7 +23,8 @@ pub struct SaslConfig {
     pub mechanisms: Vec<Mechanism>,
     /// Passwords of SASL/PLAIN users, by username. SCRAM credentials are stored in the metadata log instead.
     pub passwords: BTreeMap<String, Password>,
-    /// The username and password from the SCRAM login module, if any. This user exists from the broker's first start.
+    /// The username and password from the SCRAM login module in `sasl.jaas.config`, if any. This user can authenticate
+    /// from the broker's first start.
     pub login: Option<(String, Password)>,
     /// Token validation settings, or `None` if OAUTHBEARER is not enabled.
     pub oauth: Option<OAuthConfig>,

@@ -17,7 +17,8 @@ const HAS_SASL: ListenerPredicate = |listener| listener.sasl.is_some();
 const HAS_TLS: ListenerPredicate = |listener| listener.tls.is_some();
 const HAS_OAUTH: ListenerPredicate = |listener| listener.sasl.as_ref().is_some_and(|sasl| sasl.oauth.is_some());
 
-/// Security settings that only some kinds of listener use. Setting one is an error if there is no such listener.
+/// Security settings that only a SASL, TLS or OAUTHBEARER listener uses. Configuring one is an error if the broker has
+/// no listener of that kind.
 const LISTENER_DEPENDENT_KEYS: [(&str, ListenerPredicate); 6] = [
     ("delegation.token.secret.key", HAS_SASL),
     ("sasl.jaas.config", HAS_SASL),
@@ -40,7 +41,8 @@ const BUILT_IN_CLASSES: [&str; 6] = [
 /// Environment variables from which some Kafka container images create SASL users. They are not broker settings.
 const IMAGE_USER_VARIABLES: [&str; 2] = ["KAFKA_CLIENT_PASSWORDS", "KAFKA_CLIENT_USERS"];
 
-/// Returns whether some Kafka container images create SASL users from `variable`, which Chronik does not support.
+/// Returns whether `variable` is one of the environment variables that define SASL users in some Kafka container
+/// images. Chronik does not support these variables.
 pub(crate) fn is_image_user_variable(variable: &str) -> bool {
     IMAGE_USER_VARIABLES.contains(&variable)
 }
@@ -64,12 +66,13 @@ pub(crate) fn reject_unsupported(settings: &Settings, listeners: &[Listener]) ->
 pub(crate) struct IncompleteSetting {
     pub(crate) key: String,
     pub(crate) at: Box<SettingLocation>,
-    /// Description of the missing configuration, for the error message.
+    /// The missing setting or listener that this security setting depends on, worded for the error message.
     pub(crate) needs: &'static str,
 }
 
-/// Returns the security settings that depend on a missing authorizer or listener. Working Kafka configurations often
-/// contain such leftovers, so `allow.insecure.listeners` turns the error into a warning.
+/// Returns the security settings that have no effect because the authorizer or listener they need is missing. They
+/// prevent startup, but only cause a warning with `allow.insecure.listeners`, because working Kafka configurations
+/// often contain such leftovers.
 pub(crate) fn find_incomplete(
     settings: &Settings,
     listeners: &[Listener],
@@ -94,7 +97,7 @@ pub(crate) fn find_incomplete(
             {
                 "an SSL or SASL_SSL listener"
             }
-            // A SASL_SSL listener uses only the listener-prefixed form of this setting (KIP-684).
+            // A SASL_SSL listener uses only the listener-prefixed form of `ssl.client.auth` (KIP-684).
             "ssl.client.auth"
                 if is_unused(|listener| {
                     listener.tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::None)

@@ -17,7 +17,7 @@ pub struct Setting {
     pub value: Value,
     /// The original text, trimmed. For a password, this is the placeholder `[hidden]`.
     pub text: String,
-    /// Location of the setting.
+    /// Where the value was specified, such as a file and line or an environment variable.
     pub at: SettingLocation,
 }
 
@@ -25,7 +25,7 @@ pub struct Setting {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
     /// The values of each configured setting, lowest precedence first. Each list is non-empty and has at most one value
-    /// per origin.
+    /// per source, such as a file or the environment.
     configured: BTreeMap<String, Vec<Setting>>,
 }
 
@@ -35,8 +35,8 @@ impl Settings {
         Settings::default()
     }
 
-    /// Validates and merges `layers`, which must be ordered from lowest to highest precedence. Also returns warnings
-    /// about settings and environment variables that have no effect.
+    /// Validates and merges `layers` (the settings from each source), which must be ordered from lowest to highest
+    /// precedence. Also returns warnings about settings and environment variables that have no effect.
     ///
     /// # Errors
     ///
@@ -215,14 +215,14 @@ fn display_text(key: &Key, text: &str) -> String {
     if key.is_sensitive() { HIDDEN.to_owned() } else { text.trim().to_owned() }
 }
 
-/// Panics because this crate read a setting as a different type than the table declares. The test that resolves the
-/// defaults catches such bugs.
+/// Panics because this crate read a setting as a different type than its definition declares. A test that resolves the
+/// default configuration catches such bugs.
 fn type_mismatch(name: &str, expected: &str, found: &Option<Value>) -> ! {
     panic!("setting {name} should be {expected}, found {found:?}")
 }
 
-/// The one dynamic setting that cannot be set per broker, because the controller and all partition leaders must use the
-/// same value to track the ELR (KIP-966).
+/// The one dynamic setting that cannot be set per broker. The controller and all partition leaders must use the same
+/// value to track eligible leader replicas (KIP-966).
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// Validates a dynamic update of one broker setting (KIP-226, KIP-339). `for_all_brokers` is true for a cluster-wide
@@ -259,9 +259,9 @@ pub fn validate_dynamic(key: &str, value: &str, for_all_brokers: bool) -> Result
     Ok(())
 }
 
-/// Returns the error or warning for a name that is not a broker setting. Only a `KAFKA_` variable that resembles no
-/// setting gets a warning, because clients and launch scripts share that prefix: `KAFKA_BOOTSTRAP_SERVERS` must not
-/// prevent startup.
+/// Returns an error for a name that is not a broker setting. The exception is a `KAFKA_` environment variable that
+/// resembles no setting, which only gets a warning. Clients and launch scripts use that prefix too, and a variable such
+/// as `KAFKA_BOOTSTRAP_SERVERS` must not prevent startup.
 fn check_unknown_key(name: &str, value: &str, at: SettingLocation) -> Result<Warning, ConfigError> {
     if matches!(&at.location, EntryLocation::Variable(variable) if security_checks::is_image_user_variable(variable))
         && !value.trim().is_empty()

@@ -3,7 +3,7 @@
 /// Returns the candidate with the smallest edit distance to `name`, or the first one in a tie. Returns `None` if the
 /// distance exceeds one third of the length of `name`. A distance of 1 is always accepted.
 pub fn closest_match<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    // No setting name is close to this length. The limit bounds the CPU time spent on untrusted input.
+    // All real setting names are far shorter than this limit, which bounds the CPU time spent on untrusted input.
     const MAX_NAME_LEN: usize = 128;
     if name.len() > MAX_NAME_LEN {
         return None;

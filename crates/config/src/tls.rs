@@ -106,7 +106,7 @@ pub enum StoreContent {
 pub struct StoreConfigError {
     /// Name of the setting.
     pub key: &'static str,
-    /// Description of the expected value.
+    /// Description of the value that the setting should have, for the error message.
     pub expected: &'static str,
 }
 

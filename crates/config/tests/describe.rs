@@ -122,7 +122,8 @@ fn broker_settings_report_read_only_and_hide_secrets() {
     assert!(!find_entry(&all, "message.max.bytes").read_only);
     let secret = find_entry(&all, "ssl.keystore.password");
     assert_eq!((format_entry(&secret).as_str(), secret.sensitive), ("null 4 {4:ssl.keystore.password=null}", true));
-    // A null setting has no synonyms. Its fallback, `log.retention.hours`, is reported as a separate entry.
+    // An unset setting with a null default, such as `log.retention.ms`, has no synonyms. Its fallback,
+    // `log.retention.hours`, is described separately.
     assert_eq!(format_entry(&find_entry(&all, "log.retention.ms")), "null 5 {}");
     assert_eq!(
         format_entry(&find_entry(&all, "log.retention.hours")),

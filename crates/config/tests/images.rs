@@ -98,7 +98,7 @@ fn common_container_configs_resolve_to_expected_listeners() {
             ],
             &["A 0.0.0.0:1 proxy:9092", "B 0.0.0.0:2 proxy:9092"],
         ),
-        // No settings, followed by security settings that are empty or have no effect.
+        // Two cases: no environment variables at all, and security settings that are empty or have no effect.
         (&[], &["PLAINTEXT 127.0.0.1:9092 -"]),
         (
             &[
@@ -140,7 +140,7 @@ fn common_container_configs_resolve_to_expected_listeners() {
     }
 }
 
-/// Each case sets a security option that is unsupported or that no listener uses.
+/// Each test case sets a security option that is unsupported or that no listener uses, so it must be rejected.
 #[test]
 fn unsupported_security_settings_are_rejected_with_remedy() {
     let allow_everyone = ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "true");
@@ -252,11 +252,11 @@ fn leftover_security_settings_only_cause_warnings() {
     let left_over = [
         ("KAFKA_SSL_PROTOCOL", "TLSv1.2"),
         ("KAFKA_SUPER_USERS", "User:admin"),
-        // These are not broker settings. Some images derive settings from them.
+        // These variables are not broker settings. Some Kafka container images derive settings from them.
         ("KAFKA_SSL_KEYSTORE_FILENAME", "a.jks"),
         ("KAFKA_SSL_TRUSTSTORE_FILENAME", "b.jks"),
     ];
-    // A TLS or SASL listener would use these settings.
+    // These settings only take effect on a broker that has a TLS or SASL listener.
     let listener_settings = [
         ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
         ("KAFKA_SASL_MECHANISM_CONTROLLER_PROTOCOL", "PLAIN"),
@@ -301,7 +301,8 @@ fn dynamic_update_rejects_unsupported_security_settings() {
     let key = "principal.builder.class";
     let expected = DynamicConfigError::UnsupportedSecurity { key: key.to_owned() };
     assert_eq!(validate_dynamic(key, "com.example.Builder", false), Err(expected));
-    // These settings are valid on their own. Only resolving the whole configuration shows that no listener uses them.
+    // A dynamic `ssl.client.auth` update is valid on its own. Only resolving the whole configuration shows that no
+    // listener uses it.
     for key in ["ssl.client.auth", "listener.name.plaintext.ssl.client.auth"] {
         assert_eq!(validate_dynamic(key, "required", false), Ok(()));
         let changed = Settings::defaults().with_dynamic([], [(key, "required")]);

@@ -283,7 +283,8 @@ fn invalid_tls_listener_is_rejected() {
     }
 }
 
-/// Nodes select their listeners as Kafka does, and never fall back to a weaker protocol than the configured one.
+/// Nodes select the inter-broker and controller listeners as Kafka does, and never fall back to a weaker security
+/// protocol than the configured one.
 #[test]
 fn inter_broker_and_controller_listeners_match_kafka() {
     let base = "listeners=PLAINTEXT://127.0.0.1:1,IN://127.0.0.1:2,CONTROLLER://127.0.0.1:3\n\
@@ -469,7 +470,7 @@ fn broker_drain_can_only_be_set_dynamically() {
     assert!(BrokerConfig::resolve(&running).is_ok());
 }
 
-/// Dynamic settings are stored in the metadata log, which clients can read.
+/// Secrets cannot be set dynamically, because dynamic settings are stored in the metadata log, which clients can read.
 #[test]
 fn secrets_cannot_be_set_dynamically() {
     for key in ["ssl.keystore.password", "sasl.jaas.config", "listener.name.a.ssl.key.password"] {
@@ -527,7 +528,8 @@ fn every_cluster_wide_setting_changes_resolved_config() {
         )
     };
     let start = settings("");
-    // Per-broker settings are not covered here. The controller, for example, reads `broker.drain` directly.
+    // This test covers only cluster-wide settings. A per-broker setting need not change the resolved configuration: the
+    // controller, for example, reads `broker.drain` directly.
     let dynamic_keys = broker_keys().filter(|key| key.is_supported() && key.update_mode == UpdateMode::ClusterWide);
     for key in dynamic_keys {
         let value = NON_DEFAULT_VALUES.iter().find(|(name, _)| *name == key.name).map(|(_, value)| *value);
@@ -610,7 +612,8 @@ fn kafka_sample_properties_files_are_accepted() {
             ("log.retention.check.interval.ms", "300000"),
         ];
         let text: String = entries.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
-        // The sample file binds all interfaces without authentication, which requires `allow.insecure.listeners`.
+        // Kafka's sample configuration binds all interfaces without authentication, which requires
+        // `allow.insecure.listeners`.
         let config = broker(&format!("{text}allow.insecure.listeners=true"));
         assert_eq!((config.node_id, config.num_partitions), (2, 1), "{roles}");
         assert_eq!(config.log_retention_check_interval_ms, 300_000);

@@ -97,7 +97,7 @@ fn default_settings_resolve() {
 #[test]
 fn minimum_values_resolve() {
     use chronik_config::{ConfigOrigin, Entry, EntryLocation, Layer, Validator};
-    // These settings are skipped because they constrain each other.
+    // The consumer group intervals and session timeouts are skipped, because each one is bounded by other settings.
     let bounded = |name: &str| {
         name.starts_with("group.consumer.") && (name.ends_with(".interval.ms") || name.ends_with(".session.timeout.ms"))
     };

@@ -12,11 +12,11 @@ pub enum ElectionCause {
     LeaderTimeout {
         /// The leader that stopped responding, or `None` if no leader was known.
         leader: Option<MemberId>,
-        /// The number of ticks that this node waited.
+        /// The number of Raft timer ticks that this node waited for a leader before it started the election.
         ticks: usize,
     },
-    /// This node is retrying an election. Either no candidate won, or a majority can still reach a leader that this
-    /// node cannot.
+    /// This node is retrying an election. Either no candidate won, or this node is isolated from a leader that a
+    /// majority can still reach.
     NoWinner,
     /// The leader transferred leadership to this node.
     LeadershipTransfer {
@@ -29,7 +29,8 @@ pub enum ElectionCause {
     LostMajority,
 }
 
-/// The parts of the Raft state that are compared between steps.
+/// The parts of the Raft state that are compared before and after each Raft step (such as a tick or a message) to
+/// detect elections.
 #[derive(Clone, Copy, Default)]
 struct ObservedState {
     state: StateRole,
@@ -49,7 +50,8 @@ pub(crate) struct ElectionTracker {
 }
 
 impl ElectionTracker {
-    /// Records the cause of any election that the latest step started. Must be called after every step.
+    /// Records the cause of an election if the latest Raft step (such as a tick or a message) started one. Must be
+    /// called after every step.
     pub fn observe(&mut self, raft: &Raft<Store>) {
         let now = ObservedState {
             state: raft.state,
@@ -71,8 +73,8 @@ impl ElectionTracker {
                 Some(ElectionCause::LeadershipTransfer { from: before.leader })
             }
             (StateRole::Follower, StateRole::Leader) => Some(ElectionCause::SoleVoter),
-            // A leader that is displaced by another node moves to a higher term, so an unchanged term means that it
-            // lost its majority.
+            // A leader that is displaced by another node moves to a higher term. One that steps down in the same term
+            // has therefore lost contact with a majority.
             (StateRole::Leader, StateRole::Follower) if now.term == before.term => Some(ElectionCause::LostMajority),
             _ => None,
         };
@@ -80,7 +82,7 @@ impl ElectionTracker {
         self.has_campaigned = now.leader == INVALID_ID && (self.has_campaigned || now.state == StateRole::PreCandidate);
     }
 
-    /// Returns the causes recorded since the previous call.
+    /// Returns the causes of the elections recorded since the previous call.
     pub fn take_causes(&mut self) -> Vec<ElectionCause> {
         std::mem::take(&mut self.causes)
     }

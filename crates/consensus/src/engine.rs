@@ -14,7 +14,7 @@ use crate::fault_injection::{self, Fault, is_injected};
 use crate::message::{self, MessageError};
 use crate::store::{self, Store};
 
-/// The ID of a quorum member. It is the offset of the log entry that added the member plus one, so IDs are never
+/// The ID of a quorum member: one plus the offset of the log entry that added the member. IDs are therefore never
 /// reused.
 pub type MemberId = u64;
 
@@ -68,7 +68,7 @@ pub struct Snapshot {
     pub epoch: LeaderEpoch,
     /// The quorum membership as of `offset`.
     pub members: Vec<(MemberId, Role)>,
-    /// The serialized image, which the engine does not interpret.
+    /// The serialized metadata image, which the Raft layer does not interpret.
     pub bytes: Bytes,
 }
 
@@ -99,8 +99,8 @@ pub struct EngineOptions {
     pub election_ticks: usize,
     /// The interval between the leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// The size in bytes of the entries retained in memory for followers. A follower that is further behind receives a
-    /// snapshot. The same amount again may be waiting to be flushed.
+    /// The size in bytes of the log entries retained in memory for followers. A follower that is further behind
+    /// receives a snapshot. While entries are waiting to be flushed, memory use can reach twice this size.
     pub retained_bytes: usize,
     /// A function that returns the membership change in an entry's payload, or `None` for an ordinary entry.
     pub parse_change: fn(&[u8]) -> Option<MemberChange>,
@@ -109,7 +109,7 @@ pub struct EngineOptions {
 /// An encoded Raft message to send to another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutgoingMessage {
-    /// The recipient.
+    /// The quorum member to send the message to.
     pub to: MemberId,
     /// The encoded message, which the recipient passes to [`Engine::receive`].
     pub bytes: Bytes,
@@ -122,7 +122,7 @@ pub struct OutgoingMessage {
 /// [`Engine::on_write_durable`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
-    /// The batch's sequence number, which increases with each batch.
+    /// The sequence number of this batch of disk writes, which increases with each batch.
     pub number: u64,
     /// A snapshot that replaces the entire local log.
     pub snapshot: Option<Snapshot>,
@@ -130,23 +130,23 @@ pub struct WriteBatch {
     pub entries: Vec<LogEntry>,
     /// The vote to persist, or `None` if the persisted vote does not need to be updated.
     pub vote: Option<Vote>,
-    /// Messages that must not be sent until this batch is durable.
+    /// Raft messages that must not be sent until this batch of writes is flushed to disk.
     pub send_after_flush: Vec<OutgoingMessage>,
 }
 
-/// The work that the engine hands to its caller, as returned by [`Engine::effects`].
+/// The I/O and other work that the Raft state machine hands to its caller, as returned by [`Engine::effects`].
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Messages that can be sent immediately.
     pub messages: Vec<OutgoingMessage>,
-    /// Batches to flush, in order.
+    /// Batches of Raft state that the caller must write and flush to disk, in order.
     pub writes: VecDeque<WriteBatch>,
     /// Entries that are committed and also durable on this node. Each entry is returned once.
     pub committed: Vec<LogEntry>,
-    /// Completed [`Engine::read`] requests as (read ID, offset). The read can be served once the metadata image has
-    /// reached the offset.
+    /// Completed linearizable read requests ([`Engine::read`]) as (read ID, offset). A read can be served once the
+    /// metadata log has been applied up to its offset.
     pub reads: Vec<(u64, Offset)>,
-    /// The causes of the elections that this node has triggered since the previous call.
+    /// The cause of each election that this node has triggered since the previous call to `Engine::effects`.
     pub elections: Vec<ElectionCause>,
 }
 
@@ -157,7 +157,8 @@ pub struct Leadership {
     pub leader: Option<MemberId>,
     /// The current leader epoch, or -1 before the first election.
     pub epoch: LeaderEpoch,
-    /// Whether this node is the leader and the engine has returned all committed entries of earlier epochs.
+    /// Whether this node is the Raft leader and has already been handed all committed log entries of earlier epochs to
+    /// apply.
     pub is_active_leader: bool,
 }
 
@@ -175,10 +176,11 @@ pub struct Progress {
 /// The reason that [`Engine::propose`] rejected a proposal. None of its entries were appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalRejected {
-    /// This node is not the active leader of the given epoch, or is transferring leadership.
+    /// This node is not the leader of the given epoch, has not yet applied the entries of earlier epochs, or is
+    /// transferring leadership.
     #[error("this node is not accepting proposals as the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
-    /// The proposal's base offset differs from the log end offset, which the variant contains.
+    /// The proposed entries do not start at the log end offset. Contains the actual log end offset.
     #[error("the proposal does not start at the log end offset {0}")]
     Stale(Offset),
     /// The proposal contains several membership changes, or contains one while another is pending.
@@ -186,8 +188,8 @@ pub enum ProposalRejected {
     ChangeInProgress,
 }
 
-/// The number of entries by which the persisted commit offset may lag. After a crash, the node learns from the leader
-/// that the remaining entries are committed.
+/// The number of log entries by which the commit offset on disk may lag behind the actual one. After a crash, the node
+/// learns from the leader that the remaining entries are committed.
 const MAX_PERSISTED_COMMIT_LAG: Offset = 1_000;
 
 /// The Raft state machine of one quorum member. After giving it input, call [`Engine::effects`] to collect the
@@ -200,15 +202,17 @@ pub struct Engine {
     election_timeout: usize,
     /// The term and Raft role for which `election_timeout` was chosen.
     timeout_chosen_for: (u64, StateRole),
-    /// The sequence number of the last write batch returned to the caller.
+    /// The sequence number of the last batch of disk writes that was returned to the caller for flushing.
     last_issued_write: u64,
     last_durable_write: u64,
-    /// The sequence number of the last write batch that contained a snapshot. This node starts no election until that
-    /// batch is durable, because the entries that the snapshot covers are in neither the image nor the log until then.
+    /// The sequence number of the last batch of disk writes that contained a snapshot. This node starts no election
+    /// until that batch is durable. Until then, the entries that the snapshot covers are in neither the metadata image
+    /// nor the log.
     last_snapshot_write: u64,
-    /// The last vote returned to the caller for flushing.
+    /// The Raft hard state (epoch, vote and commit offset) that was last returned to the caller for flushing.
     last_issued_vote: Vote,
-    /// Whether a membership change has been committed since that vote was returned.
+    /// Whether a membership change has been committed since the Raft hard state was last returned to the caller for
+    /// flushing.
     membership_changed: bool,
     ticks: u64,
     /// The tick at which the last message from each member arrived.
@@ -303,7 +307,7 @@ impl Engine {
     /// election timeout.
     pub fn campaign(&mut self) {
         if !self.is_installing_snapshot() && self.node.raft.promotable() {
-            // An error only means that no election was started.
+            // An error from raft-rs only means that no election was started, so it is ignored.
             let _ = self.node.campaign();
             self.after_step();
         }
@@ -339,8 +343,8 @@ impl Engine {
     fn should_drop(&self, message: &eraftpb::Message) -> bool {
         match message.get_msg_type() {
             MessageType::MsgTimeoutNow | MessageType::MsgSnapshot => self.is_installing_snapshot(),
-            // The disk can stay full for a long time while the leader keeps sending entries, so memory use must be
-            // bounded.
+            // If the disk is full, writes can stay unflushed for a long time while the leader keeps sending entries.
+            // Dropping the entries bounds memory use.
             MessageType::MsgAppend if !message.entries.is_empty() => {
                 self.last_durable_write < self.last_issued_write
                     && self.node.store().bytes() > 2 * self.options.retained_bytes
@@ -406,7 +410,8 @@ impl Engine {
     /// The request can be lost, for example if no leader is known, so the caller must retry it. `id` must be unique
     /// among this member's reads, even across restarts.
     pub fn read(&mut self, id: u64) {
-        // The leader identifies the reads of all members only by this context, so the context includes the member ID.
+        // The leader tells the ReadIndex requests of all members apart only by their context bytes, so the context
+        // includes the member ID.
         self.node.read_index([self.options.id.to_be_bytes(), id.to_be_bytes()].concat());
         self.after_step();
     }
@@ -417,8 +422,8 @@ impl Engine {
         self.after_step();
     }
 
-    /// Transfers leadership to the voter with the longest log, if the responsive voters that have flushed more than
-    /// this node form a majority. Does nothing if a transfer is already in progress.
+    /// Transfers leadership to the voter with the longest log, but only if a majority of voters are responsive and have
+    /// flushed more entries than this node. Does nothing if a transfer is already in progress.
     ///
     /// A leader that cannot write to its disk calls this. Its followers still receive heartbeats, so they would never
     /// elect a replacement themselves.
@@ -439,7 +444,7 @@ impl Engine {
         }
     }
 
-    /// Reports that `write` and all earlier batches are durable.
+    /// Notifies the Raft state machine that `write` and all earlier batches of writes have been flushed to disk.
     pub fn on_write_durable(&mut self, write: &WriteBatch) {
         self.last_durable_write =
             if is_injected(Fault::WritesOutOfOrder) { self.last_issued_write } else { write.number };
@@ -462,7 +467,7 @@ impl Engine {
         self.node.mut_store().offer_snapshot(snapshot);
     }
 
-    /// Reports whether a snapshot was sent completely to the member `to`.
+    /// Notifies the Raft state machine whether sending a snapshot to the member `to` succeeded.
     pub fn on_snapshot_sent(&mut self, to: MemberId, is_sent: bool) {
         self.node.report_snapshot(to, if is_sent { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
         self.after_step();
@@ -491,9 +496,9 @@ impl Engine {
             return Vec::new();
         }
         let to_progress = |(member, raft_progress): (&MemberId, &raft::Progress)| {
-            // Followers only exchange messages with the leader, so a new leader measures each member's silence from its
-            // own election. The previous leader is counted as silent for one additional election timeout, but no
-            // longer, because it may be reachable again.
+            // Followers only exchange messages with the leader, so a new leader counts the time since a member's last
+            // message from its own election at the earliest. For the previous leader, the count starts one election
+            // timeout earlier, but no more, because that node may be reachable again.
             let extra_ticks = if *member == self.previous_leader { self.options.election_ticks as u64 } else { 0 };
             let measured_since = self.role_since.saturating_sub(extra_ticks);
             let last_contact = self.last_contact.get(member).copied().unwrap_or(0).max(measured_since);
@@ -521,8 +526,8 @@ impl Engine {
             self.election_timeout = ticks + self.rng.below(ticks as u64) as usize;
         }
         raft.set_randomized_election_timeout(self.election_timeout);
-        // This works around raft-rs#555, whose fix is unreleased, so that entries a follower has acknowledged are not
-        // sent again.
+        // raft-rs can resend entries that a follower has already acknowledged (raft-rs#555). This prevents that until
+        // the fix is released.
         for (_, progress) in raft.mut_prs().iter_mut() {
             progress.next_idx = progress.next_idx.max(progress.matched + 1);
         }
@@ -569,11 +574,12 @@ impl Engine {
         effects
     }
 
-    /// Returns the vote to persist, or `None` if the last persisted vote is still sufficient.
+    /// Returns the Raft hard state (epoch, vote and commit offset) to persist, or `None` if the persisted state is
+    /// still sufficient.
     ///
-    /// Persisting a vote costs an extra fsync, so a change that only affects the commit offset is skipped until the lag
-    /// reaches `MAX_PERSISTED_COMMIT_LAG`. The vote is always persisted after a membership change, because a restarted
-    /// node finds its peers through the committed membership.
+    /// Persisting it costs an extra fsync. If only the commit offset has changed, it is skipped until the persisted
+    /// offset lags by `MAX_PERSISTED_COMMIT_LAG` entries. It is always persisted after a membership change, because a
+    /// restarted node finds its peers through the committed membership.
     fn vote_to_write(&mut self) -> Option<Vote> {
         let (last, vote) = (self.last_issued_vote, self.vote());
         let is_new = (vote.epoch, vote.voted_for) != (last.epoch, last.voted_for);
@@ -585,8 +591,8 @@ impl Engine {
         Some(vote)
     }
 
-    /// Adds `write` to `effects`. An empty batch completes immediately unless earlier batches are still pending, in
-    /// which case it must stay in order behind them.
+    /// Adds the batch of disk writes `write` to `effects` for the caller to flush. An empty batch is instead marked as
+    /// durable immediately, unless earlier batches are still pending, because batches must complete in order.
     fn issue_write(&mut self, write: WriteBatch, effects: &mut Effects) {
         let has_log = !write.entries.is_empty() || write.snapshot.is_some();
         let has_content = has_log || write.vote.is_some() || !write.send_after_flush.is_empty();
@@ -610,10 +616,10 @@ impl Engine {
     }
 }
 
-/// Returns whether a message depends on the sender's durable state and must therefore wait for the flush.
+/// Returns whether a Raft message depends on the sender's durable state and must therefore wait for the flush.
 ///
-/// Heartbeat responses do not, and must not be delayed by a slow disk, because a leader resigns if a majority stops
-/// responding.
+/// Heartbeat responses are sent without waiting. A slow disk must not delay them, because a leader resigns if a
+/// majority stops responding.
 fn requires_flush(message: &eraftpb::Message) -> bool {
     let kind = message.get_msg_type();
     !matches!(kind, MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)

@@ -25,15 +25,17 @@ pub enum Fault {
     /// The leader counts a follower's acknowledgment from an earlier epoch, although the follower may have truncated
     /// those entries since.
     StaleAckCounted,
-    /// A proposal is reported as successful when another leader's entries are committed at its offsets.
+    /// A proposal is reported as successful although another leader's entries were committed at its offsets instead.
     OverwrittenProposalSucceeds,
-    /// A node that installs a snapshot keeps its previous quorum membership.
+    /// Injected bug: a node that installs a snapshot keeps its previous list of quorum members instead of using the
+    /// snapshot's.
     SnapshotWithOldMembers,
-    /// A snapshot is installed without removing the log that it replaces.
+    /// Injected bug: a snapshot is installed without removing the log that it replaces.
     SnapshotKeepsOldLog,
-    /// On restart, the applied offset is taken from the commit offset instead of from the metadata image.
+    /// On restart, the node assumes that it has applied all committed entries, although its metadata image may be
+    /// older.
     AppliedOffsetAheadOfImage,
-    /// A node that has lost its log rejoins with its previous member ID.
+    /// Injected bug: a node that has lost its log rejoins with its previous member ID.
     MemberIdReused,
     /// A membership change is accepted before the previous one has taken effect.
     ConcurrentMembershipChanges,
@@ -61,7 +63,7 @@ impl Fault {
 
 #[cfg(debug_assertions)]
 thread_local! {
-    /// The active fault. It is thread-local because each simulation runs on its own thread.
+    /// The bug that is currently injected, if any. It is thread-local because each simulation runs on its own thread.
     static INJECTED_FAULT: Cell<Option<Fault>> = const { Cell::new(None) };
 }
 
@@ -97,7 +99,8 @@ pub(crate) fn tamper_with_vote(vote: Vote) -> Vote {
     if is_injected(Fault::VoteNotPersisted) { Vote { voted_for: None, ..vote } } else { vote }
 }
 
-/// Alters an incoming message if the active fault requires it. `term` is the recipient's current term.
+/// Alters an incoming Raft message to simulate the bug that a test has injected, if that bug affects the message.
+/// `term` is the recipient's current term.
 pub(crate) fn tamper_with_message(message: &mut Message, term: u64, store: &impl Storage) {
     let kind = message.get_msg_type();
     if is_injected(Fault::StaleAckCounted) && kind == MessageType::MsgAppendResponse {

@@ -100,8 +100,9 @@ impl Store {
         let entries: VecDeque<_> = entries.into_iter().map(entry).collect();
         let last_compacted = (index(log_start - 1), if log_start == 0 { 0 } else { term(prev_epoch) });
         let last = entries.back().map_or(last_compacted.0, |entry| entry.index);
-        // A leader appends a membership change only after applying the previous one, so every change but the last is
-        // committed. A node that was two changes behind could rely on a majority that does not overlap the current one.
+        // A leader appends a membership change only after applying the previous one, so every change in the log except
+        // the last is committed. The commit index is advanced accordingly, because a node that is two changes behind
+        // could rely on a majority that does not overlap the current one.
         let changes = entries.iter().rev().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2);
         let implied_commit = changes.map(|entry| entry.index).nth(1).unwrap_or(0);
         let latest_term = term(vote.epoch).max(entries.back().map_or(last_compacted.1, |entry| entry.term));
@@ -208,8 +209,9 @@ impl Storage for Store {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> Result<RaftSnapshot> {
-        // A snapshot that ends before the retained entries would have to be followed by another one, and a follower
-        // ignores a snapshot that does not list it as a member.
+        // A snapshot is not sent if it ends before the first retained log entry, because the follower would then need
+        // another snapshot. It is also not sent if it does not list the follower as a member, because the follower
+        // would ignore it.
         let is_usable = |metadata: &SnapshotMetadata| {
             let members = metadata.get_conf_state();
             let includes_recipient = members.voters.contains(&to) || members.learners.contains(&to);

@@ -56,7 +56,8 @@ fn unused_pending_member_id_causes_no_rebalance() {
         Ok(()),
         "a pending ID that leaves should not trigger a rebalance"
     );
-    // A rebalance that is waiting only for the pending ID completes when that ID leaves or expires.
+    // A rebalance that is waiting only for a pending member ID (issued but not yet used to join, KIP-394) completes
+    // when that ID leaves the group or expires.
     for leaves in [true, false] {
         let pending = request_id(&mut fixture);
         let waiting = fixture.begin_join(JoinRequest { session_timeout_ms: 300_000, ..join(&first) });
@@ -207,7 +208,7 @@ fn group_is_stored_as_empty_after_last_member_leaves() {
     fixture.complete_write(Ok(()));
     let stored = fixture.disk.clone().expect("group should be stored");
     assert_eq!((stored.generation, stored.members.len(), stored.protocol_type.as_deref()), (2, 0, Some("consumer")));
-    // Generation IDs continue from the stored one, even with a different protocol type.
+    // The group's generation ID continues from the stored value, even if the new member has a different protocol type.
     let joined = fixture.join(JoinRequest { protocol_type: "connect".into(), ..join("") });
     assert_eq!((joined.generation, joined.protocol_type.as_deref()), (3, Some("connect")));
 }
@@ -255,7 +256,8 @@ fn static_member_rejoins_without_rebalance() {
     let fenced = fixture.group.heartbeat(fixture.now_ms, &first, Some("a"), generation);
     assert_eq!(fenced, Err(ErrorCode::FencedInstanceId));
     assert_eq!(fixture.join(static_join(&first, "a")).error, ErrorCode::FencedInstanceId);
-    // An older client gets the previous leader ID, so that it does not compute an assignment.
+    // A restarted static leader that does not support `skip_assignment` (KIP-814) gets its old member ID as the leader
+    // ID, so that it does not compute an assignment.
     let waiter = fixture.begin_join(JoinRequest { can_skip_assignment: false, ..static_join("", "a") });
     fixture.complete_write(Ok(()));
     let old = fixture.take_join_response(waiter).expect("request should have a response");
@@ -481,7 +483,8 @@ fn static_member_can_rejoin_full_group() {
     assert_eq!((replaced.error, replaced.generation), (ErrorCode::None, generation));
 }
 
-/// Guards against quadratic protocol selection: comparing protocols pairwise would take hours at this size.
+/// Guards against protocol selection taking quadratic time: comparing protocols pairwise would take hours for the very
+/// large group in this test.
 #[test]
 fn protocol_selection_scales_to_large_groups() {
     let member = |number: usize| MigratingMember {
@@ -587,14 +590,14 @@ fn stale_timer_has_no_effect() {
     let (session_ms, rebalance_ms) = (i64::from(SESSION_MS), i64::from(REBALANCE_MS));
     let long_session_join = |member_id: &str| JoinRequest { session_timeout_ms: 300_000, ..join(member_id) };
 
-    // The member sent a heartbeat after the timer was set.
+    // Stale timer case: the member sent a heartbeat after its session timer was set.
     let mut fixture = ClassicFixture::new(SETTINGS);
     let (member, generation) = fixture.join_single_member(join(""));
     fixture.now_ms = session_ms - 1;
     assert_eq!(fixture.heartbeat(&member, generation), Ok(()));
     fire_stale_timer(&mut fixture, session_ms);
 
-    // All members joined, and later synced, after the timer was set.
+    // Stale timer case: after the rebalance timer was set, all members rejoined and later sent SyncGroup.
     let mut fixture = ClassicFixture::new(SETTINGS);
     let (first, _) = fixture.join_single_member(long_session_join(""));
     let second = fixture.begin_join(long_session_join(""));
@@ -609,7 +612,8 @@ fn stale_timer_has_no_effect() {
     fire_stale_timer(&mut fixture, 2 * rebalance_ms);
     assert_eq!(fixture.group.members().len(), 2);
 
-    // The pending member joined and the group was shut down after the timer was set.
+    // Stale timer case: after the timer was set, the client joined with its pending member ID (KIP-394) and the group
+    // was shut down.
     let mut fixture = ClassicFixture::new(SETTINGS);
     let pending = fixture.join(JoinRequest { requires_member_id: true, ..long_session_join("") });
     fixture.join(JoinRequest { requires_member_id: true, ..long_session_join(&pending.member_id) });

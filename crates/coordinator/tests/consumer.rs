@@ -61,7 +61,7 @@ fn partition_moves_only_after_owner_revokes_it() {
     assert_eq!(fixture.names(&kept), ["t-0", "t-1"]);
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     assert_eq!(b.owned_names(&fixture), Vec::<String>::new());
-    // Member `a` still reports the partitions that it must revoke.
+    // Member `a` still reports that it owns the partitions that it must revoke, so `b` cannot get them yet.
     assert_eq!(fixture.heartbeat(a.full_request()).expect("heartbeat should succeed").member_epoch, 1);
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     assert_eq!(b.owned_names(&fixture), Vec::<String>::new());
@@ -102,7 +102,7 @@ fn member_that_does_not_revoke_in_time_is_removed() {
     c.heartbeat(&mut fixture).expect("member should join");
     b.heartbeat(&mut fixture).expect("heartbeat should succeed");
     a.heartbeat(&mut fixture).expect("heartbeat should succeed");
-    // One of the two members must revoke a partition and never acknowledges that.
+    // One of `a` and `b` must revoke a partition for the new member. In this test it never acknowledges the revocation.
     let slow = if fixture.member("a").expect("member should be in the group").epoch < 3 { "a" } else { "b" };
     let beats = i64::from(REBALANCE_MS) / 10_000;
     for beat in 1..=beats {
@@ -199,7 +199,7 @@ fn static_member_keeps_partitions_during_temporary_leave() {
     );
     assert_eq!(error_code(fixture.heartbeat(a.minimal_request())), ErrorCode::FencedInstanceId);
     assert!(fixture.member("a").is_none());
-    // This time the member does not rejoin before its session expires.
+    // The static member leaves temporarily again, but this time does not rejoin before its session expires.
     fixture
         .heartbeat(Heartbeat { member_epoch: -2, ..restarted.minimal_request() })
         .expect("static member should leave temporarily");
@@ -242,8 +242,9 @@ fn regex_subscription_picks_up_new_topics() {
     assert_eq!(a.owned_names(&fixture), ["invoices-0"]);
 }
 
-/// Matches the behavior of Kafka's `TopicRegexResolver`. This must also hold after a restart and after another member
-/// expires, when no member's ACLs are available.
+/// A regex subscription must match only topics that the member may describe, as in Kafka's `TopicRegexResolver`. This
+/// must also hold after a coordinator restart and after another member expires, when there is no heartbeat whose ACLs
+/// could be checked.
 #[test]
 fn regex_matches_only_authorized_topics() {
     let mut fixture = ConsumerFixture::new(&[("orders", 1), ("secret", 1)]);
@@ -261,7 +262,7 @@ fn regex_matches_only_authorized_topics() {
     assert_eq!(fixture.advance(SESSION_MS / 2 + 2_000), [("b".to_owned(), MemberTimeout::Session)]);
     stabilize(&mut fixture, &mut [&mut a]);
     assert_eq!(a.owned_names(&fixture), ["orders-0"]);
-    // A topic that is authorized later is found at the next regex refresh.
+    // A topic that the member is authorized to describe only later is matched the next time the regex is re-evaluated.
     fixture.topics.unauthorized.clear();
     for _ in 0..20 {
         fixture.advance(SESSION_MS - 1_000);
@@ -450,8 +451,8 @@ fn stale_timer_has_no_effect() {
     let mut fixture = ConsumerFixture::new(&[("t", 2)]);
     let (mut first, mut second) = (Client::new("first", &["t"]), Client::new("second", &["t"]));
     stabilize(&mut fixture, &mut [&mut first]);
-    // The second member's join makes the first revoke a partition. Its revocation timeout starts with its next
-    // heartbeat.
+    // The second member's join makes the first member revoke a partition. The first member's timeout for that
+    // revocation starts with its next heartbeat.
     second.heartbeat(&mut fixture).unwrap();
     first.heartbeat(&mut fixture).unwrap();
     let revocation_start_ms = fixture.now_ms;

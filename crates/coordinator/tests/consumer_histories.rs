@@ -54,7 +54,7 @@ const NAMES: [&str; 4] = ["t", "u", "tv", "w"];
 /// A regex for topics that start with `t`. It uses `[a-z]` because `.` is much slower to compile.
 const PATTERN: &str = "t[a-z]*";
 
-/// The heartbeat interval after the group has stopped changing.
+/// The simulated time between rounds of heartbeats once the faults have stopped and the group no longer changes.
 const QUIET_ROUND_MS: i64 = 5_000;
 
 impl History {
@@ -137,7 +137,7 @@ impl History {
             1 => {
                 let member_id = self.classic_members[index].client.member_id.clone();
                 let leaver = LeavingMember { member_id, instance_id: None };
-                // The result is ignored because the client exits either way.
+                // The result of the request to leave is ignored, because the simulated client exits either way.
                 let _ = self.fixture.with(|group, view| group.leave_classic(view, &[leaver]));
                 self.fixture.store();
                 self.classic_members[index].is_member = false;
@@ -173,7 +173,7 @@ impl History {
             return;
         }
         let request = Heartbeat { member_epoch, ..member.client.minimal_request() };
-        // The result is ignored because the client exits either way.
+        // The result of the request to leave is ignored, because the simulated client exits either way.
         let _ = self.fixture.heartbeat(request);
         self.restart_client(index);
     }
@@ -183,7 +183,8 @@ impl History {
         if member.paused_until_ms > self.fixture.now_ms {
             return;
         }
-        // The member applies its pending assignment first, sometimes only after a delay.
+        // The simulated member first applies the assignment that it last received. At random, it postpones this to a
+        // later heartbeat.
         if let Some(pending) = member.pending_assignment.take_if(|_| !self.rng.one_in(3)) {
             member.client.owned = pending;
         }
@@ -202,7 +203,8 @@ impl History {
         let reported = request.owned.clone();
         let result = self.fixture.heartbeat_unstored(request);
         if self.fixture.group.has_changes() && self.rng.one_in(20) {
-            // The write fails, so the unstored changes are lost and no response is sent.
+            // This step simulates a failed write of the group's state: the unstored changes are lost and no response is
+            // sent.
             self.fixture.restart();
             self.members[index].needs_full_request = true;
             return;
@@ -226,7 +228,8 @@ impl History {
         (member.client.epoch, member.is_member, member.needs_full_request) = (response.member_epoch, true, false);
         member.reported = reported.or(member.reported.take());
         let Some(assignment) = response.assignment else { return };
-        // New partitions are applied immediately, but a revocation may be delayed.
+        // The simulated member starts consuming newly assigned partitions immediately, but may delay giving up revoked
+        // ones.
         let mut kept = Assignment::new();
         for (topic_id, partitions) in &member.client.owned {
             let assigned = assignment.get(topic_id);
@@ -287,7 +290,7 @@ impl History {
             .map(|classic| (&classic.client.member_id, &classic.client.owned));
         for (member_id, owned) in consumers.chain(classic) {
             if !present.contains(&member_id.as_str()) {
-                // The member was removed and finds out with its next heartbeat.
+                // The coordinator removed this member, which does not find out until its next heartbeat.
                 continue;
             }
             for key in topic_partitions(owned) {

@@ -30,7 +30,8 @@ struct Client {
     requires_member_id: bool,
     member_id: String,
     generation: i32,
-    /// The members to assign if this client is the leader, otherwise empty.
+    /// The IDs of the members that this client must assign partitions to as the group leader. Empty if it is not the
+    /// leader.
     assigned: Vec<String>,
     phase: ClientPhase,
     last_beat_ms: i64,
@@ -46,14 +47,15 @@ struct Commit {
     offset: i64,
 }
 
-/// The group's committed offset for the partition. Commits become durable in order with the group's other writes.
+/// A model of the group's committed offset for the test's only partition. Commits become durable in order with the
+/// group's other writes.
 #[derive(Default)]
 struct OffsetStore {
     durable: i64,
-    /// Commits that were accepted but are not durable or acknowledged yet, in order.
+    /// Offset commits that the group accepted but that are not durable or acknowledged yet, in order.
     queued: Vec<i64>,
     acknowledged: i64,
-    /// The generation of the last accepted commit.
+    /// The group generation of the last accepted offset commit.
     generation: i32,
     accepted: u64,
 }
@@ -75,14 +77,14 @@ impl OffsetStore {
         self.accepted += 1;
     }
 
-    /// Makes the first `count` queued commits durable and drops the rest.
+    /// Makes the first `count` pending offset commits durable and drops the rest.
     fn persist(&mut self, count: usize) {
         self.durable = self.queued.drain(..).take(count).next_back().unwrap_or(self.durable);
         assert!(self.durable >= self.acknowledged, "an acknowledged commit was lost");
     }
 }
 
-/// The suffix that marks the assignment that contains the partition.
+/// Assignments in this test are plain strings. This suffix marks the one whose member owns the test's only partition.
 const PARTITION: &str = " with the partition";
 
 struct History {
@@ -97,7 +99,7 @@ struct History {
     last_assigned_generation: i32,
     restarts: u32,
     offsets: OffsetStore,
-    /// Delayed commits from clients that have since crashed.
+    /// Offset commits that are still in flight from clients that have since crashed.
     delayed_commits: Vec<Commit>,
 }
 
@@ -243,7 +245,7 @@ impl History {
         }
     }
 
-    /// Checks that a delayed heartbeat and commit from the previous generation are rejected.
+    /// Checks that a delayed heartbeat and a delayed offset commit from the previous generation are rejected.
     fn stale_heartbeat(&mut self, index: usize) {
         let client = &self.clients[index];
         let (now_ms, instance) = (self.fixture.now_ms, client.instance.as_deref());
@@ -254,7 +256,7 @@ impl History {
         }
     }
 
-    /// Delivers a delayed commit from a client that has crashed.
+    /// Delivers an offset commit that was still in flight when its client crashed.
     fn late_commit(&mut self) {
         let Commit { member_id, instance, generation, offset } = self.delayed_commits.remove(0);
         let group = &mut self.fixture.group;
@@ -301,7 +303,8 @@ impl History {
             self.fixture.group.generation() >= self.last_assigned_generation,
             "a generation whose assignment was delivered should survive a restart"
         );
-        // Generation IDs that were never stored are reused.
+        // After a restart, the group reuses generation IDs that were never stored, so the test forgets what it recorded
+        // for them.
         let kept = self.fixture.group.generation();
         self.plans.retain(|(generation, _), _| *generation <= kept);
         self.rosters.retain(|generation, _| *generation <= kept);
@@ -354,8 +357,8 @@ impl History {
                         let committed = self.offsets.durable;
                         let position = client.position.unwrap_or(committed).max(committed);
                         client.position = share.ends_with(PARTITION).then_some(position);
-                        // Static members are skipped because their assignment may have been made under a previous
-                        // member ID.
+                        // The received assignment is compared with the leader's only for dynamic members, because a
+                        // static member's assignment may have been made under its previous member ID.
                         if client.instance.is_none() {
                             let plan = self.plans.get(&(client.generation, client.member_id.clone()));
                             assert_eq!(
@@ -372,7 +375,8 @@ impl History {
         }
     }
 
-    /// Stops injecting faults and checks that as many clients as the size limit allows reach the same generation.
+    /// Stops injecting faults and checks that the clients converge on one generation: all of them, or as many as
+    /// `group.max.size` allows.
     fn run_until_stable(&mut self) {
         let expected_members = self.fixture.group.settings().max_size.min(self.clients.len());
         for _ in 0..4000 {

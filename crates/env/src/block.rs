@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 const PAGE: usize = 4096;
 /// The minimum capacity of a block, in bytes.
 pub const MIN_BLOCK: usize = 16 * 1024;
-/// The capacity of the largest pooled block, in bytes. Larger blocks are freed when they are dropped.
+/// The capacity in bytes of the largest buffer that the pool keeps for reuse. Larger buffers are freed when they are
+/// dropped.
 const MAX_POOLED: usize = 2 * 1024 * 1024;
-/// The maximum total capacity of the free blocks that a pool retains, in bytes.
+/// The maximum total capacity in bytes of the unused buffers that a pool keeps for reuse.
 const MAX_FREE_BYTES: usize = 6 * 1024 * 1024;
 
 /// Returns the index of the size class for `capacity`, which must be a power of two of at least `MIN_BLOCK`.
@@ -117,7 +118,7 @@ impl Block {
     }
 }
 
-/// Exposes the longest prefix that has been requested with [`Block::first_mut`].
+/// Exposes the first bytes of the buffer, up to the largest length that has been requested with [`Block::first_mut`].
 impl AsRef<[u8]> for Block {
     fn as_ref(&self) -> &[u8] {
         self.memory.get(self.start..).unwrap_or_default()

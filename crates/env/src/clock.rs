@@ -1,6 +1,7 @@
 //! The interface to the wall clock and the monotonic clock.
 
-/// A source of the current time. Async timers use [`tokio::time`] instead, which the simulator also controls.
+/// A source of the current time. Async timers use [`tokio::time`] instead, whose clock is also simulated in simulation
+/// tests.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the milliseconds since the Unix epoch. This clock can jump in either direction, so safety must not
     /// depend on it.

@@ -134,8 +134,8 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// Returns an error if the check itself fails, for example because permission is denied.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Opens a directory so that it can be synced later. Open it before changing its entries if running out of file
-    /// descriptors must leave the directory unchanged.
+    /// Opens a directory so that it can be synced later. Call this before changing the directory's entries, so that
+    /// running out of file descriptors fails the operation while the directory is still unchanged.
     ///
     /// # Errors
     ///

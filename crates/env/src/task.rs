@@ -16,7 +16,7 @@ pub trait Tasks: Send + Sync + 'static {
     fn workers(&self) -> usize;
     /// Spawns a future on the worker with index `worker` modulo [`Tasks::workers`].
     fn spawn_on(&self, worker: usize, future: BoxFuture<'static, ()>);
-    /// Spawns a future on the control plane runtime.
+    /// Spawns a future on the control plane runtime, which runs the controller and the metadata quorum.
     fn spawn_control(&self, future: BoxFuture<'static, ()>);
     /// Spawns a future on the low-priority handshake thread. Use this for work that unauthenticated clients can trigger
     /// without limit, such as TLS and SASL handshakes, so that it cannot starve the workers.

@@ -104,8 +104,8 @@ fn rename_between_directories_is_atomic() {
     assert_eq!(contents(&image, "/p/f"), None);
 }
 
-/// Asserts that `allowed` accepts the contents of `/a` in many crash images at every point of `history`. Returns the
-/// number of images checked.
+/// Simulates many power failures after each disk operation recorded in `history`, and asserts that `allowed` accepts
+/// the resulting contents of the file `/a`. Returns the number of disk states checked.
 fn check_replacement(history: &History, mut allowed: impl FnMut(Option<Vec<u8>>) -> bool) -> usize {
     let mut replay = history.replay();
     let mut images = 0;
@@ -161,8 +161,8 @@ fn rename_of_an_unsynced_file_is_detected() {
     );
 }
 
-/// Returns the file contents that a power failure can leave after two unsynced appends, of 700 and 600 bytes, to a
-/// durable file of 100 bytes.
+/// Returns the set of possible file contents after a power failure, for a durable file of 100 bytes with two unsynced
+/// appends of 700 and 600 bytes.
 fn outcomes() -> BTreeSet<Vec<u8>> {
     let disk = SimDisk::new(7);
     let file = create(&disk, "/a", &[b'0'; 100]);
@@ -209,7 +209,7 @@ fn crash_images_are_distinct_and_finite() {
     replay.step();
     assert_eq!(replay.images(1, 100).count(), 2, "the new directory entry either survives or is lost");
     replay.step();
-    // The file is either missing, complete, empty or zero-filled.
+    // A power failure at this point leaves the file in one of four states: missing, complete, empty or zero-filled.
     assert_eq!(replay.images(1, 100).count(), 4);
     assert!(replay.step().is_none());
 }

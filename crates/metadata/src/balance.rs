@@ -125,7 +125,8 @@ impl Balancer<'_> {
         false
     }
 
-    /// Adds a partition to the leader bookkeeping of its preferred leader, or removes it if `is_added` is false.
+    /// Adds a partition to its preferred leader's leader count and to the index of leaderships that followers could
+    /// take over. Removes it from both if `is_added` is false.
     fn track_leader(&mut self, index: usize, is_added: bool) {
         let Some((leader, followers)) = self.partitions[index].replicas.split_first() else { return };
         let Some(count) = self.leader_counts.get_mut(leader) else { return };
@@ -156,8 +157,9 @@ impl Balancer<'_> {
         let mut by_count: Vec<_> = self.leader_counts.iter().map(|(id, count)| (*count, *id)).collect();
         by_count.sort_unstable();
         for (from_count, from) in by_count.into_iter().rev() {
-            // This breadth-first search maps each broker it reaches to the broker and the partition whose leadership it
-            // would take over.
+            // This breadth-first search finds a chain of preferred leader transfers that starts at broker `from`.
+            // `reached` maps each visited broker to the previous broker in the chain and the partition that it would
+            // take over.
             let mut reached = BTreeMap::<_, Option<(BrokerId, usize)>>::from([(from, None)]);
             let mut queue = VecDeque::from([from]);
             while let Some(id) = queue.pop_front() {

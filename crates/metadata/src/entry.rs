@@ -20,7 +20,8 @@ use crate::record::{Record, RecordError};
 
 /// The entry format version, stored as the first byte. Decoding fails for an unknown version.
 pub const FORMAT: u8 = 1;
-/// The first byte of a value that is a single bare metadata record.
+/// The first byte of a metadata log value in the older format, which holds a single metadata record without a format
+/// byte or length prefix.
 const BARE_RECORD_PREFIX: u8 = 0;
 /// The size in bytes of the length prefix before each record in an entry.
 pub const RECORD_OVERHEAD: usize = 4;
@@ -28,7 +29,7 @@ pub const RECORD_OVERHEAD: usize = 4;
 /// An error decoding a metadata log entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// The value has no bytes.
+    /// The metadata log entry is empty: it lacks even the format byte.
     #[error("the metadata log entry is empty")]
     Empty,
     /// The format byte is not supported.
@@ -45,7 +46,7 @@ pub enum EntryError {
     Truncated {
         /// The zero-based index of the record.
         index: usize,
-        /// The byte position of the record in the entry.
+        /// The byte position of the metadata record in the log entry.
         position: usize,
     },
     /// A record cannot be decoded.
@@ -53,7 +54,7 @@ pub enum EntryError {
     Record {
         /// The zero-based index of the record.
         index: usize,
-        /// The byte position of the record in the entry.
+        /// The byte position of the metadata record in the log entry.
         position: usize,
         /// The decoding error.
         source: RecordError,
@@ -99,7 +100,8 @@ pub fn decode(value: &[u8]) -> Result<Vec<Record>, EntryError> {
     Ok(records)
 }
 
-/// Returns whether `value` is a single bare metadata record, as stored in data directories of format 1.
+/// Returns whether `value` uses the older encoding of data directory format 1: a single metadata record without a
+/// format byte or length prefix.
 pub fn is_bare_record(value: &[u8]) -> bool {
     value.first() == Some(&BARE_RECORD_PREFIX)
 }

@@ -53,9 +53,9 @@ pub enum AssignmentError {
     #[error("the partitions in a manual replica assignment must be numbered consecutively from {first} to {last}")]
     #[serde(rename = "Gaps")]
     NotConsecutive {
-        /// The expected first partition index.
+        /// The first partition index that the manual replica assignment must contain.
         first: i32,
-        /// The expected last partition index.
+        /// The last partition index that the manual replica assignment must contain.
         last: i32,
     },
     /// The replica list of this partition is empty.
@@ -97,7 +97,7 @@ pub enum AssignmentError {
     /// All brokers assigned to this partition are fenced.
     #[error("all brokers in the manual replica assignment for partition {0} are fenced; at least one must be online")]
     AllFenced(i32),
-    /// The number of assignments differs from the number of new partitions.
+    /// The number of manual replica assignments differs from the number of new partitions.
     #[error("the request adds {partitions} partitions but specifies {assignments} replica assignments")]
     #[serde(rename = "Count")]
     PartitionCountMismatch {
@@ -161,7 +161,7 @@ pub enum CreateTopicError {
     /// The manual replica assignment is invalid.
     #[error("{0}")]
     Assignment(#[from] AssignmentError),
-    /// Too few brokers are available for the replicas.
+    /// Too few brokers are available for the replication factor.
     #[error("{0}")]
     Placement(#[from] PlacementError),
     /// This config key appears more than once.
@@ -248,7 +248,7 @@ pub enum CreatePartitionsError {
     /// The manual replica assignment is invalid.
     #[error("{0}")]
     Assignment(#[from] AssignmentError),
-    /// Too few brokers are available for the replicas.
+    /// Too few brokers are available for the replication factor.
     #[error("{0}")]
     Placement(#[from] PlacementError),
     /// The new partitions would exceed a metadata limit.
@@ -285,7 +285,8 @@ pub enum SetConfigsError {
     /// This config key appears more than once.
     #[error("config '{0}' is specified more than once")]
     DuplicateKey(String),
-    /// The limit on groups or client metrics subscriptions with configs is reached.
+    /// The cluster has reached its limit on the number of groups, or of client metrics subscriptions, that have dynamic
+    /// configs.
     #[error("the cluster has reached its limit of {0} resources of this type with dynamic configs")]
     #[serde(rename = "Resources")]
     TooManyResources(u64),
@@ -317,7 +318,7 @@ pub enum ElectLeaderError {
     /// No replica can be elected.
     #[error("no eligible replica is available to become the leader")]
     NotAvailable,
-    /// The election does not fit into the log entry for this request.
+    /// The request elects more leaders than fit into one metadata log entry, so this partition was skipped.
     #[error("too many partitions need a leader election for one request; retry to elect the rest")]
     TooMany,
 }
@@ -420,7 +421,7 @@ pub enum AlterPartitionError {
     )]
     #[serde(rename = "Members")]
     InvalidIsr,
-    /// This broker is fenced, is about to be fenced, or has a different broker epoch.
+    /// The proposed ISR includes this broker, which is fenced, is about to be fenced, or has a different broker epoch.
     #[error(
         "broker {0} is not eligible for the ISR: it is fenced, is about to be fenced, or has re-registered since its \
          last fetch"
@@ -462,18 +463,18 @@ pub enum AllocateProducerIdsError {
         broker: i32,
         /// The epoch of the current registration.
         current: i64,
-        /// The epoch in the request.
+        /// The broker epoch in the request.
         #[serde(rename = "asked")]
         requested: i64,
     },
-    /// The requested block size is not positive.
+    /// The requested size of the producer ID block is not positive.
     #[error("invalid producer ID block size {0}: it must be positive")]
     #[serde(rename = "Count")]
     InvalidCount(i32),
-    /// The block would exceed the range of producer IDs.
+    /// The requested block of producer IDs would extend past the largest producer ID.
     #[error("all producer IDs have been allocated")]
     Exhausted,
-    /// The allocation would exceed a metadata limit.
+    /// Allocating the block of producer IDs would exceed a metadata limit.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -542,7 +543,8 @@ pub enum GroupError {
     #[error("the commit would exceed the cluster's limit of {0} committed offsets")]
     #[serde(rename = "CommittedOffsets")]
     TooManyOffsets(u64),
-    /// The sender is not the coordinator, or another broker may have been since the sender loaded the group.
+    /// The requesting broker is not the group's coordinator, or another broker may have been the coordinator at some
+    /// time since the requesting broker loaded the group.
     #[error("this broker is not the group's coordinator, or the coordinator changed while the request was in flight")]
     NotCoordinator,
     /// The change would exceed a metadata limit.
@@ -564,10 +566,10 @@ impl GroupError {
 /// The reason why a feature cannot be set to a level. The messages follow those of Kafka's controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum FeatureUpdateError {
-    /// The upgrade type is unknown.
+    /// The `upgradeType` in the UpdateFeatures request is unknown.
     #[error("The controller does not support the given upgrade type.")]
     UnknownUpgradeType,
-    /// The level is negative.
+    /// The requested feature level is negative.
     #[error("A feature version cannot be less than 0.")]
     Negative,
     /// The request sets this unknown feature to level 0.
@@ -579,23 +581,23 @@ pub enum FeatureUpdateError {
         /// The node ID of the active controller.
         controller: i32,
     },
-    /// The level is outside the supported range.
+    /// The requested feature level is outside the supported range.
     #[error("Local controller {controller} only supports versions {min}-{max}")]
     OutOfRange {
         /// The node ID of the active controller.
         controller: i32,
-        /// The lowest supported level.
+        /// The lowest supported level of the feature.
         min: i16,
-        /// The highest supported level.
+        /// The highest supported level of the feature.
         max: i16,
     },
-    /// The level is lower than the current one, but the upgrade type is not a downgrade.
+    /// The requested feature level is lower than the current one, but the upgrade type is not a downgrade.
     #[error(
         "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
          downgrade."
     )]
     DowngradeNotAllowed,
-    /// The level is higher than the current one, but the upgrade type is a downgrade.
+    /// The requested feature level is higher than the current one, but the upgrade type is a downgrade.
     #[error("Can't downgrade to a newer version.")]
     DowngradeToNewer,
 }
@@ -603,13 +605,13 @@ pub enum FeatureUpdateError {
 /// An error updating feature levels. None of the updates in the request is applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum UpdateFeaturesError {
-    /// One of the updates is invalid.
+    /// One of the requested feature level updates is invalid.
     #[error("Invalid update version {level} for feature {feature}. {reason}")]
     #[serde(rename = "Refused")]
     Rejected {
         /// The feature name.
         feature: String,
-        /// The requested level.
+        /// The requested feature level.
         level: i16,
         /// The reason why the update is invalid.
         #[serde(rename = "refusal")]

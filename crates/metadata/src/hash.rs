@@ -1,5 +1,5 @@
-//! The 128-bit FNV-1a hash, used to fingerprint metadata images. Its output is the same on every platform and in every
-//! version. It detects accidental divergence and is not cryptographically secure.
+//! The 128-bit FNV-1a hash, with which nodes compare their metadata images. Its output is the same on every platform
+//! and in every version. It detects accidental divergence and is not cryptographically secure.
 
 const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
 const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;

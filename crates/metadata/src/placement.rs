@@ -54,16 +54,17 @@ pub struct ReplicaPlacer {
 pub const RECOMMENDED_REPLICATION_FACTOR: usize = 3;
 
 /// Returns the replication factor for a new topic if neither the request nor the configuration sets one: the number of
-/// undrained brokers, at least 1 and at most 3.
+/// brokers without `broker.drain=true`, at least 1 and at most 3.
 pub fn default_replication_factor(image: &Image) -> usize {
     image.brokers().filter(|broker| !broker.is_drained).count().clamp(1, RECOMMENDED_REPLICATION_FACTOR)
 }
 
 /// Chooses `replication_factor` (at least 1) replicas for each of `count` new partitions, preferred leader first.
+/// Brokers with `broker.drain=true` are not eligible.
 ///
 /// # Errors
 ///
-/// Returns [`PlacementError::TooFewBrokers`] if fewer than `replication_factor` brokers are undrained, or if all of
+/// Returns [`PlacementError::TooFewBrokers`] if fewer than `replication_factor` brokers are eligible, or if all of
 /// those are fenced.
 pub fn place(image: &Image, count: usize, replication_factor: usize) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     // Fenced brokers are included so that topics can be created during a restart. Their replicas catch up afterwards.
@@ -79,8 +80,8 @@ impl ReplicaPlacer {
         ReplicaPlacer { brokers }
     }
 
-    /// Creates a placer for the brokers in `image` with their current load. Drained brokers receive no replicas, and
-    /// fenced brokers receive them only if `include_fenced` is true.
+    /// Creates a placer for the brokers in `image` with their current load. Brokers with `broker.drain=true` receive no
+    /// replicas, and fenced brokers receive them only if `include_fenced` is true.
     pub fn from_image(image: &Image, include_fenced: bool) -> Self {
         ReplicaPlacer::new(image.brokers().map(|broker| BrokerCandidate {
             id: broker.id,

@@ -38,7 +38,7 @@ pub const FEATURE_LEVEL: u32 = 1;
 /// The size in bytes of the record type and version that precede the payload.
 pub const ENVELOPE_LEN: usize = 3;
 
-/// A UUID, such as a topic ID, stored as two 64-bit halves. Encodes to 18 bytes.
+/// A UUID, such as a topic ID, stored as two 64-bit halves. Encodes to 18 bytes, including two protobuf tags.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Id {
     /// The most significant 64 bits.
@@ -193,7 +193,7 @@ pub struct QuorumMember {
 }
 
 impl QuorumMember {
-    /// The role value that removes a member from the quorum.
+    /// The `role` of a record that removes its member from the quorum.
     pub const REMOVED: i32 = 0;
     /// The role of a member that replicates the metadata log but does not vote (a Raft learner).
     pub const OBSERVER: i32 = 1;
@@ -242,8 +242,8 @@ pub struct RegisterBroker {
     /// The registration time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "7")]
     pub registered_ms: i64,
-    /// The offset of the last entry that fenced, unfenced, drained or undrained the broker or registered a new process.
-    /// Each of these events can move group coordinators.
+    /// The metadata log offset at which the broker was last fenced, unfenced or registered by a new process, or at
+    /// which its `broker.drain` setting last changed. Each of these events can move group coordinators.
     #[prost(int64, tag = "8")]
     pub state_change_offset: i64,
 }
@@ -378,7 +378,7 @@ pub struct Config {
 /// A record that allocates all producer IDs below `next_producer_id`.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Serialize)]
 pub struct ProducerIds {
-    /// The broker that received the block, or -1 in a snapshot.
+    /// The broker that received this block of producer IDs, or -1 in a snapshot.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
     /// The lowest producer ID that is still unallocated.
@@ -450,9 +450,9 @@ pub enum RecordError {
          of Chronik"
     )]
     Unknown {
-        /// The type number in the envelope.
+        /// The type number of the metadata record.
         record_type: u16,
-        /// The version in the envelope.
+        /// The version of the metadata record's format.
         version: u8,
     },
     /// The payload is not valid protobuf for the record type.
@@ -487,12 +487,12 @@ macro_rules! records {
                 match self { $(Record::$variant(_) => stringify!($variant)),* }
             }
 
-            /// Returns the encoded size in bytes, including the envelope.
+            /// Returns the encoded size in bytes, including the record's type and version.
             pub fn encoded_len(&self) -> usize {
                 ENVELOPE_LEN + match self { $(Record::$variant(payload) => payload.encoded_len()),* }
             }
 
-            /// Appends the envelope and payload to `out`.
+            /// Appends the encoded record (type, version and protobuf payload) to `out`.
             pub fn encode_into(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Record::$variant(payload) => {
@@ -507,8 +507,8 @@ macro_rules! records {
             ///
             /// # Errors
             ///
-            /// Returns [`RecordError`] if the envelope is truncated, the type or version is unsupported, or the payload
-            /// is invalid.
+            /// Returns [`RecordError`] if the type and version header is truncated, the type or version is unsupported,
+            /// or the payload is invalid.
             pub fn decode(bytes: &[u8]) -> Result<Record, RecordError> {
                 let [high, low, version, payload @ ..] = bytes else {
                     return Err(RecordError::Short(bytes.len()));
@@ -560,7 +560,7 @@ impl Record {
     /// The type number of [`QuorumMember`] records, which identifies the entries that change the quorum membership.
     pub const QUORUM_MEMBER: u16 = 5;
 
-    /// Returns the encoded envelope and payload.
+    /// Returns the encoded record: its type, version and protobuf payload.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.encoded_len());
         self.encode_into(&mut out);

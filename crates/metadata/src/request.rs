@@ -46,7 +46,8 @@ pub struct Limits {
     pub max_scram_credentials: u64,
     /// The maximum number of ACLs.
     pub max_acls: usize,
-    /// The maximum number of groups with configs and, separately, of client metrics subscriptions.
+    /// The maximum number of groups that have dynamic configs. The same limit applies separately to client metrics
+    /// subscriptions.
     pub max_configured_resources: u64,
     /// The maximum encoded size in bytes of the records that one request produces.
     pub max_entry_bytes: usize,
@@ -132,9 +133,9 @@ pub enum Request {
     RemoveExpiredDelegationTokens,
 }
 
-/// A group request wrapped with a check against stale coordinators. The controller rejects it if another broker may
-/// have coordinated the group since `since_offset`, because a broker learns only after a delay that it has lost a
-/// group.
+/// A group coordinator's write, wrapped with a check against stale coordinators. The controller rejects it if another
+/// broker may have coordinated the group since the metadata offset `since_offset`. A broker learns only after a delay
+/// that it has lost a group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CoordinatorWrite {
     /// The broker ID of the coordinator.
@@ -220,7 +221,7 @@ impl Request {
 /// The controller's response to the [`Request`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The result of the activation.
+    /// The result of this node's request to become the active controller.
     Activate(Result<(), ActivateError>),
     /// One result per distinct topic name.
     CreateTopics(Vec<CreateTopicResult>),
@@ -232,13 +233,13 @@ pub enum Response {
     SetConfigs(Vec<SetConfigsResult>),
     /// The broker epoch of the registration.
     RegisterBroker(Result<RegisteredBroker, RegisterBrokerError>),
-    /// The result of the decommissioning.
+    /// The result of decommissioning the node.
     UnregisterBroker(Result<(), UnregisterBrokerError>),
     /// The allocated block of producer IDs.
     AllocateProducerIds(Result<ProducerIdBlock, AllocateProducerIdsError>),
     /// The resulting log start offset.
     ChangeLogStart(Result<Offset, ChangeLogStartError>),
-    /// The number of partitions that were changed.
+    /// The number of partitions whose leader epoch, ISR or ELR was changed.
     RaiseLeaderEpochs(Result<u32, LimitError>),
     /// The result of storing the classic group.
     StoreGroup(Result<(), GroupError>),
@@ -272,7 +273,7 @@ pub enum Response {
     CreateDelegationToken(Result<DelegationTokenRecord, DelegationTokenError>),
     /// The token's new expiry time in milliseconds since the Unix epoch.
     ChangeDelegationToken(Result<i64, DelegationTokenError>),
-    /// The acknowledgment of the cleanup.
+    /// Acknowledges the request to remove expired delegation tokens.
     RemoveExpiredDelegationTokens,
 }
 
@@ -299,11 +300,11 @@ pub struct FeatureUpdate {
 /// The direction in which a feature level may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeType {
-    /// The level may only increase.
+    /// The feature level may only increase.
     Upgrade,
-    /// The level may decrease if no metadata is lost.
+    /// The feature level may decrease if no metadata is lost.
     SafeDowngrade,
-    /// The level may decrease even if metadata is lost.
+    /// The feature level may decrease even if metadata is lost.
     UnsafeDowngrade,
 }
 
@@ -336,7 +337,8 @@ pub struct JoinQuorum {
     pub host: String,
     /// The port at which other nodes connect to this node.
     pub port: u16,
-    /// Whether the node has replicated the metadata log up to its own admission, which is required to become a voter.
+    /// Whether the node has replicated the metadata log up to the entry that added it to the quorum. It cannot become a
+    /// voter before then.
     pub has_log: bool,
     /// Whether the data directory is new, so that it has none of the data that a node with this ID had before.
     #[serde(default)]
@@ -563,7 +565,8 @@ pub struct BrokerHeartbeat {
     pub want_fence: bool,
     /// Whether the broker requests a controlled shutdown.
     pub want_shut_down: bool,
-    /// The fingerprint of one of the broker's recent metadata images, used to detect divergence.
+    /// The offset and hash of one of the broker's recent metadata images, used to detect that its metadata differs from
+    /// that of other nodes.
     #[serde(default)]
     pub fingerprint: Option<Fingerprint>,
     /// The state of the broker's disk.
@@ -596,8 +599,8 @@ pub struct HeartbeatResponse {
     /// Whether the controlled shutdown is complete: the broker is fenced, and all serving brokers have applied that
     /// change.
     pub should_shut_down: bool,
-    /// The fingerprint that a majority of nodes reported for the same offset, if it differs from the broker's own. The
-    /// broker's metadata has then diverged.
+    /// The metadata hash that a majority of nodes reported for the same offset, if it differs from the broker's own
+    /// hash. The broker's metadata has then diverged.
     #[serde(default)]
     #[serde(rename = "differs_from")]
     pub majority_fingerprint: Option<Fingerprint>,
@@ -707,8 +710,9 @@ pub struct ChangeLogStart {
     pub partition: PartitionId,
     /// The new log start offset.
     pub offset: Offset,
-    /// The epoch of the leader that validated the offset against its log. It must still be current, because the log of
-    /// an uncleanly elected successor may end before the offset. `None` in requests from older versions.
+    /// The epoch of the leader that checked the new log start offset against its log. The request is rejected if the
+    /// epoch is stale, because after an unclean election the new leader's log may end before that offset. `None` in
+    /// requests from older Chronik versions.
     #[serde(default)]
     pub leader_epoch: Option<LeaderEpoch>,
 }
@@ -723,14 +727,14 @@ pub struct ChangeLogStart {
 pub struct RaiseLeaderEpochs {
     /// The ID of the reporting broker.
     pub broker_id: BrokerId,
-    /// The epoch of the reporting broker. The request is ignored if it is stale. `None` in requests from older
-    /// versions.
+    /// The epoch of the reporting broker. The request is ignored if this epoch is stale. `None` in requests from older
+    /// Chronik versions.
     #[serde(default)]
     pub broker_epoch: Option<i64>,
-    /// The affected partitions.
+    /// The partitions whose logs may have lost records.
     pub partitions: Vec<(TopicId, PartitionId)>,
-    /// A leader epoch that a log already contains and that the new epochs must exceed. Partitions with a higher epoch
-    /// are not bumped. -1 bumps all partitions.
+    /// A leader epoch that the broker's log already contains, and that each bumped epoch must exceed. Partitions that
+    /// already have a higher epoch are skipped. -1 bumps all listed partitions.
     #[serde(rename = "above")]
     pub above_epoch: LeaderEpoch,
     /// Whether the broker crashed and may have lost records that it acknowledged as a leader or follower. If so, it is
@@ -738,8 +742,8 @@ pub struct RaiseLeaderEpochs {
     #[serde(default, rename = "is_unsynced")]
     pub has_crashed: bool,
     /// Whether the broker flushed records before acknowledging them (`flush.mode=sync`), so that only disk corruption
-    /// can have lost them. If so, it can stay in the ELR when it leaves the ISR. Until another ISR member is known to
-    /// be alive, nothing changes and the broker retries.
+    /// can have lost them. If so, a crashed broker can stay in the ELR when it leaves the ISR. The controller leaves
+    /// the partition unchanged until another ISR member is known to be alive, and the broker retries.
     #[serde(default)]
     #[serde(rename = "was_synced")]
     pub was_flushed: bool,

@@ -70,7 +70,8 @@ fn acls_persist_until_deleted() {
     assert!(replay([&created, &removed], 0).acls().is_empty());
 }
 
-/// The messages match Apache Kafka 4.3.1, except for the last three cases, which Kafka accepts.
+/// The expected error messages match those of Apache Kafka 4.3.1, except for the last three invalid ACLs, which Kafka
+/// accepts.
 #[test]
 fn invalid_acls_are_rejected_and_valid_ones_are_created() {
     let with_codes = |resource_type, pattern_type, operation, permission| AclRecord {

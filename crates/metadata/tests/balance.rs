@@ -49,7 +49,7 @@ fn balanced_assignment_is_unchanged() {
 #[test]
 fn replicas_in_the_same_rack_are_separated() {
     assert_eq!(balanced(&["a", "a", "b"], &[&[1, 2]]), [[1, 3]]);
-    // Broker 9 is not a candidate, so it keeps its replicas and receives no new ones.
+    // Broker 9 is not among the brokers to balance, so it keeps its replicas and receives no new ones.
     assert_eq!(balanced(&["a", "b"], &[&[9, 1], &[9, 1]]), [[9, 2], [9, 1]]);
 }
 
@@ -76,8 +76,8 @@ fn existing_load_counts_toward_the_balance() {
     assert!(partitions.iter().all(|partition| partition.replicas == [1]), "{partitions:?}");
 }
 
-/// The cost of a step depends on the number of brokers. If it depended on the number of partitions, this test would
-/// take minutes.
+/// The cost of one balancing step depends on the number of brokers. If it depended on the number of partitions, this
+/// test would take minutes.
 #[test]
 fn balances_100_000_leaders_from_one_broker() {
     let mut partitions = vec![PartitionReplicas { replicas: vec![1, 2, 3], bytes: 1 }; 100_000];
@@ -97,7 +97,7 @@ fn random_clusters_are_balanced() {
         let mut partitions = Vec::new();
         for _ in 0..rng.below(60) {
             let mut ids: Vec<_> = (1..=count).collect();
-            // The division skews the initial assignment toward low broker IDs.
+            // Halving the random index skews the initial assignment toward low broker IDs.
             let replicas = (0..factor).map(|_| ids.remove(rng.below(ids.len() as u64) as usize / 2)).collect();
             partitions.push(PartitionReplicas { replicas, bytes: rng.below(1_000) });
         }

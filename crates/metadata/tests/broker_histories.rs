@@ -1,5 +1,5 @@
 //! Randomized test of broker restarts, leader changes and controller failovers. Checks that the metadata is consistent
-//! after every entry and that no replica that lacks an acknowledged record can become the leader.
+//! after every log entry, and that a replica that lacks an acknowledged record never becomes the leader.
 
 mod common;
 
@@ -26,17 +26,18 @@ struct Simulation {
     /// The epoch and records of each entry. Entries after the committed image can be lost in a failover.
     log: Vec<(i32, Vec<Record>)>,
     committed: Image,
-    /// For each partition, the replicas that have all acknowledged records. If a partition is absent, all of its
-    /// replicas do.
+    /// For each partition, the replicas that have every acknowledged record. A partition that is not in the map has
+    /// those records on all of its replicas.
     complete: BTreeMap<PartitionKey, BTreeSet<i32>>,
-    /// For each partition, the partition epoch of the leader's ISR change requests and the union of the requested ISRs.
+    /// For each partition with ISR change requests from its leader: the partition epoch that they were based on, and
+    /// every broker that any of them listed.
     requested_isrs: BTreeMap<PartitionKey, (i32, BTreeSet<i32>)>,
     acknowledged: usize,
     lost_entries: usize,
     /// The number of times that replicas were removed from a partition.
     moved: usize,
-    /// The number of replacements started for offline brokers. `canceled` counts those canceled because the broker
-    /// returned.
+    /// The number of reassignments started to move replicas off offline brokers. `canceled` counts those that were
+    /// canceled because the broker came back.
     replaced: usize,
     canceled: usize,
 }
@@ -44,11 +45,12 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
-        // Entries are small so that fencing one broker takes several of them.
+        // The size limit for metadata log entries is low, so that fencing one broker takes several entries.
         let limits = Limits { max_entry_bytes: 300 + rng.below(2_000) as usize, ..Limits::default() };
         let config = ControllerConfig {
             limits,
-            // The timeout is unrealistically short so that replacements happen often.
+            // `broker.replacement.timeout.ms` is unrealistically short, so that replicas are often moved off offline
+            // brokers.
             broker_replacement_timeout_ms: Some(1_000 * rng.below(4)).filter(|ms| *ms > 0),
             ..ControllerConfig::default()
         };
@@ -97,7 +99,7 @@ impl Simulation {
         self.push(decision.records);
     }
 
-    /// Commits a random prefix of the uncommitted entries.
+    /// Commits a random number of the oldest uncommitted metadata log entries.
     fn commit(&mut self) {
         let from = (self.committed.offset() + 1) as usize;
         let to = from + self.rng.below((self.log.len() - from) as u64 + 1) as usize;
@@ -137,7 +139,8 @@ impl Simulation {
         self.push(tick.records);
     }
 
-    /// Checks that replacements remove only fenced brokers, add only unfenced brokers, and keep the replication factor.
+    /// Checks the reassignments that move replicas off offline brokers: they must remove only fenced brokers, add only
+    /// unfenced brokers, and keep the replication factor.
     fn check_replaced(&mut self, before: &Image, records: &[Record]) {
         let pending = self.controller.pending_image();
         let is_up = |id: &i32| pending.broker(*id).is_some_and(|broker| !broker.fenced);
@@ -162,7 +165,8 @@ impl Simulation {
         }
     }
 
-    /// Advances the clock and ticks the controller whenever a tick is due, unless the controller is randomly stalled.
+    /// Advances the clock and runs the controller's timers whenever they are due. One call in ten skips the timers to
+    /// simulate a stalled controller.
     fn advance_time(&mut self, ms: u64) {
         let end_ms = self.now_ms + ms;
         let is_stalled = self.rng.below(10) == 0;
@@ -203,8 +207,9 @@ impl Simulation {
     fn produce(&mut self) {
         for topic in self.committed.topics() {
             for (index, partition) in (0..).zip(topic.partitions()) {
-                // While an ISR expansion is pending, the leader waits for the larger ISR, so this model acknowledges
-                // nothing. Other tests cover the leader's behavior.
+                // While an ISR expansion is pending, a real leader waits for the larger ISR before it acknowledges a
+                // write. This simulation simply acknowledges nothing in that state; other tests cover the leader's
+                // behavior.
                 let requested = self
                     .requested_isrs
                     .get(&(topic.id, index))
@@ -283,8 +288,9 @@ impl Simulation {
         self.submit_for(key, in_sync.unwrap_or_default(), Request::AlterPartitionReassignments(request));
     }
 
-    /// Submits a request that may remove replicas from a partition whose ISR is `in_sync`. Checks that the ISR stays at
-    /// least as large as it was without the adding replicas, or as the new replica set.
+    /// Submits a request that may remove replicas from a partition whose ISR is `in_sync`. If it does, checks that the
+    /// new ISR is no smaller than the lesser of two sizes: the old ISR without the replicas being added, and the new
+    /// replica set.
     fn submit_for(&mut self, key: PartitionKey, in_sync: Vec<i32>, request: Request) {
         let before = self.controller.pending_image().partition(key.0, key.1).cloned();
         self.submit(request);
@@ -363,7 +369,7 @@ impl Simulation {
 
     /// Restarts all brokers without further faults and checks that every partition has a leader again.
     fn heal(&mut self) {
-        // The controller's local broker can restart only together with the controller.
+        // The broker that runs in the controller's process can restart only together with the controller.
         self.elect_controller();
         for id in 1..=BROKERS as i32 {
             self.submit(Request::RegisterBroker(register(id, 9, None)));
@@ -420,7 +426,7 @@ fn check_invariants(image: &Image) {
     }
 }
 
-/// Counts of the events that the random histories must exercise.
+/// Counts how often each kind of event occurred, to prove that the randomized test reaches it.
 #[derive(Debug, Default)]
 struct Coverage {
     fenced: usize,
@@ -459,8 +465,8 @@ fn replay(log: &[(i32, Vec<Record>)], coverage: &mut Coverage) -> Image {
                 );
                 let Some(previous) = before.partition(topic.id, index) else { continue };
                 assert!(partition.leader_epoch >= previous.leader_epoch, "{previous:?} became {partition:?}");
-                // Removing a replica must bump the leader epoch, so that its old fetches do not count if it is added
-                // again with an empty log.
+                // Removing a replica must bump the leader epoch. If the replica is added again with an empty log, the
+                // leader then does not mistake its old fetches for replication progress.
                 let all_kept = previous.replicas().iter().all(|id| partition.has_replica_on(*id));
                 assert!(
                     all_kept || partition.leader_epoch > previous.leader_epoch,

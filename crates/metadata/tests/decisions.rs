@@ -121,7 +121,7 @@ fn minus_one_selects_the_topic_defaults() {
     assert_eq!((topic.num_partitions, topic.replication_factor), (5, 2));
 }
 
-/// The default is the number of undrained brokers, up to three.
+/// The default replication factor is the number of brokers without `broker.drain=true`, up to three.
 #[test]
 fn default_replication_factor_follows_broker_count() {
     let replicas = |controller: &Controller| default_replication_factor(controller.pending_image());
@@ -384,7 +384,8 @@ fn log_start_offset_never_decreases() {
     assert_eq!(change(1, 5), (Err(3), 0));
 }
 
-/// After an unclean election, the log may end before the offset that a previous leader asked to delete up to.
+/// A stale leader must not advance the log start offset, because after an unclean election the new leader's log may end
+/// before that offset.
 #[test]
 fn log_start_offset_change_requires_current_leader_epoch() {
     let mut controller = with_brokers(1, 1, false);
@@ -401,7 +402,8 @@ fn log_start_offset_change_requires_current_leader_epoch() {
     assert_eq!(change(11, None), Ok(11), "older versions send no leader epoch");
 }
 
-/// This must hold even for a record with a lower value, such as one requested by a stale leader.
+/// The log start offset and the next producer ID must not decrease even if a metadata record has a lower value, such as
+/// one requested by a stale leader.
 #[test]
 fn apply_never_decreases_log_start_offset_or_producer_ids() {
     let mut controller = with_brokers(1, 1, false);
@@ -534,7 +536,8 @@ fn topic_creation_fails_without_brokers() {
     assert_eq!(result.map_err(|e| e.code().code()), Err(38));
 }
 
-/// The prefix search must find collisions among topics with similar names.
+/// A new topic name that differs from an existing one only in `.` versus `_` must be detected, even among topics with
+/// similar names.
 #[test]
 fn dot_underscore_collisions_are_found_at_any_position() {
     let mut controller = with_brokers(1, 1, false);
@@ -670,7 +673,8 @@ fn delete_offsets(group_id: &str, topic_id: Uuid, partitions: &[i32], committed_
     Request::DeleteOffsets(DeleteOffsets { group_id: group_id.into(), topics, committed_until_ms })
 }
 
-/// Expired offsets are found in one image and deleted several entries later, so commits can happen in between.
+/// Expired offsets are deleted some time after they are found, so a group can commit again in between. Those newer
+/// offsets must be kept.
 #[test]
 fn offset_expiry_keeps_offsets_committed_after_the_cutoff() {
     let mut controller = with_brokers(1, 1, false);
@@ -692,8 +696,8 @@ fn offset_expiry_keeps_offsets_committed_after_the_cutoff() {
         "an offset that was committed again is kept, even with the same value"
     );
     assert_eq!(controller.handle(73, expire).records, []);
-    // If a deletion and an expiry race, the second one changes nothing, and a repeated expiry does not remove a later
-    // commit.
+    // If a client's deletion of a committed offset races with its expiry, whichever comes second changes nothing. A
+    // repeated expiry request does not remove an offset that was committed later.
     let (deletion, expiry) = (delete_offsets("g", id, &[0], i64::MAX), delete_offsets("g", id, &[0], 71));
     for (first, second) in [(&deletion, &expiry), (&expiry, &deletion)] {
         let mut controller = Controller::new(1, 1, controller.pending_image().clone(), ControllerConfig::default());
@@ -720,7 +724,8 @@ fn duplicate_partition_in_offset_deletion_counts_once() {
     );
 }
 
-/// A client's deletion applies to the offset that exists when the controller handles the request.
+/// A client's request to delete a committed offset removes whichever offset exists when the controller handles the
+/// request, and no later commit.
 #[test]
 fn offset_deletion_removes_only_earlier_commits() {
     let mut controller = with_brokers(1, 1, false);

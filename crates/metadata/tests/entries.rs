@@ -36,7 +36,8 @@ fn the_layout_is_pinned() {
     }
 }
 
-/// Data directories of format 1 store bare records.
+/// Data directories in the old format 1 store a single metadata record at each offset. Such a record must decode as an
+/// entry with one record.
 #[test]
 fn bare_record_decodes_as_an_entry() {
     for record in [level(), elected()] {
@@ -48,7 +49,8 @@ fn bare_record_decodes_as_an_entry() {
     assert_eq!(entry::decode(&[0, 0x77, 1]), Err(EntryError::Record { index: 0, position: 0, source }));
 }
 
-/// An older version that expects bare records must fail on an entry instead of misreading it.
+/// An older Chronik version expects one metadata record per log offset. It must fail to decode an entry (a list of
+/// records) instead of misreading it.
 #[test]
 fn entry_does_not_decode_as_a_bare_record() {
     for records in [vec![], vec![level()], vec![level(), elected()]] {

@@ -38,7 +38,7 @@ fn features_are_sorted_and_defaults_are_supported() {
     assert!(FEATURES.iter().all(|feature| feature.supported.contains(&feature.default_level)));
 }
 
-/// The default applies to an empty log and to a log without feature records.
+/// The default `group.version` applies both to an empty metadata log and to one without feature records.
 #[test]
 fn group_version_defaults_to_1() {
     assert_eq!(Image::default().finalized_level(GROUP_VERSION), 1);
@@ -81,7 +81,7 @@ fn no_op_update_writes_no_records() {
     }
 }
 
-/// The messages match Apache Kafka 4.3.1.
+/// The expected error messages match those of Apache Kafka 4.3.1.
 #[test]
 fn invalid_update_rejects_the_whole_request() {
     let mut controller = controller(1);

@@ -30,8 +30,7 @@ fn single_voter() -> Controller {
     Controller::new(1, 1, image, ControllerConfig::default())
 }
 
-/// Sends a join request for `node_id` with the given data directory. A node without the log joins with an empty
-/// directory.
+/// Sends a request for `node_id` to join the quorum. If `has_log` is false, the node reports an empty data directory.
 fn join(controller: &mut Controller, node_id: i32, directory: u128, has_log: bool) -> Result<JoinedQuorum, i16> {
     let (directory_id, host) = (Uuid::from_u128(directory), format!("h{node_id}"));
     let request = JoinQuorum { node_id, directory_id, host, port: 9092, has_log, is_empty: !has_log };
@@ -91,7 +90,8 @@ fn node_with_empty_disk_gets_a_new_member_id() {
     assert!(join(&mut controller, 2, 99, false).expect("a new node can join the quorum").member_id > again);
 }
 
-/// The joining nodes have no configured `node.id`.
+/// The joining nodes have no configured `node.id`, so the controller can recognize a node with a wiped disk only by its
+/// address.
 #[test]
 fn node_with_empty_disk_is_recognized_by_its_address() {
     let mut controller = single_voter();
@@ -133,7 +133,8 @@ fn live_member_or_only_voter_cannot_be_replaced() {
     assert_eq!(roles(&controller), [(1, 2), (2, 1)]);
 }
 
-/// The old process must have exited, so the controller does not wait for its session to expire.
+/// Only one process can lock a data directory. If a new broker process registers with the same directory, the old one
+/// must have exited, so the controller does not wait for its session to expire.
 #[test]
 fn restart_with_same_data_directory_skips_session_timeout() {
     let mut controller = single_voter();
@@ -193,8 +194,8 @@ fn delayed_registration_does_not_replace_a_newer_process() {
     assert!(register(&mut controller, 8, epoch).expect("the replaced process is fenced") > epoch);
 }
 
-/// If the empty node stayed in the ISR, it could become the leader and make the other replicas truncate all of their
-/// records.
+/// A node that rejoins with an empty disk must leave the ISR. Otherwise it could become the leader and make the other
+/// replicas truncate all of their records.
 #[test]
 fn empty_node_is_removed_from_isr_after_quorum_recovery() {
     let mut controller = single_voter();
@@ -236,7 +237,8 @@ fn replaced_member_is_not_unfenced_by_its_last_heartbeat() {
     assert!(controller.pending_image().broker(2).expect("the broker is registered").fenced);
 }
 
-/// The offline replica may be permanently lost.
+/// A node that lost only its metadata log stays in the ELR while the other replica is offline, because that replica may
+/// be permanently lost.
 #[test]
 fn node_that_lost_only_metadata_stays_in_elr_if_peers_are_down() {
     let mut controller = single_voter();
@@ -272,7 +274,7 @@ fn quorum_recovery_leaves_one_voter_and_bumps_epochs() {
         let partitions = image.topics().flat_map(|topic| topic.partitions());
         partitions.map(|partition| (partition.leader_epoch, partition.partition_epoch)).collect::<Vec<_>>()
     };
-    // Observers are tested too, because one may be the only surviving node.
+    // Forced quorum recovery is tested with observers too, because an observer may be the only surviving node.
     for survivor in before.quorum() {
         let mut image = before.clone();
         let offset = before.offset() + 1;

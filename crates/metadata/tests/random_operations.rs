@@ -86,7 +86,8 @@ fn older_images_are_not_changed_by_later_entries() {
     }
 }
 
-/// Topic IDs come from the seed and times from the caller, so the same requests produce the same records.
+/// The controller derives topic IDs from its RNG seed and gets the time from the caller, so the same requests produce
+/// the same metadata records.
 #[test]
 fn controller_is_deterministic_for_a_seed() {
     for seed in 0..50 {
@@ -114,8 +115,8 @@ fn apply_accepts_records_in_any_order() {
     }
 }
 
-/// After every request, and after loading a snapshot, the index must list exactly the groups that have offsets for each
-/// topic.
+/// After every request, and after loading a snapshot, the image's topic-to-groups index must list exactly the groups
+/// that have committed offsets for each topic.
 #[test]
 fn groups_by_topic_index_matches_committed_offsets() {
     let mut seen = 0;
@@ -149,7 +150,8 @@ fn indexed_groups_by_topic(image: &Image) -> BTreeMap<TopicId, Vec<&str>> {
     image.topics().map(|topic| groups_of(topic.id)).filter(|(_, groups)| !groups.is_empty()).collect()
 }
 
-/// Returns whether the image's broker loads and partition count match a full count of its partitions.
+/// Returns whether the image's cached totals (replicas and leaders per broker, and the number of partitions) match a
+/// full count of its partitions.
 fn loads_match_partitions(image: &Image) -> bool {
     let mut loads = BTreeMap::<i32, BrokerLoad>::new();
     let mut partitions = 0;

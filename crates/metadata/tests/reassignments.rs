@@ -75,8 +75,8 @@ fn reassignment_completes_when_new_replicas_are_in_sync() {
     assert_eq!((partition(&controller).isr(), partition(&controller).leader_epoch), (&[3, 4, 5][..], epoch + 1));
 }
 
-/// A removed replica may still be fetching based on the log that it is about to delete, and those fetches must not
-/// count.
+/// A removed replica may still send fetches based on the log that it is about to delete. If it is added again, the
+/// leader must not treat those fetches as replication progress.
 #[test]
 fn re_adding_a_removed_replica_bumps_the_leader_epoch() {
     let mut controller = cluster_with_replicas(&[1, 2]);
@@ -137,7 +137,8 @@ fn only_complete_replica_cannot_be_dropped() {
     assert_eq!(assignment(&controller), (&[2][..], &[][..], &[][..], 2));
 }
 
-/// An adding replica may be nearly empty, regardless of its position in the replica list.
+/// An unclean election picks a replica that a reassignment is still adding last, even if it is first in the replica
+/// list, because it may be nearly empty.
 #[test]
 fn unclean_election_picks_adding_replicas_last() {
     let mut controller = cluster_with_replicas(&[1, 2]);
@@ -170,7 +171,8 @@ fn invalid_reassignments_return_kafka_error_codes() {
     ] {
         assert_eq!(try_reassign(&mut controller, false, Some(replicas)), error, "{replicas:?}");
     }
-    // During a reassignment, the replication factor is compared with its target replicas.
+    // While a reassignment is in progress, the current replication factor is taken to be the number of its target
+    // replicas.
     reassign(&mut controller, &[3, 4, 5]);
     assert_eq!(try_reassign(&mut controller, false, Some(&[1, 2])), ErrorCode::InvalidReplicationFactor);
     assert_eq!(try_reassign(&mut controller, false, Some(&[1, 2, 3])), ErrorCode::None);

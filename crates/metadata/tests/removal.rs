@@ -1,4 +1,5 @@
-//! Tests draining and decommissioning nodes: which removals are rejected and how the set of voters changes.
+//! Tests draining nodes (`broker.drain`: no new replicas, leadership moves away) and decommissioning them: which
+//! removals are rejected and how the set of voters changes.
 
 mod common;
 
@@ -73,7 +74,8 @@ impl Cluster {
         voters.iter().filter(|id| self.up.contains_key(id)).count() * 2 > voters.len()
     }
 
-    /// Asserts the invariants for a new entry and the resulting image.
+    /// Checks a new metadata log entry: it changes at most one quorum member, the controller is still a voter, and a
+    /// majority of voters is running.
     fn check_entry(&mut self, records: &[Record]) {
         let changes = records.iter().filter(|record| matches!(record, Record::QuorumMember(_))).count();
         assert!(changes == 0 || (changes == 1 && matches!(records[0], Record::QuorumMember(_))), "{records:?}");
@@ -115,7 +117,8 @@ impl Cluster {
         self.directories += 1;
         self.down.remove(&id);
         self.up.insert(id, self.directories);
-        // The first attempt may only remove the previous member with this node ID.
+        // If the quorum still has a member with this node ID, the first join attempt only removes that member, and the
+        // second one succeeds.
         assert!(self.join(id, false) || self.join(id, false), "node {id} could not join the quorum");
         self.register(id);
     }
@@ -143,7 +146,8 @@ impl Cluster {
         }
     }
 
-    /// Moves the controller to another voter if it is stopped, or if it is drained and an undrained voter is running.
+    /// Moves the controller role to another voter if the controller's node is stopped, or if that node has
+    /// `broker.drain=true` and a voter without it is running.
     fn elect_controller(&mut self) {
         let may_lead = |id: &i32| self.up.contains_key(id);
         let is_preferred = |id: &i32| may_lead(id) && !self.image().is_drained(*id);
@@ -217,13 +221,14 @@ fn decommission_removes_broker_and_quorum_member() {
     assert_eq!(cluster.voters(), ids(&[1, 2]));
     cluster.settle();
     assert_eq!(cluster.voters(), ids(&[1]), "a second voter would add no fault tolerance");
-    // Adding a node allows two promotions, which restores three voters.
+    // With a third node, the controller promotes both observers, so that the quorum has three voters again.
     cluster.add(4);
     cluster.settle();
     assert_eq!(cluster.voters(), ids(&[1, 2, 4]));
 }
 
-/// Requests that the node sent as a member can arrive after its removal.
+/// Registration and join requests that a node sent while it was a quorum member can arrive after its removal. They must
+/// not restore it.
 #[test]
 fn delayed_requests_do_not_restore_a_removed_node() {
     let mut cluster = Cluster::new(4);
@@ -244,7 +249,7 @@ fn delayed_requests_do_not_restore_a_removed_node() {
     let response = cluster.handle(Request::JoinQuorum(late.clone()));
     assert_eq!(response, Response::JoinQuorum(Err(JoinQuorumError::Removed(3))));
     assert_eq!((cluster.image().quorum().count(), cluster.image().broker(3).is_some()), (members, false));
-    // With an empty disk, the node can join as a new member.
+    // With an empty disk, the removed node can join as a new member.
     let new = JoinQuorum { has_log: false, directory_id: Uuid::from_u128(99), ..late };
     assert!(matches!(cluster.handle(Request::JoinQuorum(new)), Response::JoinQuorum(Ok(_))));
 }
@@ -285,7 +290,7 @@ fn drained_voter_is_replaced_by_an_observer() {
     assert_eq!(cluster.remove(1), Ok(()));
     cluster.settle();
     assert_eq!(cluster.voters(), ids(&[2, 3, 4]));
-    // A two-node cluster has a single voter, which can also be drained.
+    // A two-node cluster has a single voter. Setting `broker.drain=true` must work on that node too.
     let mut cluster = Cluster::new(2);
     assert_eq!(cluster.voters(), ids(&[1]));
     cluster.drain(1, Some("true"));
@@ -293,7 +298,8 @@ fn drained_voter_is_replaced_by_an_observer() {
     assert_eq!((cluster.voters(), cluster.image().controller()), (ids(&[2]), Some(2)));
 }
 
-/// Leadership moves to another ISR member as soon as there is one. A partition without one keeps the drained leader.
+/// Leadership moves off a broker with `broker.drain=true` as soon as another replica is in the ISR. If there is none,
+/// the broker remains the leader.
 #[test]
 fn leadership_moves_off_a_drained_broker() {
     let mut cluster = Cluster::new(3);
@@ -313,7 +319,7 @@ fn leadership_moves_off_a_drained_broker() {
         create_topic(&mut cluster.controller, new_topic(name, 3, 2));
     }
     assert_eq!(cluster.image().load(2).replicas, 2);
-    // The drained broker leads only while the other replica is out of sync.
+    // The drained broker (`broker.drain=true`) leads the partition only while the other replica is out of sync.
     cluster.stop(3);
     cluster.settle();
     assert_eq!(leaders(&cluster), [2, 2]);
@@ -338,8 +344,8 @@ fn leadership_moves_off_a_drained_broker() {
     assert_eq!(cluster.image().load(2).replicas, 5);
 }
 
-/// Under random starts, stops, drains and removals, a majority of voters keeps running and the quorum converges to the
-/// largest useful odd size.
+/// Nodes are randomly started, stopped, drained (`broker.drain`) and removed. A majority of voters must keep running,
+/// and the number of voters must converge to the largest useful odd number.
 #[test]
 fn random_removals_never_break_the_quorum() {
     const NODES: u64 = 7;

@@ -1,4 +1,4 @@
-//! Tests the reassignment of replicas from brokers that are offline longer than `broker.replacement.timeout.ms`.
+//! Tests the reassignment of replicas away from brokers that are offline longer than `broker.replacement.timeout.ms`.
 
 mod common;
 
@@ -50,7 +50,7 @@ fn offline_broker_is_replaced_after_the_timeout() {
     let topic = controller.pending_image().topic("t").expect("the topic exists");
     assert!(topic.partitions().iter().all(|partition| partition.has_replica_on(4) == partition.is_reassigning()));
 
-    // The broker returns before any new replica is in sync, so all replacements are canceled.
+    // The offline broker comes back before any new replica is in sync, so the reassignments away from it are canceled.
     send_heartbeat(&mut controller, TIMEOUT_MS + 13_000, heartbeat(4)).expect("the broker is registered");
     advance_time(&mut controller, TIMEOUT_MS + 13_000, TIMEOUT_MS + 16_000, &[2, 3, 4]);
     assert_eq!(targets(&controller), before);
@@ -101,12 +101,14 @@ fn concurrent_replacements_are_limited() {
     assert_eq!(replicas_on(&controller, 3), 200);
     advance_time(&mut controller, 0, TIMEOUT_MS + 60_000, &[2]);
     assert_eq!(replicas_on(&controller, 3), 150);
-    // No copy ever completes. After 30 minutes they count as stalled, and the next batch starts.
+    // None of the new replicas ever catches up. After 30 minutes their reassignments count as stalled, and the
+    // controller starts the next batch.
     advance_time(&mut controller, TIMEOUT_MS + 60_000, TIMEOUT_MS + 1_860_000, &[2]);
     assert_eq!(replicas_on(&controller, 3), 100);
 }
 
-/// After an unclean shutdown, a broker may spend a long time in log recovery before it serves.
+/// Registering restarts `broker.replacement.timeout.ms`, because after an unclean shutdown a broker may spend a long
+/// time in log recovery before it serves clients.
 #[test]
 fn registration_restarts_the_replacement_timeout() {
     let mut controller = cluster(4, false, 8);
@@ -155,8 +157,8 @@ fn in_sync_replacement_is_kept_when_one_of_two_brokers_returns() {
     );
 }
 
-/// While no replacement is possible, the controller scans only once a minute, but a new broker triggers a scan
-/// immediately.
+/// While no broker can take over the replicas of an offline broker, the controller retries only once a minute. A new
+/// broker triggers a retry immediately.
 #[test]
 fn new_broker_unblocks_pending_replacements() {
     let mut controller = cluster(2, false, 2);

@@ -34,7 +34,7 @@ fn set_min_isr(controller: &mut Controller, resource: ConfigResource, min: &str)
     controller.handle(1, set_configs(resource, &[("min.insync.replicas", Some(min))]));
 }
 
-/// Ticks every 500 ms while only `brokers` send a heartbeat every two seconds.
+/// Advances time, running the controller's timers every 500 ms. Only `brokers` send heartbeats, every two seconds.
 fn advance_time(controller: &mut Controller, from_ms: u64, to_ms: u64, brokers: &[i32]) {
     for now_ms in (from_ms..=to_ms).step_by(500) {
         if now_ms % 2_000 == 0 {
@@ -89,7 +89,8 @@ fn register_as(controller: &mut Controller, broker_id: i32, incarnation: u128) -
     }
 }
 
-/// The first process may still be running, so its registration stands until its session expires.
+/// The broker's first process may still be running, so a second process with the same broker ID cannot register until
+/// the first one's session expires.
 #[test]
 fn second_process_is_rejected_until_the_first_is_fenced() {
     let mut controller = cluster();
@@ -104,8 +105,8 @@ fn controllers_local_broker_cannot_be_replaced() {
     let mut controller = cluster();
     assert_eq!(register_as(&mut controller, 1, 99), Err(101));
     assert_eq!(register_as(&mut controller, 1, 1), Ok(()), "the same process can register again");
-    // After a restart, the controller activates first, and its local broker registers without waiting for the old
-    // session to expire.
+    // After a restart, the node first becomes the active controller. The broker in the same process can then register
+    // without waiting for its old session to expire.
     let mut controller = Controller::new(1, 2, controller.pending_image().clone(), ControllerConfig::default());
     let incarnation_id = uuid::Uuid::from_u128(99);
     controller.handle(
@@ -126,7 +127,8 @@ fn controllers_local_broker_cannot_be_replaced() {
 fn new_or_stalled_controller_grants_a_full_session() {
     let mut controller = cluster();
     advance_time(&mut controller, 0, 4_000, &[2, 3]);
-    // The controller stalls, so heartbeats sent during this gap were not read.
+    // The controller stalls for almost a minute. It could not read heartbeats during that time, so it must not fence
+    // any broker.
     let (entries, next_ms) = run_ticks(&mut controller, 60_000);
     assert_eq!((entries.len(), next_ms), (0, Some(60_000 + CHECK_INTERVAL_MS)));
     advance_time(&mut controller, 60_500, 60_000 + SESSION_MS - 500, &[]);
@@ -159,7 +161,8 @@ fn unreachable_broker_stays_in_isr_until_peers_are_known_alive() {
     controller.set_unreachable_brokers([].into());
     send_heartbeat(&mut controller, SESSION_MS + 100, heartbeat(3)).expect("the broker is registered");
     assert_eq!(both(&controller).leader, 3);
-    // If the other broker is known to be alive, the unreachable one is removed from the ISR immediately.
+    // Broker 2, the other ISR member, is now known to be alive, so the unreachable broker 3 is removed from the ISR
+    // immediately.
     let mut controller = Controller::new(1, 2, before.pending_image().clone(), ControllerConfig::default());
     send_heartbeat(&mut controller, 0, heartbeat(2)).expect("the broker is registered");
     controller.set_unreachable_brokers([3].into());
@@ -174,7 +177,7 @@ fn standalone_broker_needs_no_session_or_ticks() {
     for now_ms in [0, 10_000, 1_000_000] {
         assert_eq!(run_ticks(&mut controller, now_ms), (vec![], None));
     }
-    // Ticks are needed only while a second broker is unfenced.
+    // The controller needs timers to check broker sessions only while a second broker is unfenced.
     controller.handle(1, Request::RegisterBroker(register(2, 7, None)));
     assert_eq!(run_ticks(&mut controller, 1_000_000).1, None);
     send_heartbeat(&mut controller, 1_000_000, heartbeat(2)).expect("the broker is registered");
@@ -209,8 +212,8 @@ fn controlled_shutdown_waits_for_new_leaders() {
     assert!(is_fenced(&controller, 2), "a broker that is shutting down stays fenced");
 }
 
-/// librdkafka 2.16 needs as long as a second to find a partition's leader if one metadata response both names a new
-/// leader and omits the old leader's broker.
+/// Leadership moves before a stopping broker is fenced. If one Metadata response both names a new leader and omits the
+/// old leader's broker, librdkafka 2.16 takes up to a second to find the new leader.
 #[test]
 fn leadership_moves_before_a_stopping_broker_is_fenced() {
     let mut controller = cluster();
@@ -270,7 +273,8 @@ fn only_isr_and_elr_members_are_elected() {
     assert_eq!(state(&controller), (-1, vec![], vec![3]));
 }
 
-/// A crash loses records that were acknowledged but not flushed. The last ELR member stays eligible even if it crashed.
+/// A crashed broker leaves the ELR, because it may have lost records that were acknowledged but not flushed. The last
+/// ELR member stays eligible even if it crashed.
 #[test]
 fn crashed_broker_leaves_elr_unless_it_is_the_last_member() {
     let mut controller = cluster();
@@ -302,8 +306,9 @@ fn crashed_broker_leaves_elr_unless_it_is_the_last_member() {
     assert_eq!(partition(controller.pending_image()).leader, 1);
 }
 
-/// The controller's local broker is not fenced across a restart, so only its own report reveals the crash. The other
-/// ISR members have the records that it acknowledged.
+/// The broker in the controller's process is not fenced when that process restarts, so the controller learns of a crash
+/// only from the broker's own report. The broker then leaves each ISR in which another member has the acknowledged
+/// records.
 #[test]
 fn crashed_local_broker_is_removed_from_shared_isrs() {
     let mut controller = with_brokers(1, 2, false);
@@ -333,8 +338,8 @@ fn crashed_local_broker_is_removed_from_shared_isrs() {
     assert_eq!(state(single, 0), (1, 1, vec![1], vec![]), "the only replica stays the leader");
 }
 
-/// Returns a controller whose local broker 1 has crashed and restarted without being fenced. It still leads `t-0`, with
-/// brokers 2 and 3 in the ISR.
+/// Returns a controller whose own process, which also runs broker 1, has crashed and restarted. Broker 1 was never
+/// fenced and still leads `t-0`, with brokers 2 and 3 in the ISR.
 fn restarted_after_crash() -> Controller {
     let mut before = with_brokers(1, 3, false);
     create_topic(&mut before, NewTopic { assignments: vec![(0, vec![1, 2, 3])], ..new_topic("t", -1, -1) });
@@ -363,8 +368,8 @@ fn report_crash(controller: &mut Controller) -> (i32, Vec<i32>, Vec<i32>) {
     (current.leader, current.isr().to_vec(), current.elr().to_vec())
 }
 
-/// The broker has truncated any corrupt tail of its log. If it stayed the leader, its followers would truncate those
-/// records too.
+/// A leader that crashed has truncated any corrupt tail of its log, so it must hand over leadership. Otherwise its
+/// followers would truncate those records too.
 #[test]
 fn crashed_leader_yields_to_a_live_isr_member() {
     let mut controller = restarted_after_crash();

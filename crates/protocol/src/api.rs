@@ -23,13 +23,13 @@ pub enum HandledBy {
 /// The way a request is scheduled relative to other requests on the same connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheduling {
-    /// The request starts only after all earlier requests have been responded to.
+    /// The request starts only after all earlier requests on its connection have been responded to.
     Sequential,
-    /// The request takes effect as soon as it starts, so the next pipelined request can start before this one has been
-    /// responded to.
+    /// The next request on the connection can start before this one has been responded to. This is safe because the
+    /// request takes effect as soon as its handler starts.
     Pipelined,
-    /// The request is sequential, but can wait a long time for other clients, as Fetch and JoinGroup do. It does not
-    /// retain its request buffer while it waits.
+    /// The request is handled in order on its connection, but can wait a long time for other clients, as Fetch and
+    /// JoinGroup do. It releases its request buffer while it waits.
     LongPoll,
 }
 
@@ -44,7 +44,7 @@ pub struct Api {
     pub min: i16,
     /// The highest supported version.
     pub max: i16,
-    /// The broker that handles requests of this API.
+    /// Which broker a client must send these requests to, such as the partition leader or the group coordinator.
     pub handled_by: HandledBy,
     /// The way requests are scheduled on their connection.
     pub scheduling: Scheduling,
@@ -240,7 +240,8 @@ The **Required ACLs** column applies only if `authorizer.class.name` is set. Wit
         PAGE_HEADER.to_owned() + &TABLE.iter().map(row).collect::<String>()
     }
 
-    /// If `WRITE_PAGE` is set, as it is by `cargo xtask docs`, this test regenerates the page before comparing it.
+    /// If `WRITE_PAGE` is set, as it is by `cargo xtask docs`, this test regenerates `docs/reference/apis.md` before
+    /// comparing it with the API table.
     #[test]
     fn the_reference_page_matches_the_api_table() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/apis.md");

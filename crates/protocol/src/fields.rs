@@ -26,8 +26,8 @@ pub(crate) struct FieldLimitedBuf {
 }
 
 impl FieldLimitedBuf {
-    /// Wraps a request body. `has_binary_fields` disables UTF-8 replacement, because this buffer cannot distinguish
-    /// binary fields from strings.
+    /// Wraps a request body. If `has_binary_fields` is true, invalid UTF-8 is not replaced with U+FFFD, because this
+    /// buffer cannot distinguish binary fields from strings.
     pub(crate) fn new(bytes: Bytes, has_binary_fields: bool) -> Self {
         FieldLimitedBuf {
             bytes,
@@ -36,15 +36,15 @@ impl FieldLimitedBuf {
         }
     }
 
-    /// Returns whether the field limit has been reached.
+    /// Returns whether the decoder has read the maximum number of fields allowed in one request.
     pub(crate) fn is_limit_reached(&self) -> bool {
         self.fields_left == 0
     }
 }
 
 impl Buf for FieldLimitedBuf {
-    /// Returns the number of remaining bytes, capped by the remaining field budget. The decoder preallocates arrays
-    /// based on this value, so the cap bounds that allocation.
+    /// Returns the number of remaining bytes, capped according to how many more fields the request may contain. The
+    /// decoder preallocates arrays based on this value, so the cap bounds that allocation.
     fn remaining(&self) -> usize {
         if self.fields_left == 0 { 0 } else { self.bytes.len().min(self.fields_left + MAX_FIXED_FIELD_BYTES) }
     }

@@ -192,9 +192,9 @@ pub type ResponseFrame = SegmentedBuf;
 /// The maximum length of a [`placeholder`], in bytes.
 pub const MAX_PLACEHOLDER_BYTES: usize = 16 * 1024 * 1024;
 
-/// The zeros that back every placeholder. They are never read or written, so they use no physical memory. They are a
-/// static rather than a heap allocation, because the allocator may zero reused memory explicitly, which would make all
-/// of it resident.
+/// The zero bytes that stand in for file data in zero-copy responses. They are never read or written, so they use no
+/// physical memory. They are static because a heap allocator may zero reused memory explicitly, which would make all of
+/// it resident.
 static PLACEHOLDER_BYTES: LazyLock<&[u8]> = LazyLock::new(|| MutexGuard::leak(ZEROS.lock()));
 static ZEROS: Mutex<[u8; MAX_PLACEHOLDER_BYTES]> = Mutex::new([0; MAX_PLACEHOLDER_BYTES]);
 
@@ -208,7 +208,7 @@ pub fn placeholder(len: usize) -> Bytes {
     Bytes::from_static(&PLACEHOLDER_BYTES[..len])
 }
 
-/// Returns whether a segment of a response frame is a [`placeholder`].
+/// Returns whether `part` of a response frame is a [`placeholder`], which the sender replaces with data from a file.
 pub fn is_placeholder(part: &[u8]) -> bool {
     PLACEHOLDER_BYTES.as_ptr_range().contains(&part.as_ptr())
 }

@@ -80,11 +80,11 @@ pub struct PeerRequest {
     pub cluster_id: String,
     /// The type of the request, which determines the format of `body`.
     pub request_type: PeerRequestType,
-    /// The random ID of the sending link. A node has several independent links, so that one kind of traffic does not
-    /// block another.
+    /// The random ID of the link that sent the request. A link is a connection to a peer that keeps its ID across
+    /// reconnects. A node has several, so that one kind of traffic does not block another.
     pub link: u64,
-    /// The sequence number of the link's connection, which increases on each reconnect. A request is stale if a request
-    /// from a later connection of the same link has already arrived.
+    /// The sequence number of the sender's connection, which increases on each reconnect. A request is stale if one
+    /// with the same `link` ID and a higher connection number has already arrived.
     pub connection: u64,
     /// The payload.
     pub body: Bytes,

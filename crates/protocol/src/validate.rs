@@ -281,7 +281,8 @@ fn check_attributes(header: &BatchHeader, rules: &ProduceRules) -> Result<(), In
     if header.attributes & !PRODUCER_BITS != 0 {
         return Err(InvalidBatch::Attributes(header.attributes));
     }
-    // For a `CreateTime` topic, `validate` clears this bit instead of rejecting the batch, as Kafka does.
+    // For a `CreateTime` topic, `validate` clears the batch's `LogAppendTime` flag instead of rejecting the batch, as
+    // Kafka does.
     if header.is_log_append_time() && rules.timestamp_type == TimestampType::LogAppendTime {
         return Err(InvalidBatch::TimestampType);
     }

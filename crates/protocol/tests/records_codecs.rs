@@ -38,7 +38,7 @@ fn xerial_stream_version_is_ignored() {
     assert_eq!(decompress(Compression::Snappy, &stream, LIMIT), Ok(b"any version".to_vec()));
 }
 
-/// Apache Kafka 4.3.1 was verified to read the pinned bytes.
+/// The compressed batches must equal stored test vectors, which Apache Kafka 4.3.1 was verified to read.
 #[test]
 fn compressed_output_is_pinned() {
     for codec in CODECS {
@@ -96,7 +96,8 @@ fn truncated_data_is_rejected() {
         for _ in 0..100 {
             let truncated_len = rng.below(compressed.len());
             let result = decompress(codec, &compressed[..truncated_len], LIMIT);
-            // A xerial stream can validly end after any block, and some codecs treat empty input as an empty stream.
+            // Truncation is not always an error: a Snappy (xerial) stream can validly end after any block, and some
+            // codecs treat empty input as an empty stream.
             match result {
                 Ok(out) => {
                     assert!(codec == Compression::Snappy || truncated_len == 0, "{codec:?} {truncated_len}");

@@ -189,7 +189,7 @@ fn batches_interoperate_with_the_kafka_protocol_crate() {
     let options = reference::RecordEncodeOptions { version: 2, compression: reference::Compression::None };
     for _ in 0..300 {
         let mut records = random_records(&mut rng);
-        // The offsets must be consecutive, because the library's encoder starts a new batch at a gap.
+        // The offsets must be consecutive, because the `kafka-protocol` crate's encoder starts a new batch at a gap.
         records.iter_mut().enumerate().for_each(|(i, r)| r.offset = i as i64);
         let library_records: Vec<_> = records.iter().map(to_library_record).collect();
         let mut encoded = BytesMut::new();
@@ -278,8 +278,8 @@ fn record_declaring_2_gib_is_rejected() {
         walk_metadata(&batch_of(Compression::None, 1, &body)),
         Err(RecordsError::Truncated { index: 0, count: 1 })
     );
-    // The streaming parser does not know how much data remains, so it reports that the fields end before the declared
-    // length.
+    // Unlike the parser for uncompressed batches, the streaming parser does not know how much data remains. It
+    // therefore reports that the record's fields end before its declared length.
     let compressed_body = chronik_protocol::compression::compress(Compression::Zstd, None, &body);
     assert_eq!(
         walk_metadata(&batch_of(Compression::Zstd, 1, &compressed_body)),

@@ -78,7 +78,7 @@ async fn measure(env: &Env, dir: PathBuf, in_flight: usize) -> (f64, f64) {
     let (sender, done) = tokio::sync::oneshot::channel();
     let handle = controller.clone();
     let commits = commit_count(in_flight);
-    // A real broker submits requests from its worker threads, so the benchmark does the same.
+    // A real broker submits controller requests from its worker threads, so the benchmark does the same.
     env.tasks.spawn_on(
         0,
         Box::pin(async move {

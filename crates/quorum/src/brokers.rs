@@ -1,4 +1,4 @@
-//! Logs and counts the controller's decisions to fence, unfence and replace brokers.
+//! Logs and counts the controller's decisions to fence and unfence brokers, and to move replicas off offline brokers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use chronik_protocol::types::BrokerId;
 
 use crate::metrics::QuorumMetrics;
 
-/// Logs the broker state changes in `records`, the output of a controller tick, and updates the metrics.
+/// Logs and counts the broker state changes in `records`, which the controller's timer-driven work produced.
 ///
 /// `image` is the committed metadata before those records. `silence_ms` returns the time since a broker's last
 /// heartbeat if missed heartbeats are the reason for fencing it.
@@ -22,7 +22,8 @@ pub(crate) fn report_changes(
     for record in records {
         let broker = match record {
             Record::RegisterBroker(broker) => broker,
-            // In a tick, replicas are removed only from brokers that have been offline for too long.
+            // The controller's timer-driven work removes replicas only from brokers that have been offline longer than
+            // `broker.replacement.timeout.ms`.
             Record::PartitionChange(change) => {
                 let removing = change.removing.iter().flat_map(|removing| &removing.ids);
                 let is_fenced = |node: &&BrokerId| image.broker(**node).is_some_and(|broker| broker.fenced);

@@ -59,9 +59,10 @@ pub fn run_controller(
     (ControllerHandle::new(messages, heartbeat_sender, log), first_activation)
 }
 
-/// The reason that the task left its active or standby state.
+/// The reason that the controller task stopped running as the active controller or as a standby.
 enum StateExit {
-    /// Leadership has changed, or it is time to retry a failed activation.
+    /// Leadership of the metadata log has changed, or it is time to retry a failed attempt to become the active
+    /// controller.
     RecheckLeader,
     /// The node is shutting down. The sender, if any, is notified when the shutdown is complete.
     Stopping(Option<oneshot::Sender<()>>),
@@ -120,7 +121,7 @@ struct ControllerLoop {
     heartbeats: mpsc::Receiver<Heartbeat>,
     /// The transport for requests to a controller on another node, or `None` if requests are never forwarded.
     forward: Option<Arc<dyn Forward>>,
-    /// The channel for the result of the first activation attempt.
+    /// The channel that reports the result of this node's first attempt to become the active controller.
     first_activation: Option<oneshot::Sender<Result<(), StartError>>>,
 }
 
@@ -141,7 +142,7 @@ impl ControllerLoop {
             }
         }
         self.log.close().await;
-        // The caller may have stopped waiting.
+        // A send error is ignored because the caller may have stopped waiting.
         if let Some(done) = done {
             let _ = done.send(());
         }
@@ -201,7 +202,7 @@ impl ControllerLoop {
         self.env.tasks.spawn_control(Box::pin(async move {
             let result = forward::await_response(response, leader, Arc::clone(&log)).await;
             log.metrics().record_forwarded(lane, started_at.elapsed(), result.as_ref().err());
-            // The caller may have stopped waiting.
+            // A send error is ignored because the caller may have stopped waiting.
             let _ = reply.send(result);
         }));
     }
@@ -216,14 +217,14 @@ impl ControllerLoop {
         let mut term = ActiveController::new(self.env.clone(), Arc::clone(&self.log), leader.epoch, &self.options);
         let activation = term.activate(self.activate.clone()).await;
         let is_active = activation.is_ok();
-        // An activation that the metadata rejects would be rejected again. A failed write can succeed later, and must
-        // be retried because no other node will take over.
+        // Activation is retried only if writing the controller's first log entry failed: the write may succeed later,
+        // and no other node will take over. A rejection, such as for a wrong cluster ID, would only recur.
         let retry_after = matches!(activation, Err(StartError::FirstEntry(_))).then_some(PROPOSAL_RETRY_BACKOFF);
         if let Err(error) = &activation {
             tracing::error!(%error, epoch = leader.epoch, "this node leads the metadata log but failed to become the active controller");
         }
         if let Some(first) = self.first_activation.take() {
-            // The receiver may have been dropped.
+            // A send error is ignored because the receiver may have been dropped.
             let _ = first.send(activation);
         }
         if !is_active {
@@ -242,7 +243,7 @@ impl ControllerLoop {
                 () = sleep(due_in) => term.tick(),
                 message = self.inbox.recv(), if term.has_capacity() => match message {
                     Some(ControllerMessage::Submit { reply, origin, .. }) if !origin.accepts_epoch(leader.epoch) => {
-                        // The caller may have stopped waiting.
+                        // A send error is ignored because the caller may have stopped waiting.
                         let _ = reply.send(Err(SubmitError::NotController));
                     }
                     Some(ControllerMessage::Submit { request, reply, .. }) => term.handle_request(request, reply),

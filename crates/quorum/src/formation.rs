@@ -33,7 +33,7 @@ pub struct DiscoveryInfo {
     pub cluster_id: Option<String>,
     /// The host and port of the active controller, if the node knows of one.
     pub controller: Option<(String, u16)>,
-    /// The directory IDs of the nodes without metadata that this node can reach, including its own.
+    /// The directory IDs of the reachable nodes that have no metadata yet, including this node's own ID.
     #[serde(rename = "sees")]
     pub visible_nodes: BTreeSet<Uuid>,
     /// The node's view of the metadata quorum. `None` if the node is standalone or does not know the membership yet.
@@ -134,11 +134,11 @@ pub fn has_controller(cluster_id: &str, responses: &[(String, Option<DiscoveryIn
         .any(|response| response.controller.is_some() && response.quorum.is_some())
 }
 
-/// Returns whether this node should consider itself isolated after a long time without contact with a controller,
-/// meaning that other brokers may have taken over its partitions.
+/// Returns whether this node, which has long had no contact with a controller, must assume that other brokers have
+/// taken over its partitions.
 ///
-/// This is the case if it cannot reach a majority of the members, or if any member knows of a controller. `responses`
-/// must have an entry for every member.
+/// This is the case if it cannot reach a majority of the quorum members, or if any member knows of a controller.
+/// `responses` must have an entry for every member.
 pub fn is_isolated(image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
     let reached = || responses_from_cluster(image.cluster_id(), responses);
     2 * reached().count() <= responses.len() || reached().any(|response| response.controller.is_some())
@@ -154,13 +154,13 @@ fn responses_from_cluster<'a>(
         .filter(move |response| response.cluster_id.as_deref() == id)
 }
 
-/// A finding that one of a member's configured peers belongs to a different cluster.
+/// The error for a quorum member that has a peer from a different cluster in its configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMismatch {
     /// A description that includes both cluster IDs.
     pub reason: String,
-    /// Whether none of the configured peers can belong to this node's cluster. If so, the configuration as a whole
-    /// refers to a different cluster.
+    /// Whether every configured peer is ruled out as a member of this node's cluster, so that the whole peer list is
+    /// wrong rather than a single address.
     pub affects_all_peers: bool,
 }
 
@@ -314,7 +314,8 @@ mod tests {
             FormationAction::Bootstrap
         );
         assert!(is_wait(&action_for(new(2, &all), &[Some(new(1, &all)), Some(new(2, &all)), Some(new(3, &all))])));
-        // An unresponsive node may have metadata, and so may a node that only a peer can reach.
+        // This node must wait instead of creating a cluster, because a node that it cannot reach may already have
+        // metadata. That includes a node that only a peer can reach.
         assert!(is_wait(&action_for(new(1, &[1, 2]), &[Some(new(2, &[1, 2])), None])));
         assert!(is_wait(&action_for(new(1, &[1, 2]), &[Some(new(2, &all))])));
         assert!(matches!(
@@ -339,13 +340,15 @@ mod tests {
         assert!(reason.starts_with("n0 belongs to cluster c, but n1 belongs to cluster d"), "{reason}");
     }
 
-    /// The standalone node's metadata becomes the cluster's metadata, even if a new node has a lower ID.
+    /// When a standalone node and new nodes form a cluster, the standalone node's metadata becomes the cluster's
+    /// metadata, even if a new node has a lower ID.
     #[test]
     fn standalone_node_bootstraps_with_its_existing_metadata() {
         let old = node(2, Some("c"), &[]);
         assert_eq!(action_for(old.clone(), &[Some(node(1, None, &[1])), None]), FormationAction::Bootstrap);
         assert!(matches!(action_for(old.clone(), &[Some(node(1, Some("d"), &[]))]), FormationAction::Refuse(_)));
-        // Two standalone nodes with the same cluster ID have unrelated metadata logs.
+        // Two standalone nodes cannot form a cluster even if they have the same cluster ID, because their metadata logs
+        // are unrelated.
         assert!(matches!(action_for(old, &[Some(node(1, Some("c"), &[]))]), FormationAction::Refuse(_)));
     }
 
@@ -373,13 +376,15 @@ mod tests {
         let quorum = |epoch, offset, members: &[u64]| {
             Some(QuorumView { epoch, offset, members: members.iter().copied().collect() })
         };
-        // The first view follows a forced recovery from a lost majority, and the second follows a normal removal.
+        // Both memberships exclude this node. The first results from a forced recovery after a lost majority, and the
+        // second from a normal removal.
         for later in [quorum(1_004, 8, &[11]), quorum(4, 10, &[1, 3])] {
             let reason = removal_reported_by("c", later.clone()).expect("the member was removed");
             assert!(reason.contains("n1"), "{reason}");
             assert_eq!(removal_reported_by("d", later), None, "a view from another cluster must be ignored");
         }
-        // These peers have not yet seen the member join (two cases), still list the member, or are standalone.
+        // None of these memberships shows that this node was removed: the first two are older than its own, the third
+        // still lists it, and `None` comes from a standalone peer.
         for view in [quorum(4, 8, &[1]), quorum(3, 12, &[1]), quorum(5, 12, &[1, 2]), None] {
             assert_eq!(removal_reported_by("c", view), None);
         }
@@ -401,7 +406,8 @@ mod tests {
             mismatch.affects_all_peers && mismatch.reason.contains("cluster c, but n0 belongs to cluster d"),
             "{mismatch:?}"
         );
-        // One wrong address among valid ones must not prevent startup, even if the valid peers do not respond.
+        // One peer address from another cluster must not prevent startup if other addresses may belong to this cluster,
+        // even if those peers do not respond.
         for (responses, member_address) in
             [([ours(), theirs()], ""), ([None, theirs()], "n0"), ([Some(node(4, None, &[])), theirs()], "")]
         {

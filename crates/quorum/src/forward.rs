@@ -22,20 +22,20 @@ use crate::log::{LeaderInfo, MetadataLog};
 /// it.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A class of forwarded requests with its own ordering. A request in one lane never waits behind a request in the
-/// other.
+/// One of two independently ordered channels for requests forwarded to the controller. A request in one channel never
+/// waits behind a request in the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Requests that can change metadata. The controller responds after the change is committed.
+    /// The channel for requests that can change metadata. The controller responds after the change is committed.
     Writes,
-    /// Broker heartbeats and quorum status queries, which do not wait for a commit.
+    /// The channel for broker heartbeats and quorum status queries, which do not wait for a metadata commit.
     Heartbeats,
 }
 
 /// The transport for sending requests to the controller on another node.
 pub trait Forward: Send + Sync + 'static {
     /// Sends a request to node `to` at the time of the call, not when the future is first polled. Requests to the same
-    /// node in the same lane arrive in order, or are lost together.
+    /// node on the same `lane` (an ordered channel) arrive in order, or are lost together.
     ///
     /// The future resolves to the encoded response. It fails with [`SubmitError::NotController`] if the request was
     /// definitely not sent, and otherwise with [`SubmitError::OutcomeUnknown`].
@@ -100,7 +100,8 @@ pub(crate) async fn await_response<T: DeserializeOwned>(
         tracing::warn!(%error, "cannot decode the controller's response to a forwarded request; the outcome of the request is unknown");
         SubmitError::OutcomeUnknown
     })?;
-    // The inner wait only fails if the log has been dropped, in which case its image is no longer read.
+    // An error from `wait_for` is ignored. It means that the log has been dropped, so its metadata image is no longer
+    // read.
     match timeout(FORWARD_TIMEOUT, log.subscribe().wait_for(|image| image.offset() >= offset)).await {
         Ok(_) => result,
         Err(_) => Err(SubmitError::OutcomeUnknown),
@@ -137,7 +138,8 @@ impl ControllerHandle {
                 let queued = self.send(request, RequestOrigin::Remote { epoch });
                 Some(Box::pin(async move {
                     let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
-                        // The failure is local to this node, so the sender should retry with the next controller.
+                        // This node's own metadata log has failed, so the sender is told to retry with the next
+                        // controller.
                         SubmitError::Failed { .. } if log.has_failed() => SubmitError::NotController,
                         error => error,
                     });

@@ -36,7 +36,8 @@ const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to reach the controller. Polling is needed because a failed controller is not reported
 /// until it times out.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The maximum time to wait for a majority to confirm the commit offset and for the local image to reach it.
+/// The maximum time that a linearizable read waits for a majority of voters to confirm the commit offset and for the
+/// local metadata image to reach it.
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The configuration of the controller task.
@@ -146,7 +147,7 @@ pub struct MemberState {
     /// The metadata offset that the member's broker reported as applied in its last heartbeat. `None` if this
     /// controller has received no heartbeat from it.
     pub applied: Option<Offset>,
-    /// The metadata image fingerprint from the broker's last heartbeat, if any.
+    /// The offset and hash of the metadata image that the broker reported in its last heartbeat, if any.
     pub fingerprint: Option<Fingerprint>,
 }
 
@@ -164,10 +165,10 @@ pub(crate) struct Heartbeat {
 /// The node that a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestOrigin {
-    /// This node. Any controller that is active by the time the request is dequeued may process it.
+    /// The request came from this node. The controller of any epoch may process it.
     Local,
-    /// Another node, which addressed the controller of `epoch`. A later controller must not process the request,
-    /// because the sender has abandoned it by then and may have sent newer requests.
+    /// The request came from another node and is addressed to the controller of `epoch`. A later controller must not
+    /// process it, because the sender has abandoned it by then and may have sent newer requests.
     Remote { epoch: Option<LeaderEpoch> },
 }
 
@@ -336,7 +337,7 @@ impl ControllerHandle {
     pub async fn shutdown(&self) {
         let (done, finished) = oneshot::channel();
         if self.messages.send(ControllerMessage::Shutdown { done }).await.is_ok() {
-            // An error means that the task has already stopped.
+            // An error is ignored because it means that the controller task has already stopped.
             let _ = finished.await;
         }
     }

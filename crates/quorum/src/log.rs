@@ -21,8 +21,8 @@ pub struct Proposal {
     /// The metadata records of each entry, which are applied atomically. An entry without records only occupies an
     /// offset.
     pub entries: Vec<Vec<Record>>,
-    /// The metadata image with all entries applied. It is published when they commit, so that the controller's node
-    /// does not apply them a second time.
+    /// The metadata image with all of the proposed entries applied. It is published when they commit, so that the
+    /// controller's node does not apply them a second time.
     pub image: Arc<Image>,
 }
 
@@ -33,13 +33,14 @@ impl Proposal {
     }
 }
 
-/// The error for a proposal that is not known to have committed in full. A prefix of its entries may have been
-/// committed.
+/// The error for a proposal (a sequence of metadata log entries) that is not known to have committed in full. Its first
+/// entries may have been committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotCommitted {
-    /// The number of leading entries that are committed, durable and published.
+    /// The number of the proposal's entries, counted from the first, that are committed, durable and visible in the
+    /// metadata image.
     pub committed: usize,
-    /// The error for the remaining entries.
+    /// The error for the proposal's entries that follow the committed ones.
     pub error: ProposeError,
 }
 
@@ -98,7 +99,7 @@ pub enum BarrierError {
     /// No leader is known, or the local log cannot process the request.
     #[error("no active controller is known")]
     NoController,
-    /// The barrier did not complete in time.
+    /// The read did not confirm in time that the local metadata is up to date.
     #[error("timed out waiting for a majority of voters to confirm that this node's metadata is up to date")]
     TimedOut,
 }
@@ -186,8 +187,8 @@ pub trait MetadataLog: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the fingerprint of a recent metadata image, for comparison with other members. Returns `None` if none
-    /// has been computed.
+    /// Returns the offset and hash of a recent metadata image, for comparison with other quorum members. Returns `None`
+    /// if none has been computed.
     fn fingerprint(&self) -> Option<Fingerprint> {
         None
     }
@@ -211,8 +212,8 @@ pub trait MetadataLog: Send + Sync + 'static {
     /// and its contents after the last commit are unreliable.
     fn has_failed(&self) -> bool;
 
-    /// Returns the lowest number of free bytes seen when a write failed on a full disk, and resets the value. Returns
-    /// `None` if no write has failed that way since the previous call.
+    /// Returns the lowest number of free disk bytes seen when a log write failed on a full disk, and resets the value.
+    /// Returns `None` if no write has failed that way since the previous call.
     fn take_disk_full_free_bytes(&self) -> Option<u64>;
 
     /// Completes the pending proposals and closes the log. Later proposals are rejected.

@@ -59,7 +59,7 @@ struct LeaderHistory {
     leaderless_since: Option<Instant>,
 }
 
-/// Totals for the requests forwarded to a remote controller with the same lane and outcome.
+/// Totals for the requests forwarded to a remote controller that have the same kind (writes or heartbeats) and outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ForwardStats {
     /// The number of requests.
@@ -101,7 +101,8 @@ impl QuorumMetrics {
         stats.sum += elapsed;
     }
 
-    /// Returns the totals for forwarded requests, keyed by lane and outcome label.
+    /// Returns the totals for requests forwarded to the controller, keyed by kind (writes or heartbeats) and outcome
+    /// label.
     pub fn forward_stats(&self) -> BTreeMap<(Lane, &'static str), ForwardStats> {
         self.forwarded.lock().clone()
     }
@@ -137,8 +138,8 @@ impl Latency {
         Some((average, current.max.max(previous.max)))
     }
 
-    /// Locks the windows and rotates them if the current one has expired. Rotation happens on access because there is
-    /// no timer.
+    /// Locks the latency sample windows, and starts a new one if the current one has expired. This happens on access
+    /// because there is no timer.
     fn windows(&self) -> MutexGuard<'_, [Window; 2]> {
         let mut windows = self.windows.lock();
         let now = Instant::now();

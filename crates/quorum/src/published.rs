@@ -21,9 +21,9 @@ pub(crate) struct PublishedState {
     leader: watch::Sender<LeaderInfo>,
     image: ArcSwap<Image>,
     images: watch::Sender<Arc<Image>>,
-    /// See [`crate::MetadataLog::progress`].
+    /// The replication progress of each quorum member; see [`crate::MetadataLog::progress`].
     progress: ArcSwap<Vec<MemberProgress>>,
-    /// See [`crate::MetadataLog::fingerprint`].
+    /// The offset and hash of a recent metadata image; see [`crate::MetadataLog::fingerprint`].
     fingerprint: ArcSwapOption<Fingerprint>,
     failed: AtomicBool,
     /// The lowest number of free bytes seen when a write failed on a full disk, or `u64::MAX` if no write has.
@@ -98,8 +98,8 @@ impl PublishedState {
         &self.metrics
     }
 
-    /// Publishes the members' progress. A member counts as caught up if it is responsive and has reached the highest
-    /// log end offset of the previous update.
+    /// Publishes each quorum member's replication progress. A member counts as caught up if it is responsive and has
+    /// reached the highest log end offset that any member had at the previous call.
     pub fn set_progress(&self, now_ms: i64, members: impl Iterator<Item = MemberProgress>) {
         let last = self.progress.load();
         let target_offset = last.iter().map(|member| member.log_end).max().unwrap_or(0);
@@ -130,7 +130,8 @@ impl PublishedState {
         self.disk_full_free_bytes.fetch_min(free_bytes, Ordering::Relaxed);
     }
 
-    /// Returns and resets the value described in [`crate::MetadataLog::take_disk_full_free_bytes`].
+    /// Returns and resets the lowest free disk space seen when a write failed on a full disk; see
+    /// [`crate::MetadataLog::take_disk_full_free_bytes`].
     pub fn take_disk_full_free_bytes(&self) -> Option<u64> {
         Some(self.disk_full_free_bytes.swap(u64::MAX, Ordering::Relaxed)).filter(|free_bytes| *free_bytes != u64::MAX)
     }

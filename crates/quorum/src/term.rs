@@ -29,15 +29,15 @@ const MAX_PROPOSAL_BYTES: usize = 8 << 20;
 /// or heartbeat can end the delay early.
 pub(crate) const PROPOSAL_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The time in milliseconds without a Raft message from a node after which its broker is considered down, well before
-/// the broker's session would expire. Raft heartbeats are sent every 100 ms by default.
+/// The time in milliseconds without a Raft message from a node after which the controller considers its broker down. It
+/// is much shorter than the broker session timeout. Raft heartbeats are sent every 100 ms by default.
 const UNRESPONSIVE_TIMEOUT_MS: u64 = 1_500;
 
 type CommitResult = Result<(), NotCommitted>;
 
 /// A response that is delayed until the request's own entry, if any, and all earlier entries have committed.
 struct PendingResponse {
-    /// The number of the proposal's leading entries that must commit before the response is sent.
+    /// The number of the proposal's entries, counted from the first, that must commit before the response is sent.
     required_entries: usize,
     response: Response,
     reply: Reply,
@@ -58,17 +58,18 @@ pub(crate) struct ActiveController {
     epoch: LeaderEpoch,
     controller: Controller,
     in_flight: Option<InFlightProposal>,
-    /// The entries of the next proposal.
+    /// The metadata log entries collected for the next write to the log.
     entries: Vec<Vec<Record>>,
-    /// The responses that depend on the next proposal.
+    /// The responses that cannot be sent until the entries of the next proposal have committed.
     responses: Vec<PendingResponse>,
     bytes: usize,
     /// The maximum number of pending responses.
     limit: usize,
-    /// The monotonic time in milliseconds at which the controller's next tick is due.
+    /// The monotonic time in milliseconds at which the controller's timer-driven work, such as fencing brokers, is next
+    /// due.
     next_tick_ms: Option<u64>,
-    /// Whether the next proposal already contains an entry produced by a tick. Only one is allowed, so that requests do
-    /// not queue behind many of them.
+    /// Whether the next proposal already contains an entry from the controller's timer-driven work, such as fencing a
+    /// broker. Only one is allowed, so that client requests do not queue behind many of them.
     has_tick_entry: bool,
     /// Whether the next proposal contains a quorum membership change. The log accepts one change at a time, so no
     /// further requests are processed until this one has been proposed.
@@ -96,8 +97,8 @@ impl ActiveController {
         }
     }
 
-    /// Commits the controller's first entry. On success the epoch is durably recorded. On failure the controller must
-    /// not process requests.
+    /// Commits the first metadata log entry of this controller's epoch, which durably records the epoch. On failure the
+    /// controller must not process requests.
     pub async fn activate(&mut self, activate: Activate) -> Result<(), StartError> {
         let (reply, pending) = oneshot::channel();
         self.handle_request(Request::Activate(activate), reply);
@@ -171,8 +172,8 @@ impl ActiveController {
         image.quorum().map(state).collect()
     }
 
-    /// Returns the time until the next tick is due, or `None` if no tick is scheduled or ticks must wait for the next
-    /// proposal.
+    /// Returns the time until the controller's timer-driven work is next due. Returns `None` if none is scheduled, or
+    /// if it must wait until the accumulated log entries have been proposed.
     pub fn next_tick_in(&self) -> Option<Duration> {
         let next_ms = self.next_tick_ms.filter(|_| !self.has_tick_entry && !self.has_membership_change)?;
         Some(Duration::from_millis(next_ms.saturating_sub(self.env.clock.monotonic_ms())))
@@ -196,7 +197,8 @@ impl ActiveController {
         self.push(records);
     }
 
-    /// Proposes the accumulated entries, unless a proposal is already in flight.
+    /// Submits the collected metadata entries to the log as one proposal, unless an earlier proposal is still in
+    /// flight.
     pub fn propose(&mut self) {
         if self.in_flight.is_some() || self.entries.is_empty() {
             return;
@@ -219,8 +221,8 @@ impl ActiveController {
         Some((&mut self.in_flight.as_mut()?.result).await)
     }
 
-    /// Sends the responses for the in-flight proposal. If any of its entries failed, the accumulated entries are
-    /// discarded too, because they depend on the failed ones.
+    /// Sends the responses that waited for the in-flight proposal. If any of its entries failed, the entries collected
+    /// for the next proposal are discarded too, because they depend on the failed ones.
     pub fn complete_proposal(&mut self, result: CommitResult) {
         let Some(InFlightProposal { proposed_at, entries, responses, .. }) = self.in_flight.take() else { return };
         let (committed, error) = match result {
@@ -232,7 +234,7 @@ impl ActiveController {
         };
         for PendingResponse { required_entries, response, reply } in responses {
             let failed = error.as_ref().filter(|_| required_entries > committed);
-            // The caller may have stopped waiting.
+            // A send error is ignored because the caller may have stopped waiting.
             let _ = reply.send(failed.map_or(Ok(response), |error| Err(error.clone().into())));
         }
         if let Some(error) = error {

@@ -121,7 +121,8 @@ fn entries(log: &dyn MetadataLog) -> Vec<(Offset, LeaderEpoch, Vec<Record>)> {
     decoded
 }
 
-/// A topic and its partitions share one record, so a crash cannot leave a topic without its partitions.
+/// The metadata records of a topic and its partitions share one log record, so a crash cannot leave a topic without its
+/// partitions.
 async fn each_entry_is_one_log_record(backend: &impl Backend) {
     let log = backend.open().await;
     let epoch = log.leader().epoch;
@@ -138,7 +139,7 @@ async fn each_entry_is_one_log_record(backend: &impl Backend) {
     );
 }
 
-/// A Raft leader appends an empty entry after each election.
+/// The log must accept an entry without metadata records, because a Raft leader appends one after each election.
 async fn empty_entry_occupies_an_offset(backend: &impl Backend) {
     let log = backend.open().await;
     commit_topic(&*log, 0).await;

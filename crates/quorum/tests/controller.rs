@@ -41,7 +41,7 @@ async fn created_topic_is_visible_immediately_and_after_crash() {
     );
 }
 
-/// Each request becomes one entry, and concurrent requests share an fsync.
+/// Each request becomes one metadata log entry, and concurrent requests share an fsync.
 #[tokio::test]
 async fn concurrent_requests_succeed_and_share_fsyncs() {
     let disk = new_disk(1);

@@ -63,8 +63,8 @@ fn check_contents(image: &Image) {
     assert_eq!(image.broker(1).map(|broker| broker.epoch), Some(3));
 }
 
-/// Offsets continue from the old log, so existing references to them stay valid. The first start replaces the format 1
-/// records with a snapshot.
+/// When a log in the old format 1 is opened, its offsets continue, so existing references to them stay valid. The first
+/// start replaces the format 1 records with a snapshot.
 #[tokio::test]
 async fn format_1_log_is_loaded_and_replaced_by_snapshot() {
     let disk = format_1_disk();
@@ -129,7 +129,8 @@ async fn format_1_upgrade_survives_power_loss_at_any_point() {
     assert!(crash_states > 100, "only {crash_states} crash states were tested");
 }
 
-/// A recovery point checkpoint written under format 1 refers to the same offsets.
+/// A recovery point checkpoint written under the old data directory format 1 stays valid, because the log keeps its
+/// offsets.
 #[tokio::test]
 async fn format_1_log_behind_recovery_point_fails_to_open() {
     let disk = format_1_disk();

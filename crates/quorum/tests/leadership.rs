@@ -156,8 +156,9 @@ impl MockLog {
         });
     }
 
-    /// Moves leadership to another node, which commits the first `kept` entries of each pending proposal. The proposers
-    /// get `OutcomeUnknown`, after the leader change if `announce_first` is set and before it otherwise.
+    /// Moves leadership to another node, which commits the first `kept` entries of each pending proposal. Each pending
+    /// proposal fails with `OutcomeUnknown`: after the leader change is published if `announce_first` is set, and
+    /// before it otherwise.
     fn lose_leadership(&self, kept: usize, announce_first: bool) {
         let epoch = self.leader().epoch + 1;
         let pending = std::mem::take(&mut self.state().pending);
@@ -182,7 +183,7 @@ impl MockLog {
     }
 }
 
-/// The names of the requested topics, grouped by the response that the client received.
+/// The names of the requested topics, grouped by the outcome that the client saw: created, unknown or rejected.
 #[derive(Default)]
 struct CreateResults {
     created: Vec<String>,
@@ -378,8 +379,8 @@ enum ForwardedRequest {
     Submit { epoch: Option<LeaderEpoch>, request: chronik_metadata::Request },
 }
 
-/// A request for an earlier epoch can remain queued through an election. Its sender has already reported an unknown
-/// outcome, and may have sent newer requests to the next controller.
+/// A forwarded request can stay queued through an election, and the new epoch's controller must not process it. Its
+/// sender has already reported an unknown outcome and may have sent newer requests.
 #[tokio::test]
 async fn request_forwarded_to_earlier_epoch_is_not_processed() {
     let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());

@@ -62,7 +62,7 @@ async fn power_loss_never_loses_an_acknowledged_entry() {
     let log = open(&disk, log_options.clone()).await.expect("the log opens");
     let (mut acknowledged, mut sent) = (Vec::new(), 0);
     for round in 0..12 {
-        // Each proposal has one to three entries, which share one fsync.
+        // Each proposed write has one to three metadata log entries, which share one fsync.
         let entries = (sent..).take(1 + round % 3).map(topic_records).collect();
         let proposal = proposal_after(&log.image(), log.leader().epoch, entries);
         sent += proposal.entries.len() as u64;
@@ -155,7 +155,7 @@ async fn log_corrupt_in_the_middle_fails_to_open_and_reports_file_and_offset() {
                 bytes[at + HEADER_LEN + 5] ^= 1;
             })
             .expect("the segment exists");
-            // Repeated attempts must keep failing.
+            // Opening the corrupt log must fail on every attempt, not only the first.
             for attempt in 0..3 {
                 let start = if clean && attempt == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
                 let error = match open(&disk, LocalOptions { start, ..one_segment() }).await {
@@ -322,7 +322,8 @@ async fn log_fails_if_its_io_job_panics() {
 #[tokio::test]
 async fn segment_deletion_does_not_block_commits_behind_slow_jobs() {
     let disk = new_disk(1);
-    // One job opens the log and the other writes the first snapshot.
+    // Only two blocking jobs may run: one opens the metadata log and the other writes the first snapshot. Later jobs
+    // stall, except flushes.
     let busy = SaturatedTasks { threads: AtomicUsize::new(2), stalled: Mutex::default() };
     let env = Env { tasks: Arc::new(busy), ..env_on(&disk) };
     let log = open_on(&env, small_segment_options()).await.expect("the log opens");
@@ -372,7 +373,7 @@ async fn log_with_corrupt_or_misnamed_snapshot_fails_to_open() {
     let file = meta_dir().join(&name);
     disk.corrupt(&file, |bytes| bytes[60] ^= 1).expect("the snapshot exists");
     let error = open(&disk, snapshot_options()).await.err().expect("opening must fail").to_string();
-    assert!(error.contains(&name) && error.contains("checksum"), "{error}");
+    assert!(error.contains(&name) && error.contains("CRC"), "{error}");
 
     let renamed = format!("{:020}-0000000009.checkpoint", 3);
     for other in names(&good, ".checkpoint") {
@@ -511,7 +512,8 @@ async fn full_queue_rejects_proposals_as_retriable() {
     commit_topic(&*log, accepted).await;
 }
 
-/// The third of five entries is larger than a segment. The first two commit, and the rest leave no trace.
+/// A write has five metadata log entries, of which the third is larger than a segment. The first two must commit, and
+/// the other three must leave no trace.
 #[tokio::test]
 async fn oversized_entry_fails_rest_of_proposal_but_not_the_log() {
     let disk = new_disk(1);
@@ -529,7 +531,8 @@ async fn oversized_entry_fails_rest_of_proposal_but_not_the_log() {
     assert_eq!(open_unclean(&disk).await.expect("the log opens").image().hash(), hash);
 }
 
-/// The error identifies a record type written by a newer version.
+/// A metadata log with a record type from a newer Chronik version must fail to open, with an error that identifies the
+/// type.
 #[tokio::test]
 async fn log_with_unknown_record_type_fails_to_open() {
     let disk = new_disk(1);
@@ -572,8 +575,8 @@ async fn opening_an_empty_log_creates_no_files() {
     assert!(existing.is_empty());
 }
 
-/// An incomplete copy can end at any byte. The log is large enough that closing it writes a producer state snapshot,
-/// which refers to the old end offset.
+/// An incomplete copy of the metadata log can end at any byte. The test log is large enough that closing it writes a
+/// producer snapshot, whose offset then lies beyond the truncated end.
 #[tokio::test]
 async fn log_truncated_at_any_byte_opens_with_accepted_end() {
     let disk = new_disk(1);
@@ -602,8 +605,8 @@ async fn log_truncated_at_any_byte_opens_with_accepted_end() {
     }
 }
 
-/// If a member were added first, a restart would find several members in the log but no `quorum-state` file, and would
-/// refuse to open the only copy of the metadata.
+/// The `quorum-state` file must be written before a second member joins the metadata quorum. Otherwise, a restart would
+/// find several members in the log but no such file, and would refuse to open the only copy of the metadata.
 #[tokio::test]
 async fn no_member_is_added_before_quorum_state_is_written() {
     let disk = new_disk(1);

@@ -71,7 +71,8 @@ struct TestCluster {
     running: Mutex<BTreeMap<MemberId, Node>>,
     /// The nodes that can neither send nor receive messages.
     isolated: Mutex<BTreeSet<MemberId>>,
-    /// Whether every node is reported as refusing connections, which simulates a stale result from an earlier attempt.
+    /// Whether the test network reports every node as refusing connections, even a reachable one. This simulates the
+    /// outdated result of an earlier connection attempt.
     has_stale_refusals: AtomicBool,
 }
 
@@ -222,8 +223,8 @@ impl TestCluster {
         self.running.lock().iter().map(|(id, node)| (*id, node.controller.clone())).collect()
     }
 
-    /// Stores a group through any node and returns that node's ID. Returns `None` if the write failed or its outcome is
-    /// unknown.
+    /// Writes a consumer group called `name` to the metadata log through any node, and returns that node's ID. Returns
+    /// `None` if the write failed or its outcome is unknown.
     async fn store(&self, name: &str) -> Option<MemberId> {
         let attempts = async {
             loop {
@@ -320,7 +321,8 @@ async fn new_leader_is_elected_soon_after_leader_crashes() {
     cluster.wait_for_convergence(&BTreeSet::from(["before".to_owned(), "after".to_owned()])).await;
 }
 
-/// The transport reports only its last connection attempt, which can be old when a node becomes leader again.
+/// The transport reports the result of its last connection attempt, which can be outdated when a node becomes leader
+/// again. An old "connection refused" must not mark a responsive member as down.
 #[tokio::test(start_paused = true)]
 async fn responsive_member_is_not_down_despite_stale_refusal() {
     let cluster = TestCluster::new(2).await;
@@ -358,7 +360,7 @@ async fn lagging_node_catches_up_from_snapshot() {
         cluster.running.lock()[&offline].log.reader().log_start_offset() > 100,
         "the node must have received a snapshot, not the whole log"
     );
-    // The node remains a member after a power loss.
+    // The node that caught up from a snapshot must still be a quorum member after a power loss.
     cluster.crash(offline, CrashMode::KeepNone);
     cluster.start(offline).await;
     cluster.store("last").await.expect("a leader commits the write");
@@ -422,7 +424,8 @@ async fn elections_are_counted_by_cause() {
     wait_until(|| count(second, |elections| &elections.lost_majority) == 1).await;
 }
 
-/// The removed members later restart with the old membership, and must not disrupt the recovered quorum.
+/// After a forced recovery makes one surviving node the only voter, the removed members restart with their old view of
+/// the quorum. They must not disrupt it.
 #[tokio::test(start_paused = true)]
 async fn forced_recovery_makes_survivor_the_only_voter() {
     let cluster = TestCluster::new(6).await;
@@ -473,8 +476,8 @@ async fn forced_recovery_makes_survivor_the_only_voter() {
     cluster.wait_for_convergence(&names).await;
 }
 
-/// Nodes lose power, become isolated and restart while groups are stored. In the end, every node must have every
-/// acknowledged group.
+/// Nodes lose power, become isolated and restart while consumer groups are written to the metadata log. In the end,
+/// every node must have every group whose write was acknowledged.
 #[tokio::test(start_paused = true)]
 async fn acknowledged_writes_survive_crashes_and_partitions() {
     for seed in 0..12 {

@@ -86,7 +86,7 @@ pub enum FollowerAction {
     AwaitNewEpoch,
 }
 
-/// The changes to a follower's readable range that result from a fetch response.
+/// The changes to a follower's high watermark and log start offset that result from a fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetChanges {
     /// Whether the high watermark advanced.
@@ -148,8 +148,9 @@ impl Follower {
         assignment.leader_epoch == self.epoch && log.start == log.end && can_refetch && is_idle
     }
 
-    /// Returns whether a response to `request` still applies. A changed log start offset is ignored, because on an idle
-    /// partition this response may be the only one that carries the new high watermark.
+    /// Returns whether the response to the fetch `request` still applies to the local log. It does even if the local
+    /// log start offset has changed since, because on an idle partition this response may be the only one that carries
+    /// the new high watermark.
     fn is_current_request(&self, request: &FetchPosition, log: &LogState) -> bool {
         self.next_fetch(log).is_some_and(|next| FetchPosition { log_start: request.log_start, ..next } == *request)
     }
@@ -203,7 +204,8 @@ impl Follower {
             // The leader has already deleted the records between the two logs.
             return FollowerAction::Reset { at: leader_start, lost: None };
         }
-        // The leader's log has grown to include the fetch offset since the request.
+        // The leader's log has grown since it returned OFFSET_OUT_OF_RANGE and now includes the fetch offset, so the
+        // fetch is retried.
         FollowerAction::BackOff
     }
 
@@ -242,8 +244,8 @@ impl Follower {
 /// is this replica's largest epoch that does not exceed that one.
 fn common_end(leader_epoch_end: EpochEnd, local_epoch_end: EpochEnd) -> Offset {
     match local_epoch_end.is_known() && local_epoch_end.epoch < leader_epoch_end.epoch {
-        // This replica has no records of the leader's epoch, so all of its later epochs diverge. The next fetch checks
-        // the remaining epoch.
+        // This replica has no records of the epoch that the leader reported, so everything after its own preceding
+        // epoch diverges. The next fetch checks that preceding epoch.
         true => local_epoch_end.end_offset,
         false if local_epoch_end.is_known() => leader_epoch_end.end_offset.min(local_epoch_end.end_offset),
         false => leader_epoch_end.end_offset,

@@ -125,12 +125,12 @@ impl Leader {
     /// of a rejected request could still be committed.
     pub fn on_alter_isr_response(&mut self, request: &AlterPartition, error_code: ErrorCode) -> bool {
         if !matches!(&self.isr_change, IsrChange::InFlight(current) if current == request) {
-            // A newer metadata image has already resolved this request.
+            // A newer metadata image has already settled this ISR change, so the response is ignored.
             return false;
         }
         match error_code {
-            // The controller rejected the request although its partition epoch was current, so the committed ISR is
-            // unchanged.
+            // The controller rejected the AlterPartition request although its partition epoch was current, so the
+            // committed ISR is unchanged.
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                 self.isr_change = IsrChange::None;
                 for follower in &mut self.followers {
@@ -139,7 +139,7 @@ impl Leader {
                 }
                 self.maybe_advance_high_watermark()
             }
-            // The request was committed, or a later controller decision has superseded it.
+            // The controller committed the ISR change, or a later controller decision has superseded it.
             ErrorCode::None
             | ErrorCode::FencedLeaderEpoch
             | ErrorCode::InvalidRequest

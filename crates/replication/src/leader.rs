@@ -113,7 +113,7 @@ pub struct Leader {
     /// up to it.
     pub(crate) high_watermark: Offset,
     min_insync_replicas: i32,
-    /// See [`Assignment::replication_factor`].
+    /// The replica count that caps `min.insync.replicas`. See [`Assignment::replication_factor`].
     pub(crate) replication_factor: i32,
     pub(crate) partition_epoch: i32,
     pub(crate) isr_change: IsrChange,

@@ -2,9 +2,10 @@
 
 use chronik_protocol::types::{BrokerId, Offset};
 
-/// The flushed offset of a follower that has not fetched in this leader epoch.
+/// The sentinel used as the flushed offset of a follower that has not fetched in this leader epoch.
 const UNKNOWN_OFFSET: Offset = -1;
-/// The caught-up time of a follower that has never caught up. It is earlier than any real time.
+/// The sentinel used as the last caught-up time of a follower that has never caught up. It is earlier than any real
+/// time.
 const NEVER_CAUGHT_UP: i64 = i64::MIN;
 
 #[derive(Clone, Copy, Debug)]
@@ -78,8 +79,9 @@ impl Replica {
 
     /// Returns whether the high watermark must wait for this follower.
     ///
-    /// This applies to the maximal ISR (KIP-497) and to eligible followers that are keeping up. The latter could never
-    /// join the ISR if the high watermark always stayed ahead of their fetches.
+    /// It waits for members of the committed or proposed ISR (KIP-497), and for followers outside the ISR that are
+    /// eligible to join and are keeping up. The latter could never join if the high watermark always stayed ahead of
+    /// their fetches.
     pub(crate) fn limits_high_watermark(&self) -> bool {
         self.in_sync || self.proposed || (self.eligible && self.is_keeping_up)
     }

@@ -41,7 +41,8 @@ fn follower_fetches_only_after_flushing() {
     assert_eq!((request.leader_epoch, request.offset, request.last_fetched_epoch), (EPOCH, 30, 5));
 }
 
-/// A broker that has just started may still be using an old metadata image.
+/// A follower must not fetch in a leader epoch older than the last one in its log. This can happen when a broker that
+/// has just started still has an old metadata image.
 #[test]
 fn follower_does_not_fetch_from_epoch_older_than_its_log() {
     assert_eq!(Follower::new(4, &LOG, 30).next_fetch(&LOG), None);
@@ -103,14 +104,17 @@ fn high_watermark_tracks_leader_and_never_decreases() {
 #[test]
 fn follower_truncates_only_diverging_records() {
     let truncate = |to| FollowerAction::Truncate { to, lost: None };
-    // Epoch 5 ends earlier in the leader's log.
+    // The follower's last epoch (5) ends earlier in the leader's log, so the follower truncates to that offset.
     assert_eq!(action_for(&LOG, 10, diverges(5, 25)), truncate(25));
-    // The leader has no epoch 5, so the log is truncated to the lower of the two end offsets of epoch 3.
+    // The leader has no records of the follower's last epoch (5), so the follower truncates to where epoch 3 ends in
+    // either log, whichever is lower.
     assert_eq!(action_for(&LOG, 10, diverges(3, 28)), truncate(20));
     assert_eq!(action_for(&LOG, 10, diverges(3, 15)), truncate(15));
-    // The follower has no records of the leader's epoch 4, so the next fetch checks epoch 3.
+    // The leader reports epoch 4, of which the follower has no records. The follower truncates to the end of its epoch
+    // 3, which the next fetch then checks.
     assert_eq!(action_for(&LOG, 10, diverges(4, 28)), truncate(20));
-    // This replica led epoch 6 without writing any records, so the truncation only removes that epoch.
+    // This replica was the leader in epoch 6 but wrote no records, so the truncation removes only that epoch and no
+    // records.
     assert_eq!(action_for(&LogState { last_epoch: 6, ..LOG }, 10, diverges(5, 30)), truncate(30));
 }
 
@@ -174,7 +178,8 @@ fn response_to_outdated_request_is_ignored() {
     );
 }
 
-/// The response may be the only one that carries the new high watermark.
+/// A fetch response must be accepted even if the follower's log start offset has advanced since the request, because it
+/// may be the only response that carries the new high watermark.
 #[test]
 fn response_is_accepted_after_log_start_offset_advances() {
     let mut follower = Follower::new(EPOCH, &LOG, 29);

@@ -98,7 +98,8 @@ fn slowest_isr_member_limits_high_watermark() {
     assert!(leader.can_acknowledge(Acks::Leader, 20) && !leader.can_acknowledge(Acks::All, 20));
 }
 
-/// Under continuous writes, every fetch arrives after more records have been appended.
+/// Under continuous writes, a follower's fetch offset is always just behind the log end offset. That follower must
+/// still stay in the ISR.
 #[test]
 fn follower_just_behind_continuous_writes_stays_in_sync() {
     let mut leader = new_leader(2, &[1, 2], 0, 0, 1);
@@ -129,7 +130,8 @@ fn lagging_follower_leaves_isr_once_change_is_committed() {
     assert_eq!((leader.high_watermark(), leader.in_sync()), (10, vec![1, 2]));
 }
 
-/// The controller may have committed the change, so the proposed member could be the next leader.
+/// The high watermark must wait for a proposed ISR member. The controller may already have committed the ISR change, so
+/// that member could be the next leader.
 #[test]
 fn proposed_isr_member_limits_high_watermark() {
     for error_code in
@@ -142,7 +144,8 @@ fn proposed_isr_member_limits_high_watermark() {
         if let Some(error_code) = error_code {
             assert!(!leader.on_alter_isr_response(&request, error_code));
         }
-        // The controller may have committed the change before the follower stopped fetching or was fenced.
+        // The high watermark must keep waiting for broker 2, because the controller may have added it to the ISR before
+        // it stopped fetching or was fenced.
         leader.expire_idle_followers(2 * MAX_LAG_MS, MAX_LAG_MS);
         leader.on_broker_inactive(2);
         write(&mut leader, 20);
@@ -186,7 +189,8 @@ fn timed_out_alter_partition_is_retried_unchanged() {
     assert_eq!(isr(&leader.maybe_alter_isr(0, MAX_LAG_MS).expect("broker 3 can join")), [(1, -1), (2, 2), (3, 3)]);
 }
 
-/// Otherwise the high watermark would always be ahead of the follower's fetch offset.
+/// The high watermark must wait for a follower that is about to join the ISR. Otherwise it would always stay ahead of
+/// that follower's fetch offset, and the follower could never join.
 #[test]
 fn high_watermark_waits_for_follower_about_to_join_isr() {
     let mut leader = new_leader(2, &[1], 0, 0, 1);
@@ -222,7 +226,8 @@ fn idle_or_fenced_follower_stops_limiting_high_watermark() {
     assert!(leader.on_broker_inactive(2), "the high watermark advances once broker 2 is fenced");
 }
 
-/// The previous leader may have acknowledged records above this leader's high watermark.
+/// A follower must reach the start offset of the current leader epoch to join the ISR, because the previous leader may
+/// have acknowledged records above this leader's high watermark.
 #[test]
 fn follower_must_reach_epoch_start_offset_to_join_isr() {
     let mut leader = new_leader(3, &[1, 3], 20, 10, 1);
@@ -364,8 +369,8 @@ fn preferred_read_replica_must_have_the_fetch_offset() {
     assert_eq!(select_after_fetch(2, 10, 5), 2);
 }
 
-/// Records below the leader's log start offset cannot be checked for divergence. The follower would expose them if it
-/// became the leader.
+/// A follower may join the ISR only after deleting its records below the leader's log start offset. They cannot be
+/// checked for divergence, and the follower would expose them if it became the leader.
 #[test]
 fn follower_joins_isr_only_after_reaching_leader_log_start() {
     let mut leader = new_leader(2, &[1], 10, 10, 1);

@@ -36,7 +36,8 @@ fn acknowledged_or_visible_records_are_never_lost() {
         }
     }
     println!("{counts:?}");
-    // Each of the nine counted event types must occur often enough for the test to be meaningful.
+    // The simulation counts nine kinds of event. Each must occur at least once per 100 runs on average, to prove that
+    // the randomized test exercises it.
     let enough = histories / 100;
     assert!(
         counts.len() == 9 && counts.values().all(|&count| count >= enough),
@@ -55,17 +56,18 @@ fn unclean_elections_converge_and_report_data_loss() {
     assert!(reported_losses > 10, "unclean elections must cause reported data loss");
 }
 
-/// Each fault breaks a rule that a widely used broker once lacked or that a careless change could break. Some faults
-/// are detected in only one of thousands of runs.
+/// Checks that the simulation detects each injected protocol bug. Each bug is one that a widely used broker once had or
+/// that a careless change could introduce. Some are detected in only one of thousands of runs.
 ///
 /// If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test performs ten times that many runs and counts how many of them
-/// detect each fault.
+/// detect each bug.
 #[test]
 fn each_injected_fault_is_detected() {
     let run_override = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| 10 * runs);
     let histories = run_override.unwrap_or(MAX_HISTORIES);
     for fault in Fault::INJECTABLE {
-        // The leader validates every fetch, so this fault makes the follower retry forever instead of losing data.
+        // Every injected bug must cause a safety violation except `IgnoresLocalEpochEnd`. The leader validates every
+        // fetch, so that bug makes the follower retry forever instead of losing data.
         let is_unsafe = fault != Fault::IgnoresLocalEpochEnd;
         let detects = |seed: &u64| {
             simulate(*seed, Some(fault)).is_err_and(|violation| violation.is_safety_violation == is_unsafe)

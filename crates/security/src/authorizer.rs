@@ -11,7 +11,8 @@ use crate::acl::{
     ResourceType, WILDCARD,
 };
 
-/// A resource name that matches no real topic or literal ACL, because neither may contain control characters.
+/// A resource name that matches no real topic or literal ACL. It is a control character, which their names cannot
+/// contain.
 const UNUSED_NAME: &str = "\u{1}";
 
 /// The wildcard principal `User:*`.
@@ -44,7 +45,7 @@ pub struct AuthorizerRules {
 #[derive(Clone, Debug, Default)]
 pub struct Acls {
     by_pattern: OrdMap<Arc<ResourcePattern>, Arc<Entries>>,
-    /// The patterns that have at least one entry for each principal.
+    /// For each principal, the resource patterns that have at least one ACL for it.
     by_principal: OrdMap<Principal, OrdSet<Arc<ResourcePattern>>>,
     /// The number of prefixed patterns by resource type and prefix length. A lookup tries only the prefix lengths that
     /// exist.

@@ -15,8 +15,9 @@ pub struct MappingRules(Vec<Rule>);
 enum Rule {
     /// Uses the subject unchanged.
     Default,
-    /// Applies if the pattern matches the entire subject. As with Java's `replaceAll`, every unanchored match is then
-    /// replaced, and such a match may be shorter than the subject.
+    /// A `RULE:pattern/replacement/` rule, which applies if the pattern matches the entire certificate subject. The
+    /// replacement then works like Java's `replaceAll`: it replaces every match of the pattern, even one that covers
+    /// only part of the subject.
     Replace { anchored: Regex, pattern: Regex, replacement: String, case: Case },
 }
 

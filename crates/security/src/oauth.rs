@@ -144,7 +144,8 @@ fn verify_and_decode(token: &str, header: &Header, key: &Jwk, expected: &Expecte
     let key = DecodingKey::from_jwk(key).ok().filter(|key| key.family().algorithms().contains(&header.alg));
     let key = key.ok_or(BearerError::Signature)?;
     let mut validation = Validation::new(header.alg);
-    // The library would read the system clock, so `check_claims` checks the expiry against the caller's time instead.
+    // The JWT library's expiry check is disabled because it reads the system clock. `check_claims` checks the expiry
+    // against the caller's time instead.
     validation.validate_exp = false;
     if let Some(issuer) = &expected.issuer {
         validation.set_issuer(&[issuer]);
@@ -174,8 +175,8 @@ fn check_claims(
     if not_before_ms > now_ms.saturating_add(expected.clock_skew_ms) {
         return Err(BearerError::NotYetValid);
     }
-    // The clock skew is added only for a token that already appears expired, so it does not extend the sessions of
-    // other tokens.
+    // The clock skew allowance is added to the expiry time only if the token would otherwise be expired, so that it
+    // does not extend the sessions of unexpired tokens.
     let exp_ms = time_ms(&claims["exp"])?;
     let ends = [exp_ms, exp_ms.saturating_add(expected.clock_skew_ms)];
     let expiry_ms = ends.into_iter().find(|end_ms| *end_ms > now_ms).ok_or(BearerError::Expired)?;

@@ -79,7 +79,7 @@ impl SaslSession {
         self.identity.as_ref()
     }
 
-    /// Returns the mechanism of the exchange in progress, or `None` if there is none.
+    /// Returns the mechanism of the SASL exchange in progress, or `None` if there is none.
     pub fn pending_mechanism(&self) -> Option<Mechanism> {
         self.exchange.as_ref().map(ServerExchange::mechanism)
     }

@@ -91,7 +91,8 @@ struct Process {
 pub struct Cluster {
     sim: turmoil::Sim<'static>,
     nodes: Vec<Node>,
-    /// The nodes that are excluded from metadata checks because their metadata log was deliberately replaced.
+    /// The nodes that are excluded from the metadata invariant checks, because a fault gave them an outdated, truncated
+    /// or missing metadata log.
     unchecked: BTreeSet<usize>,
     clients: Vec<String>,
     trace: Trace,
@@ -171,8 +172,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns a liveness (L1) violation if a simulated host fails, a task is in a busy loop, or the time limit is
-    /// exceeded. In the last case, the message lists the waiting tasks.
+    /// Returns a violation of the liveness invariant (L1) if a simulated host fails, a task is in a busy loop, or the
+    /// time limit is exceeded. In the last case, the message lists the waiting tasks.
     pub fn step(&mut self) -> Result<bool, String> {
         let is_over = self.sim.step().map_err(|e| format!("L1: {e}"))?;
         self.watchdog.step();
@@ -319,15 +320,15 @@ impl Cluster {
         self.nodes[node].machine.resume();
     }
 
-    /// Replaces the disk of a crashed standalone broker with an empty disk or an older copy. The checker forgets the
-    /// cluster's history, because the resulting data loss is not a broker bug.
+    /// Replaces the disk of a crashed standalone broker with an empty disk or an older copy. The invariant checker
+    /// forgets the metadata that it has seen from this broker, because the resulting data loss is not a broker bug.
     pub fn replace_disk(&mut self, node: usize, disk: SimDisk) {
         self.checker.lock().forget_cluster_of(&name(node));
         *self.nodes[node].disk.lock() = disk;
     }
 
-    /// Replaces the disk of a crashed member of a multi-node cluster. The checker keeps the cluster's history, because
-    /// the other nodes still have it.
+    /// Replaces the disk of a crashed member of a multi-node cluster. The invariant checker still requires the
+    /// cluster's earlier metadata to survive, because the other nodes have it.
     pub fn replace_disk_of_member(&mut self, node: usize, disk: SimDisk) {
         self.checker.lock().forget_node(&name(node));
         *self.nodes[node].disk.lock() = disk;
@@ -338,8 +339,8 @@ impl Cluster {
         &self.nodes[node].machine
     }
 
-    /// Includes the broker in metadata checks or excludes it. A broker must be excluded while it runs with a
-    /// deliberately replaced metadata log.
+    /// Includes the broker in the metadata invariant checks or excludes it. A broker must be excluded while a fault
+    /// makes it run with an outdated, truncated or missing metadata log.
     pub fn set_checked(&mut self, node: usize, is_checked: bool) {
         if is_checked {
             self.unchecked.remove(&node)

@@ -13,7 +13,7 @@ use crate::faults::{FAULT_PHASE_MS, Fault, MetadataFault};
 use crate::files::{Files, read_files, write_files};
 
 const METADATA_DIR: &str = "/data/__meta-0";
-/// How long a broker runs with a replaced metadata log, in simulated milliseconds.
+/// How long a fault makes a broker run with an outdated, truncated or missing metadata log, in simulated milliseconds.
 const REPLACED_METADATA_MS: u64 = 600;
 /// The latency to which slowed links are reset when faults end.
 const NORMAL_LATENCY: Duration = Duration::from_millis(2);
@@ -27,11 +27,12 @@ pub struct FaultDriver {
     /// Set to `true` when the broker's disk is replaced. The broker's clients then stop, because their acknowledged
     /// writes are lost.
     pub data_lost: watch::Sender<bool>,
-    /// A copy of the metadata log from an earlier crash.
+    /// A copy of the metadata log taken at an earlier crash, which a fault can restore to simulate an outdated backup.
     earlier_metadata: Option<Files>,
-    /// The real metadata log, saved while the broker runs with a replaced one and restored at the next restart.
+    /// The broker's real metadata log files, saved while a fault makes it run with an outdated, truncated or missing
+    /// log. They are restored at the next restart.
     newest_metadata: Option<Files>,
-    /// An earlier copy of the whole disk.
+    /// An earlier copy of the broker's whole disk, which a fault can restore to simulate an outdated backup.
     earlier_disk: Option<SimDisk>,
     /// The time at which the crashed broker restarts.
     restart_at: Option<u64>,
@@ -143,9 +144,11 @@ impl FaultDriver {
             }
             Fault::ReplaceMetadata(_) if self.newest_metadata.is_some() => {}
             Fault::ReplaceMetadata(kind) => self.start_with_replaced_metadata(cluster, kind),
-            // These faults are skipped while the broker is down or running with a replaced metadata log.
+            // These faults are skipped while a restart is pending, because the broker is down or is running with a
+            // deliberately broken metadata log.
             Fault::ReplaceDisk { .. } | Fault::Stop { .. } | Fault::Pause { .. } if self.restart_at.is_some() => {}
-            // The broker is already isolated.
+            // A broker that is down or stopping is already disconnected from all clients, so network faults are
+            // skipped.
             Fault::Partition { .. } | Fault::OneWay { .. } if self.restart_at.is_some() || self.stopping.is_some() => {}
             Fault::Partition { client, duration_ms } => {
                 cluster.partition(&self.client_host(client), &self.run.broker);
@@ -203,8 +206,8 @@ impl FaultDriver {
         cluster.start_isolated(self.node);
     }
 
-    /// Crashes the broker and replaces its disk with an empty one or an earlier copy. If a copy is needed and none
-    /// exists, only saves one for next time.
+    /// Crashes the broker and replaces its disk with an empty one if `is_empty` is set, otherwise with an earlier copy.
+    /// If no earlier copy exists yet, keeps the disk and saves a copy for the next such fault.
     fn replace_disk(&mut self, cluster: &mut Cluster, is_empty: bool, restart_at: u64) {
         self.crash(cluster, CrashMode::Process);
         self.restart_at = Some(restart_at);

@@ -5,7 +5,7 @@ use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
 
 /// The duration of the fault phase, in simulated milliseconds.
 pub const FAULT_PHASE_MS: u64 = 12_000;
-/// One in this many seeds restarts crashed brokers with a replaced metadata log.
+/// In one of this many simulation seeds, crashed brokers restart with an outdated, truncated or missing metadata log.
 const REPLACED_METADATA_PERIOD: u64 = 8;
 /// The clients that network faults can target. The last four exist only in simulations with more than one broker.
 const CLIENTS: [&str; 10] = [
@@ -120,7 +120,8 @@ fn multi_broker_fault(random: &Random) -> Fault {
         3..=5 => Fault::Pause { duration_ms: 100 + pick(4_000) },
         6..=8 => Fault::OneWay { client, drops_responses: pick(2) == 0, duration_ms: 100 + pick(3_000) },
         9..=10 => Fault::Slow { client, latency_ms: 20 + pick(300) },
-        // Disk replacement is rare because it permanently stops the broker's clients.
+        // Disk replacement is chosen rarely, because the broker's simulated clients stop for the rest of the run once
+        // their data is lost.
         _ => Fault::ReplaceDisk { is_empty: pick(2) == 0, down_ms: pick(1_000) },
     }
 }

@@ -11,7 +11,7 @@ use crate::sim_env::elapsed_ms;
 pub struct History {
     pub records: RecordChecker,
     pub group: GroupHistory,
-    /// The register that tracks `retention.ms` for each topic of the config workload.
+    /// For each topic whose `retention.ms` the clients change, a model of the values that a read may return.
     pub configs: BTreeMap<String, Register>,
     pub topics_created: Vec<String>,
     pub acked_batches: u64,

@@ -13,7 +13,7 @@ use crate::fault_driver::FaultDriver;
 use crate::faults::{FAULT_PHASE_MS, schedule};
 use crate::sim_env;
 
-/// The simulated time after which a run whose audit has not finished counts as stalled.
+/// The simulated time after which a run counts as stalled if its final checks have not finished.
 const TIME_LIMIT: Duration = Duration::from_secs(90);
 
 /// The result of simulating one seed.
@@ -40,7 +40,7 @@ pub fn run(seed: u64, brokers: usize) -> SimulationResult {
     let options = Options {
         seed: random.next_u64(),
         settings: &[
-            // A short checkpoint interval makes brokers evict and reopen idle logs between faults.
+            // A short checkpoint interval makes brokers close and reopen idle logs between faults.
             ("log.flush.offset.checkpoint.interval.ms", "700"),
             ("group.min.session.timeout.ms", "1000"),
             ("group.initial.rebalance.delay.ms", "100"),
@@ -98,7 +98,7 @@ impl SimulationResult {
     }
 }
 
-/// Adds the workload clients and the auditor for one broker.
+/// Adds one broker's workload clients, and the client that verifies its data after faults end.
 fn add_clients(cluster: &mut Cluster, driver: &FaultDriver, brokers: usize) {
     let run = &driver.run;
     for (name, number, partition, idempotent) in
@@ -118,8 +118,8 @@ fn add_clients(cluster: &mut Cluster, driver: &FaultDriver, brokers: usize) {
         });
     }
     driver.add_client(cluster, "admin", topics::run_admin(run.clone()));
-    // Single-broker runs omit these clients, because adding them would stop the regression seeds from reproducing their
-    // bugs.
+    // Single-broker runs omit these clients, because adding them would change the random sequence, and the seeds kept
+    // as regression tests would no longer reproduce their bugs.
     if brokers > 1 {
         for number in [1, 2] {
             let run = run.clone();
@@ -133,8 +133,8 @@ fn add_clients(cluster: &mut Cluster, driver: &FaultDriver, brokers: usize) {
     }
     let (run, data_lost) = (run.clone(), driver.data_lost.subscribe());
     cluster.add_client(client_name("auditor", &run.broker), async move {
-        // Producers may still be retrying their last batch after faults end. The audit waits, so that it also checks
-        // the offsets acknowledged for those retries.
+        // Producers may still be retrying their last batch after faults end. The final check waits for them, so that it
+        // also covers the offsets acknowledged for those retries.
         tokio::time::sleep(Duration::from_millis(FAULT_PHASE_MS + 15_000)).await;
         if *data_lost.borrow() {
             topics::audit_availability(&run).await;

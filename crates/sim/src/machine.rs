@@ -56,7 +56,7 @@ struct State {
     woken: BTreeMap<u64, Waker>,
     /// The state of the RNG that shuffles the deferred wakeups.
     rng_state: u64,
-    /// The current simulated millisecond and the number of polls within it.
+    /// The current simulated millisecond and the number of task polls within it, for detecting busy loops.
     polls: (u64, u64),
     busy_loop: Option<String>,
     /// The injected wall clock jump, in milliseconds.

@@ -25,12 +25,13 @@ use crate::sim_env::{self, elapsed_ms};
 
 /// The simulated time after which an unfinished run counts as stalled.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
-/// Seeds with `seed % REASSIGNMENT_PERIOD == 1` also reassign partitions and recreate topics.
+/// One in this many seeds (those with a remainder of 1) also runs the clients that reassign partitions and recreate
+/// topics.
 pub const REASSIGNMENT_PERIOD: u64 = 3;
 /// The time that the cluster has to converge after faults end, in simulated milliseconds.
 const CONVERGENCE_MS: u64 = 15_000;
 
-/// Returns the instant by which the cluster must have converged and the audit starts.
+/// Returns the instant by which the cluster must have recovered from all faults, which is when the final checks start.
 fn audit_at() -> tokio::time::Instant {
     let left_ms = (FAULT_PHASE_MS + CONVERGENCE_MS).saturating_sub(elapsed_ms());
     tokio::time::Instant::now() + Duration::from_millis(left_ms)
@@ -104,7 +105,7 @@ fn run_with(
     }
     let stale_sender = stale_requests::send_after_restarts(runs[0].clone(), cluster.controllers());
     cluster.add_client("latecomer".to_owned(), stale_sender);
-    // Replicated records must survive the failure of any broker.
+    // The following clients use a topic with three replicas, whose records must survive the failure of any broker.
     let names: Vec<_> = (0..brokers).map(cluster::name).collect();
     let replicated = RunContext { peers: names.into(), ..RunContext::new(&cluster, 0, &random) };
     cluster.add_client("replicator".to_owned(), topics::create_replicated(replicated.clone(), 3));
@@ -137,7 +138,8 @@ fn run_with(
         records::audit(&run).await;
         members::audit(&run).await;
     });
-    // Only some seeds run these clients, so that the remaining seeds still reproduce the bugs that they found.
+    // Only some seeds run the clients that reassign partitions and recreate topics. The other seeds are unaffected by
+    // them, and so still reproduce the bugs that they once found.
     if seed % REASSIGNMENT_PERIOD == 1 {
         let run = replicated.clone();
         cluster.add_client("mover".to_owned(), async move {

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::{self, Cluster, EnvFactory, Options, PORT};
 use crate::sim_env::{self, SimNet};
 
-/// The host name and client ID of the script.
+/// The host name and client ID of the simulated client that runs a test's steps.
 pub const SCRIPT: &str = "script";
 /// How long a script waits for a broker to listen or to stop, in simulated time.
 const BROKER_WAIT_TIMEOUT: Duration = Duration::from_secs(30);

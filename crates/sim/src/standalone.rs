@@ -1,8 +1,8 @@
 //! Runs a test script against one standalone broker. No faults are injected unless the script injects them.
 //!
 //! Unless the script stops the broker, the run ends as if the process were killed. The broker's files remain on the
-//! given disk. The caller can then simulate a power loss with [`SimDisk::crash`], or try several outcomes with
-//! [`SimDisk::image`], and start another run.
+//! given disk. The caller can then simulate a power loss with [`SimDisk::crash`], or try several crash outcomes on
+//! copies from [`SimDisk::image`], and start another run.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -91,7 +91,8 @@ where
     run(disk, &[], Rc::new(slow), script)
 }
 
-/// A clock whose monotonic time advances by 5 ms on every read, so that two appends use up a connection's time slice.
+/// A clock whose monotonic time advances by 5 ms on every read. After two appends, a connection has then run long
+/// enough that it must yield to other connections.
 #[derive(Default)]
 struct SlowClock(AtomicU64);
 

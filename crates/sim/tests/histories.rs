@@ -8,8 +8,8 @@ mod replay;
 use std::ops::Range;
 use std::thread;
 
-/// The default runs, as (broker count, seed count). A run with three brokers takes about ten times as long as a run
-/// with one.
+/// The simulations to run by default, as pairs of a broker count and the number of RNG seeds to try. A run with three
+/// brokers takes about ten times as long as a run with one.
 const DEFAULT_RUNS: [(usize, u64); 2] = [(1, 200), (3, 12)];
 /// The runs that are replayed to check determinism, as (broker count, seed count).
 const REPLAYED_RUNS: [(usize, u64); 2] = [(1, 5), (3, 1)];
@@ -56,7 +56,8 @@ fn check(brokers: usize, seeds: Range<u64>) {
          broker starts"
     );
     assert!(failures.is_empty(), "{} seeds violated an invariant:\n{}", failures.len(), failures.join("\n"));
-    // The runs only test something if records were acknowledged and the faults caused failed requests and restarts.
+    // The simulations are meaningful only if records were acknowledged and the faults caused failed requests and
+    // restarts.
     let broker_runs = count * brokers as u64;
     assert!(
         acked > broker_runs * 50 && failed > broker_runs && starts > broker_runs * 2,

@@ -12,7 +12,7 @@ use chronik_broker::fault_injection::{Fault, inject};
 use chronik_sim::SimulationResult;
 use chronik_sim::quorum::REASSIGNMENT_PERIOD;
 
-/// The default runs, as (broker count, seed count).
+/// The simulations to run by default, as pairs of the cluster's broker count and the number of RNG seeds to try.
 const DEFAULT_RUNS: [(usize, u64); 2] = [(3, 40), (5, 8)];
 /// Regression runs, as (broker count, seed). Seed 236 covers a late offset commit by a former coordinator. Seed 25
 /// covers a follower that misses the final high watermark because records are deleted during its fetch.
@@ -50,15 +50,15 @@ fn cluster_invariants_hold_for_all_seeds() {
 }
 
 /// Acknowledged records survive corruption at the end of one replica's log, even if that broker is both leader and
-/// controller and restarts before its failure is detected. The seeds exclude reassignments, which could leave the
-/// corrupt replica as the only one.
+/// controller and restarts before its failure is detected. Only seeds without partition reassignments are used, because
+/// a reassignment could leave the corrupt replica as the only one.
 #[test]
 fn no_records_lost_when_one_log_tail_is_corrupt() {
     assert_invariants_hold(&seeds(CORRUPTION_SEEDS, REASSIGNMENT_PERIOD), chronik_sim::quorum::run_corruption);
 }
 
-/// Seed 8 covers a node that starts while the controller's disk fails. Seed 10 covers a broker that must return to
-/// service promptly after its disk was briefly full.
+/// No records are lost when disks fill up or fail. In RNG seed 8, a node starts while the controller's disk fails. In
+/// seed 10, a broker must return to service promptly after its disk was briefly full.
 #[test]
 fn no_records_lost_when_disks_fill_up_or_fail() {
     assert_invariants_hold(&seeds(BAD_DISK_SEEDS, 1), chronik_sim::quorum::run_bad_disks);
@@ -70,8 +70,10 @@ fn no_records_lost_with_clock_jumps_or_slow_or_unreadable_disks() {
 }
 
 /// One broker loses data through a wiped disk, a disk that ignores fsync, or a power loss with unflushed records
-/// (KIP-966). The seeds exclude reassignments. Seed 0 covers an offset commit that waits for a broker to start, and
-/// must not take effect after its client has moved to another coordinator.
+/// (KIP-966). Only seeds without partition reassignments are used.
+///
+/// In seed 0, an offset commit waits for a broker to start. It must not take effect after its client has moved to
+/// another coordinator.
 #[test]
 fn no_records_lost_when_one_broker_loses_data() {
     assert_invariants_hold(&seeds(DATA_LOSS_SEEDS, REASSIGNMENT_PERIOD), chronik_sim::quorum::run_data_loss);
@@ -115,8 +117,9 @@ fn assert_invariants_hold(all: &[(usize, u64)], run: fn(u64, usize) -> Simulatio
     );
 }
 
-/// Uses only seeds that reassign partitions and recreate topics, and stops at the first seed that detects the fault. If
-/// `CHRONIK_INJECTED_FAULT_SEEDS` is set, runs one hundredth of that number of seeds and counts all detections.
+/// Checks that the simulation detects each deliberately injected bug. Uses only seeds that reassign partitions and
+/// recreate topics, and stops at the first seed that detects the bug. If `CHRONIK_INJECTED_FAULT_SEEDS` is set to N,
+/// runs N / 100 seeds and counts all detections.
 #[test]
 fn each_injected_fault_is_detected() {
     let requested = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| (runs / 100).max(1));

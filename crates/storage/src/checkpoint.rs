@@ -18,8 +18,8 @@ pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// File name of the log start offset checkpoint, which is needed when a log start offset is above the first offset on
 /// disk.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
-/// File name of the checkpoint that records a log's start offset at the time its first segments were found missing.
-/// Kafka has no such file.
+/// File name of the checkpoint for partitions whose oldest segment files were lost. It records the offset at which each
+/// such log started after the loss. Kafka has no such file.
 pub const LOST_START: &str = "lost-start-checkpoint";
 /// File name of the log cleaner checkpoint. Each partition is compacted up to its offset in this file.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";

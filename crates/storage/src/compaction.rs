@@ -97,7 +97,8 @@ type ClosedSegment = (Arc<Segment>, i64);
 /// A planned compaction of one log, created by [`Log::plan_compaction`].
 pub struct Compaction {
     shared: Arc<Shared>,
-    /// The log's generation when the compaction was planned.
+    /// The log's truncation and reset counter when the compaction was planned. If the counter changes, the compaction
+    /// is outdated.
     generation: u32,
     /// The segments that may be rewritten, starting with the first segment of the log.
     segments: Vec<ClosedSegment>,
@@ -182,7 +183,8 @@ impl Compaction {
         let (Some((first, _)), Some((_, end))) = (self.segments.first(), self.segments.last()) else {
             return Ok(false);
         };
-        // The checkpointed offset may belong to an earlier log in this directory, or predate a truncation.
+        // The first dirty offset from the cleaner checkpoint can be out of range, because it may belong to an earlier
+        // log in this directory or predate a truncation.
         let in_range = (first.base_offset..=*end).contains(&first_dirty_offset);
         self.first_dirty_offset = if in_range { first_dirty_offset } else { first.base_offset };
         let first_dirty_index = self.first_dirty_index();
@@ -243,7 +245,8 @@ impl Compaction {
             compacted.bytes_after += after.unwrap_or(before);
         }
         match self.merge_small_segments(end, should_continue, &mut replace) {
-            // Compaction itself is complete. The next compaction merges the remaining small segments.
+            // It is harmless if merging small segments is canceled or runs out of resources, because the records are
+            // already compacted. The next compaction merges the rest.
             Err(CompactionError::Aborted) if !self.is_outdated() => {}
             Err(CompactionError::Io(e) | CompactionError::Replace(ChangeError::Io(e))) if is_resource_exhausted(&e) => {
             }

@@ -19,7 +19,7 @@ pub const FILE_NAME: &str = "damaged-ranges";
 const VERSION: u16 = 1;
 const HEAD_LEN: usize = 10;
 const ENTRY_LEN: usize = 40;
-/// The maximum file size in bytes. A larger file is treated as corrupt.
+/// The maximum size in bytes of the file that lists a log's corrupt ranges. A larger file is treated as corrupt.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A corrupt or missing range of one segment.
@@ -54,7 +54,7 @@ impl CorruptRange {
 /// The result of reading the `damaged-ranges` file.
 pub(crate) enum StoredRanges {
     Ranges(Vec<CorruptRange>),
-    /// The file itself is corrupt, so the whole log must be scanned to find the corrupt ranges.
+    /// The file that lists the corrupt ranges is itself corrupt, so the whole log must be scanned to find them.
     Unreadable,
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<StoredRanges, OpenErro
     Ok(if is_valid { StoredRanges::Ranges(ranges) } else { StoredRanges::Unreadable })
 }
 
-/// Durably replaces the file, or deletes it if `ranges` is empty.
+/// Durably replaces the file in `dir` that lists the log's corrupt ranges, or deletes it if `ranges` is empty.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, ranges: &[CorruptRange]) -> io::Result<()> {
     let path = dir.join(FILE_NAME);
     if ranges.is_empty() {

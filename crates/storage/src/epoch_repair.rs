@@ -59,7 +59,8 @@ impl Recoverer<'_> {
         Ok(self.repair_first_mismatch(checkpointed, walked)? || self.repair_first_mismatch(&extended, walked)?)
     }
 
-    /// Tries to repair the first batch for which `checkpointed` and `walked` have different epochs.
+    /// Tries to repair the leader epoch of the first batch for which the checkpoint file (`checkpointed`) and the
+    /// recovery scan (`walked`) disagree.
     fn repair_first_mismatch(&self, checkpointed: &EpochCache, walked: &EpochCache) -> Result<bool, OpenError> {
         let starts = checkpointed.entries().iter().chain(walked.entries()).map(|entry| entry.start_offset);
         let differs = |offset: &i64| checkpointed.at(*offset).is_some_and(|epoch| walked.at(*offset) != Some(epoch));
@@ -109,8 +110,9 @@ fn find_corrupt_epoch(
         possible.contains(&epoch) && before.iter().chain(&after).all(|neighbor| epochs.matches_batch(neighbor));
     let is_impossible =
         |header: &BatchHeader| !epochs.matches_batch(header) && !possible.contains(&header.partition_leader_epoch);
-    // The last batch may legitimately start a new epoch, and lowering that epoch could hide log divergence. It is
-    // therefore repaired only for a single-bit error.
+    // An unexpected epoch in the log's last batch may be the start of a real new leader epoch, and lowering it could
+    // hide log divergence. That batch is therefore repaired only if its epoch differs from the expected one by a single
+    // bit.
     let is_certain =
         |header: &BatchHeader| after.is_some() || (header.partition_leader_epoch ^ epoch).count_ones() == 1;
     Ok(suspect.filter(|suspect| is_confirmed && is_impossible(&suspect.header) && is_certain(&suspect.header)))

@@ -70,8 +70,8 @@ impl EpochCache {
         true
     }
 
-    /// Inserts an epoch whose first batches are corrupt or missing, or moves its start offset back. Ignores an entry
-    /// that would break the ordering.
+    /// Restores the entry of a leader epoch whose first batches are corrupt or missing: inserts it, or lowers its start
+    /// offset if it already exists. Does nothing if epochs and start offsets would no longer be increasing.
     pub(crate) fn insert(&mut self, new: EpochEntry) {
         let at = self.entries.partition_point(|entry| entry.start_offset <= new.start_offset);
         let fits = |before: &EpochEntry| before.epoch < new.epoch && before.start_offset < new.start_offset;

@@ -84,8 +84,8 @@ impl Indexes {
         (offset - self.base_offset) as u32
     }
 
-    /// Returns whether another batch could make either index file exceed `max_bytes`. As in Kafka, one time entry is
-    /// reserved for sealing.
+    /// Returns whether another batch could make either index file exceed `max_bytes`. As in Kafka, one time index entry
+    /// is reserved for the maximum timestamp that is added when the segment rolls.
     pub fn is_full(&self, max_bytes: u32) -> bool {
         let max = max_bytes as usize;
         self.offsets.len() >= max / OFFSET_ENTRY_LEN || self.times.len() + 1 >= max / TIME_ENTRY_LEN

@@ -31,10 +31,11 @@ pub(crate) struct Listing {
     pub offset_indexes: Vec<i64>,
     /// The base offsets that have a `.timeindex` file.
     pub time_indexes: Vec<i64>,
-    /// The base offsets that have an index file but no log file. Deletion removes indexes first, so these log files
-    /// were lost. Orphaned indexes after the first segment are kept until the loss is recorded in `damaged-ranges`.
+    /// The base offsets that have an index file but no `.log` file. These segments were lost, because a normal deletion
+    /// removes the indexes first. Unless they precede the first remaining segment, their index files are kept until the
+    /// loss is recorded in the `damaged-ranges` file.
     pub lost: Vec<i64>,
-    /// Whether the `damaged-ranges` file exists.
+    /// Whether the directory has a `damaged-ranges` file, which lists the corrupt or missing parts of the log.
     pub has_corrupt_ranges: bool,
 }
 

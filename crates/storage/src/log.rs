@@ -54,7 +54,7 @@ pub struct Log {
     gap_needs_sync: bool,
     dir_exists: bool,
     pub(crate) failed: bool,
-    /// Whether the log has changed since it was opened or last closed, so that closing must write auxiliary files.
+    /// Whether the log has changed since it was opened or last closed. If not, closing it has no files to write.
     pub(crate) changed: bool,
     /// Whether there has been no append since the last [`Log::trim_memory`].
     idle: bool,
@@ -164,7 +164,8 @@ impl Log {
         !self.shared.segments.load().is_empty()
     }
 
-    /// Returns whether the log rejects all changes because a write or fsync failed or the log was abandoned.
+    /// Returns whether the log rejects all changes, because a write or fsync failed or the log was taken out of service
+    /// for deletion.
     pub fn is_failed(&self) -> bool {
         self.failed
     }
@@ -274,7 +275,8 @@ impl Log {
         let position = segment.size();
         match file.write_all_at(&[&header.to_bytes(), body], position) {
             Ok(()) => {}
-            // A partial write lies beyond the size that readers see, and truncating it succeeds even on a full disk.
+            // After a write that ran out of space, the log stays usable: readers never see the partly written batch,
+            // and truncating it succeeds even on a full disk.
             Err(e) if is_resource_exhausted(&e) && file.set_len(position).is_ok() => {
                 return Err(AppendError::ResourceExhausted(e));
             }
@@ -310,8 +312,8 @@ impl Log {
         }
     }
 
-    /// Schedules the leader epoch checkpoint for the next sync ticket if it lacks an epoch. Returns whether a write was
-    /// scheduled.
+    /// Schedules the leader epoch checkpoint to be written by the next flush if it lacks an epoch. Returns whether a
+    /// write was scheduled.
     ///
     /// Call this before advancing the recovery point, because repairing a corrupt range requires its leader epochs.
     /// Appends do not wait for the checkpoint: writing it takes three times as long as flushing a record, and a broker
@@ -392,8 +394,8 @@ impl Log {
         self.appendable && self.last_segment().is_some_and(|last| last.size() <= SMALL_SEGMENT_BYTES)
     }
 
-    /// Closes the active segment to appends, and schedules its index files and a producer snapshot for the next sync
-    /// ticket. On error, the log is unchanged.
+    /// Closes the active segment to appends, and schedules its index files and a producer snapshot to be written by the
+    /// next flush. On error, the log is unchanged.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.write_indexes()?;
         self.appendable = false;
@@ -402,11 +404,12 @@ impl Log {
         Ok(())
     }
 
-    /// Schedules the last segment's index files for the next sync ticket.
+    /// Schedules the last segment's index files to be written by the next flush.
     fn write_indexes(&mut self) -> io::Result<()> {
         let Some(segment) = self.last_segment() else { return Ok(()) };
         segment.make_indexes_writable(&self.shared)?;
-        // The summaries are loaded first, so that no step can fail after the indexes are sealed.
+        // The `index-summaries` file (index lengths and checksums) is loaded first, so that no step can fail after the
+        // indexes are closed to new entries.
         self.shared.with_summaries(|_| ())?;
         let Some(indexes) = segment.seal_indexes(&self.shared) else { return Ok(()) };
         self.write_sealed(segment.base_offset, segment.size(), &indexes)
@@ -422,7 +425,8 @@ impl Log {
         self.write_summaries()
     }
 
-    /// Schedules the `index-summaries` file for the next sync ticket.
+    /// Schedules a write of the `index-summaries` file (the lengths and checksums of the index files) for the next
+    /// flush.
     pub(crate) fn write_summaries(&mut self) -> io::Result<()> {
         let summaries = self.shared.with_summaries(|all| summary::encode(all))?;
         self.unsynced.schedule_write(self.shared.dir.join(summary::FILE_NAME), summaries);
@@ -433,7 +437,8 @@ impl Log {
     /// open file limit is reached.
     pub(crate) fn create_segment(&mut self, base_offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
         if let Some(last) = self.last_segment().filter(|last| last.base_offset == base_offset) {
-            // This segment was sealed to roll across an offset gap, but the new segment could not be created.
+            // The last segment already starts at this offset, so it is reopened for appends. This happens if it was
+            // closed to roll across an offset gap, but creating the next segment failed.
             self.appendable = true;
             return Ok(last);
         }
@@ -454,8 +459,8 @@ impl Log {
             self.dir_exists = true;
         }
         let dir = disk.open_dir(&shared.dir)?;
-        // Earlier directory entries are flushed first. Otherwise, a crash could keep this segment and lose an earlier
-        // one.
+        // The directory is fsynced before the new segment file is created. Otherwise, a crash could keep this segment
+        // and lose an earlier one.
         if self.has_files() {
             self.unsynced.sync_dirs()?;
         }
@@ -484,8 +489,8 @@ impl Log {
         Ok(segment)
     }
 
-    /// Returns a ticket that flushes all pending writes, or `None` if there are none or the log has failed. Run at most
-    /// one ticket per log at a time.
+    /// Returns a job (a ticket) that flushes all pending writes and can run on another thread, or `None` if there are
+    /// no such writes or the log has failed. Run at most one ticket per log at a time.
     pub fn sync_ticket(&self) -> Option<SyncTicket> {
         if self.failed {
             // An fsync that follows a failed fsync can succeed without writing the pages that the failure dropped.
@@ -505,24 +510,24 @@ impl Log {
         !self.unsynced.is_empty()
     }
 
-    /// Advances the synced offset after `ticket` has run successfully. Ignores tickets issued before a truncation or
-    /// reset.
+    /// Advances the offset below which the log is durable, after the flush described by `ticket` has succeeded. Ignores
+    /// tickets issued before the log was truncated or reset.
     pub fn complete_sync(&mut self, ticket: &SyncTicket) {
         if self.unsynced.complete(ticket) {
             self.synced_offset = self.synced_offset.max(ticket.end_offset());
         }
     }
 
-    /// Marks the log as failed after a sync ticket returned an error. A failed fsync is never retried, so the log
-    /// rejects all further changes.
+    /// Marks the log as failed after a flush returned an error. A failed fsync is never retried, so the log rejects all
+    /// further changes.
     pub fn mark_failed(&mut self) {
         self.failed = true;
     }
 
     /// Takes the log out of service before its directory is deleted.
     ///
-    /// After this returns, sync tickets write no files and reads fail, because the directory name may be reused by
-    /// another topic. Blocks until a running ticket has finished writing its auxiliary files.
+    /// After this returns, flushes write no files and reads fail, because the directory name may be reused by another
+    /// topic. Blocks until a running flush has finished writing its index, snapshot and checkpoint files.
     pub fn abandon(&mut self) {
         self.failed = true;
         self.shared.abandon();
@@ -541,13 +546,13 @@ impl Log {
         Ok(())
     }
 
-    /// Expires idle producers, and makes the active segment's indexes evictable if the log is flushed and has had no
-    /// append since the previous call. Call this periodically.
+    /// Expires idle producers. If the log is flushed and has had no append since the previous call, also allows the
+    /// active segment's indexes to be dropped from memory. Call this periodically.
     ///
     /// # Errors
     ///
-    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if the index summaries cannot be
-    /// read.
+    /// Returns [`ChangeError::Failed`] if the log has failed, or [`ChangeError::Io`] if the `index-summaries` file
+    /// cannot be read.
     pub fn trim_memory(&mut self, now_ms: i64) -> Result<(), ChangeError> {
         if self.failed {
             return Err(ChangeError::Failed);
@@ -610,13 +615,14 @@ impl Log {
         self.leader_epoch = self.leader_epoch.max(epoch);
     }
 
-    /// Schedules a producer snapshot at the log end offset for the next sync ticket. Does nothing if the log has no
-    /// segments.
+    /// Schedules a producer snapshot at the log end offset to be written by the next flush. Does nothing if the log has
+    /// no segments.
     pub fn snapshot_producers(&mut self) {
         if !self.has_files() {
             return;
         }
-        // The leader epochs are written first, because recovery does not scan the batches below a snapshot.
+        // The leader epoch checkpoint is written first, because recovery does not scan the batches below a producer
+        // snapshot and so cannot rebuild their epochs.
         self.checkpoint_epochs();
         let offset = self.shared.end();
         let path = self.shared.dir.join(names::snapshot(offset));
@@ -624,7 +630,7 @@ impl Log {
         self.register_snapshot(offset);
     }
 
-    /// Registers the latest producer snapshot, and schedules obsolete snapshots for deletion by the next sync ticket.
+    /// Registers the latest producer snapshot, and schedules obsolete snapshots for deletion by the next flush.
     pub(crate) fn register_snapshot(&mut self, offset: i64) {
         self.snapshots.retain(|&existing| existing != offset);
         self.snapshots.push(offset);
@@ -634,8 +640,8 @@ impl Log {
         }
     }
 
-    /// Flushes the log and writes the auxiliary files needed to reopen it without recovery. Writes nothing if the log
-    /// is unchanged, so it can be called repeatedly.
+    /// Flushes the log and writes the index, snapshot and checkpoint files needed to reopen it without recovery. Writes
+    /// nothing if the log is unchanged, so it can be called repeatedly.
     ///
     /// # Errors
     ///

@@ -9,7 +9,8 @@ pub(crate) const CLEANED: &str = ".cleaned";
 /// The suffix of a complete compacted segment, which supersedes any original segments that still exist.
 pub(crate) const SWAP: &str = ".swap";
 
-/// The suffix of the first segment of a log that is being reset. All other segments in the directory are obsolete.
+/// The file name suffix of the new first segment of a log that is being emptied and restarted at a new offset. While
+/// such a file exists, all other segments in the directory are obsolete.
 pub(crate) const BEGIN: &str = ".begin";
 
 pub(crate) fn log(base_offset: i64) -> String {
@@ -24,7 +25,8 @@ pub(crate) fn time_index(base_offset: i64) -> String {
     format!("{base_offset:020}.timeindex")
 }
 
-/// Returns the names of a segment's two index files, which [`crate::summary`] describes.
+/// Returns the names of a segment's offset index and time index files. [`crate::summary`] stores their lengths and
+/// checksums.
 pub(crate) fn indexes(base_offset: i64) -> [String; 2] {
     [offset_index(base_offset), time_index(base_offset)]
 }

@@ -72,8 +72,8 @@ pub(crate) fn decode(bytes: &[u8], expiration_ms: i64) -> Option<ProducerStates>
 
 /// Applies one snapshot entry to `producers`. Returns `None` if the entry is invalid.
 ///
-/// `seen` tracks the producer ID whose last-seen time was set by an entry without a batch, so that its later entries do
-/// not overwrite that time.
+/// An entry without a batch stores the time at which the broker last saw a producer. `seen` holds the producer ID of
+/// the latest such entry, so that the batch entries after it do not overwrite that time.
 fn load_entry(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i64>) -> Option<()> {
     let mut at = 0;
     let mut take = |len: usize| -> i64 {

@@ -134,7 +134,8 @@ impl LogReader {
         let epochs = self.shared.epochs.load();
         while let Some(header) = BatchHeader::parse(batches) {
             if !epochs.matches_batch(&header) {
-                // The records passed their CRC check, so they are served even if the epoch cannot be repaired.
+                // The records passed their CRC check, so they are served even if the corrupt leader epoch in the batch
+                // header cannot be repaired.
                 return self.shared.repair_epoch(header.base_offset).unwrap_or(false);
             }
             batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
@@ -160,8 +161,8 @@ impl LogReader {
                 return read.map_err(|error| error.in_segment(segment));
             }
         }
-        // Only a corrupt range follows the offset gap. An empty result would make the consumer wait forever, so the
-        // corruption is reported.
+        // No readable batch was found at or after the requested offset. If a corrupt range lies ahead, it is reported,
+        // because an empty result would make the consumer wait forever.
         match corrupt_ranges.iter().find(|range| (from..before).contains(&range.from_offset)) {
             Some(range) => Err(self.corruption_error(range)),
             None => Ok(Bytes::new()),
@@ -196,8 +197,8 @@ impl LogReader {
             CollectResult::Some if batches.len <= max_bytes || at_least_one => {
                 segment.add_hint(batches.expected, position + batches.len as u64);
                 segment.mark_verified(position, position + batches.len as u64);
-                // The caller accounts only for the returned bytes and may keep them for a long time, so an oversized
-                // buffer is not handed out.
+                // The result must not keep a much larger buffer alive, because the caller counts only the returned
+                // bytes toward its memory use and may hold them for a long time.
                 Ok(block.freeze_compact(batches.len))
             }
             CollectResult::None if left < HEADER_LEN => Err(AttemptError::InvalidBatch(segment.clone(), position)),
@@ -311,7 +312,7 @@ enum CollectResult {
     Some,
     /// The first batch is outside the requested range, or its header is incomplete.
     None,
-    /// The buffer contains only part of the first batch, whose full size in bytes is given.
+    /// The buffer contains only part of the first batch. The value is the batch's full size in bytes.
     Partial(usize),
     Invalid,
 }

@@ -193,7 +193,8 @@ impl Recoverer<'_> {
         let ranges_known = recorded.is_some();
         self.corrupt_ranges =
             recorded.iter().flatten().filter(|range| self.listing.contains_range(range)).copied().collect();
-        // A snapshot is renamed into place last, so its file name proves durability even if its contents are corrupt.
+        // The file name alone proves that the log is durable below the snapshot's offset, even if the contents are
+        // corrupt, because a producer snapshot is renamed into place only after the log is flushed.
         self.durable_offset = self.checkpointed.recovery_point.max(self.listing.snapshots.last().copied().unwrap_or(0));
         self.discard_partial_repairs()?;
         self.handle_lost_segments()?;
@@ -256,8 +257,8 @@ impl Recoverer<'_> {
         walk.end = end;
     }
 
-    /// Ignores batches that an interrupted repair appended to a segment, because they may not be durable. The next
-    /// repair fetches them again and overwrites them.
+    /// Ignores batches that an interrupted repair had copied from another replica and appended to a segment, because
+    /// they may not be durable. The next repair fetches them again and overwrites them.
     fn discard_partial_repairs(&mut self) -> Result<(), OpenError> {
         for range in std::mem::take(&mut self.corrupt_ranges) {
             let at = self.listing.floor(range.segment);
@@ -268,8 +269,8 @@ impl Recoverer<'_> {
                 let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MIN, &[]);
                 scan.seek(range.from_position, segment_file.base_offset);
                 while let ScanItem::Batch { header, .. } = scan.next().map_err(OpenError::io(&path))? {
-                    // A batch outside the range shows that the recorded range is wrong. The range is then dropped so
-                    // that it hides no valid records.
+                    // A batch outside the offsets recorded as missing shows that this record is wrong. The range is
+                    // then dropped so that it hides no valid batches.
                     range_is_valid &= range.from_offset <= header.base_offset && header.last_offset() < range.to_offset;
                 }
                 if range_is_valid {
@@ -281,8 +282,8 @@ impl Recoverer<'_> {
         Ok(())
     }
 
-    /// Returns whether the segment at index `at` contains records at or after `offset`. If so, an orphaned index with
-    /// that base offset does not indicate a lost segment.
+    /// Returns whether the segment at index `at` contains records at or after `offset`. If so, an index file for base
+    /// offset `offset` without a `.log` file does not mean that a segment was lost.
     fn extends_past(&self, at: usize, offset: i64) -> Result<bool, OpenError> {
         let segment_file = self.listing.segments[at];
         let path = self.shared.dir.join(names::log(segment_file.base_offset));
@@ -313,8 +314,9 @@ impl Recoverer<'_> {
         }
         let (disk, dir) = (self.disk(), &self.shared.dir);
         let missing: Vec<_> = self.corrupt_ranges[known_count..].iter().map(CorruptRange::file_name).collect();
-        // The missing range is recorded first and the orphaned indexes are deleted last. Otherwise, a crash could leave
-        // an empty file that looks like a fully compacted segment, or no evidence of the loss.
+        // A lost segment is handled in three steps: record its offsets as missing, create an empty segment file, and
+        // delete its leftover index files. In any other order, a crash could leave an empty file that looks like a
+        // fully compacted segment, or no evidence of the loss.
         if !missing.is_empty() {
             corruption::write(disk, dir, &self.corrupt_ranges).map_err(OpenError::io(dir))?;
         }

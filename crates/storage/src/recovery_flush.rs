@@ -12,7 +12,8 @@ use crate::summary::{self, Summary};
 use crate::torn_tail::each_chunk;
 use crate::walk::Walk;
 
-/// Flushes everything above the recovery point, then rewrites the auxiliary files that do not match the log.
+/// Flushes everything above the recovery point, then rewrites the index files and the leader epoch checkpoint if they
+/// do not match the log.
 ///
 /// `full_walk` is `true` if recovery scanned more than the tail of the last segment. `checkpointed_epochs` is the
 /// content of the leader epoch checkpoint, or `None` if that file is missing or malformed.
@@ -63,7 +64,8 @@ fn sync_segments(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError
     }
 }
 
-/// Rewrites the index files of the scanned closed segments if they are missing or their summary does not match the log.
+/// Rewrites the index files of each closed segment that recovery scanned, if they are missing or their recorded lengths
+/// and checksums do not match the indexes rebuilt from the log.
 fn write_indexes(recoverer: &Recoverer<'_>, walk: &Walk) -> Result<(), OpenError> {
     let (shared, listing) = (recoverer.shared, &recoverer.listing);
     let (disk, dir) = (shared.files.disk(), &shared.dir);

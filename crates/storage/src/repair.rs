@@ -91,8 +91,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Flushes the batches written into `range` and updates the list of corrupt ranges. `rest` is the part that still
-    /// needs repair.
+    /// Flushes the batches that a repair wrote into the corrupt `range`, and updates the list of corrupt ranges. `rest`
+    /// is the part that still needs repair.
     fn commit_repair(
         &self,
         segment: &Arc<Segment>,
@@ -110,7 +110,8 @@ impl Log {
             remaining.sort_unstable();
             remaining
         };
-        // The list on disk is updated before the list in memory, so that the repair can be retried if the disk is full.
+        // The list of corrupt ranges is updated on disk before it is updated in memory, so that the repair can be
+        // retried if the disk is full.
         corruption::write(
             self.shared.files.disk(),
             &self.shared.dir,
@@ -134,8 +135,8 @@ impl Log {
         segment.publish(position);
     }
 
-    /// Seals the indexes of a segment whose missing records have all been restored, and schedules the index files to be
-    /// written.
+    /// Closes a segment's indexes to new entries once all of its missing records have been restored, and schedules the
+    /// index files to be written.
     fn seal_repaired(&mut self, segment: &Arc<Segment>) -> io::Result<()> {
         match segment.seal_indexes(&self.shared) {
             Some(indexes) => self.write_sealed(segment.base_offset, segment.size(), &indexes),
@@ -158,7 +159,8 @@ impl Log {
         Ok(())
     }
 
-    /// Applies the repaired batches to the producer state, which may not include them, and re-enables compaction.
+    /// Adds the batches restored from another replica to the producer state, which may lack them. Also re-enables
+    /// compaction, which is disabled while a log is corrupt.
     fn apply_repaired(&mut self, headers: &[BatchHeader], now_ms: i64) {
         self.shared.set_uncleanable(0);
         let log_start = self.shared.log_start();

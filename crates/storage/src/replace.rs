@@ -57,7 +57,8 @@ impl Log {
         self.shared.with_summaries(|_| ())?;
         let dir = self.shared.files.disk().open_dir(&self.shared.dir)?;
         match self.commit(&new.replaced, &*dir) {
-            // The old segments remain valid. Their indexes are rebuilt on demand.
+            // The compacted segment was not swapped in, so the old segments remain in use. Their indexes are rebuilt on
+            // demand.
             Err(error) if is_resource_exhausted(&error) => {
                 self.delete_cleaned_file(&new);
                 self.write_summaries()?;
@@ -72,8 +73,8 @@ impl Log {
     /// Commits the replacement by renaming the `.cleaned` file to `.swap`. This step can fail if the disk is full.
     fn commit(&mut self, replaced: &[Arc<Segment>], dir: &dyn Dir) -> io::Result<()> {
         let (disk, path) = (self.shared.files.disk(), |name: String| self.shared.dir.join(name));
-        // The old summaries and indexes are deleted first, because they would appear valid for a new segment of the
-        // same size.
+        // The old indexes and their recorded checksums are deleted first, because they would appear valid for a new
+        // segment of the same size.
         let indexes: Vec<PathBuf> = replaced.iter().flat_map(|old| names::indexes(old.base_offset)).map(path).collect();
         self.unsynced.cancel(&[path(summary::FILE_NAME.into())], &self.shared);
         summary::remove(disk, &self.shared.dir, replaced.iter().map(|old| old.base_offset))?;
@@ -86,7 +87,7 @@ impl Log {
     }
 
     fn delete_cleaned_file(&self, new: &CleanedSegment) {
-        // If the deletion fails, the file is deleted when the log is next opened.
+        // If deleting the `.cleaned` file fails, it is deleted when the log is next opened.
         _ = remove_if_exists(self.shared.files.disk(), &cleaned_path(&self.shared, new.replaced[0].base_offset));
     }
 
@@ -102,7 +103,8 @@ impl Log {
             let mut segments = Vec::clone(&shared.segments.load());
             segments.splice(at..at + new.replaced.len(), [segment.clone()]);
             shared.segments.store(Arc::new(segments));
-            // A concurrent read may have found corruption in the old segments after the earlier check.
+            // A concurrent read may have recorded corruption in the old segments during the replacement. Those corrupt
+            // ranges no longer apply.
             let kept = |range: &&CorruptRange| !is_replaced(&new.replaced, range);
             shared.corrupt_ranges.rcu(|ranges| ranges.iter().filter(kept).copied().collect::<Vec<_>>());
         }
@@ -151,8 +153,10 @@ pub(crate) fn resume(shared: &Shared, segments: &mut Vec<SegmentFile>, swap: Seg
     Ok(())
 }
 
-/// Returns the offset after the last valid batch in a segment file. If the file is a `.swap` file, any of the segments
-/// it replaces that start at or after this offset contain only superseded records.
+/// Returns the offset after the last valid batch in a segment file.
+///
+/// For a compacted `.swap` file, this can be below the end of the segments that it replaces. Those that start at or
+/// after this offset contain only superseded records.
 pub(crate) fn scan_end_offset(shared: &Shared, path: &Path, segment_file: SegmentFile) -> io::Result<i64> {
     let file = shared.files.disk().open(path, OpenMode::Read)?;
     let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MAX, &[]);

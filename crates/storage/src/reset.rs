@@ -24,7 +24,7 @@ impl Log {
     ///
     /// `offset` may be above the log end offset or below the log start offset. The reset is durable on return, except
     /// that a log without files writes nothing and so does not persist its new start offset. A concurrent read returns
-    /// an error, no data or the old data. Outstanding sync tickets are invalidated.
+    /// an error, no data or the old data. Uncompleted flush jobs are invalidated.
     ///
     /// The caller must first lower this log's checkpointed offsets to at most `offset`. Otherwise, recovery would use
     /// the stale log start offset or report the records below the stale recovery point as missing.
@@ -43,7 +43,8 @@ impl Log {
 
     pub(crate) fn reset_to(&mut self, offset: i64, now_ms: i64) -> io::Result<()> {
         if self.has_files() {
-            // Flushing first ensures that no outstanding ticket writes an auxiliary file after the reset.
+            // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file
+            // after the reset.
             self.sync_now()?;
             self.replace_all(offset, now_ms)?;
         }
@@ -78,12 +79,13 @@ impl Log {
     }
 }
 
-/// Completes an interrupted reset. Called while the log is being opened.
+/// Completes a reset (deleting all records and restarting at `offset`) that was interrupted. Called while the log is
+/// being opened.
 pub(crate) fn resume(shared: &Shared, offset: i64) -> io::Result<()> {
     complete(shared, offset, &log_file_names(shared)?, &*shared.files.disk().open_dir(&shared.dir)?)
 }
 
-/// Deletes the `old` files and renames `X.log.begin` to `X.log`.
+/// Deletes the `old` files, then renames the log's new, empty segment from `<offset>.log.begin` to `<offset>.log`.
 fn complete(shared: &Shared, offset: i64, old: &[String], dir: &dyn Dir) -> io::Result<()> {
     let disk = shared.files.disk();
     dir.sync()?;
@@ -97,7 +99,8 @@ fn begin_path(shared: &Shared, offset: i64) -> PathBuf {
     shared.dir.join(names::log(offset) + names::BEGIN)
 }
 
-/// Returns the names of the files that a reset deletes. Saved torn tails (`.cut-*`) and the `.begin` file are excluded.
+/// Returns the names of the files to delete when the log is emptied. Excludes the copies of torn tails that recovery
+/// saved (`.cut-*`) and the new, empty segment (`.begin`).
 fn log_file_names(shared: &Shared) -> io::Result<Vec<String>> {
     let mut names = shared.files.disk().names(&shared.dir)?;
     names.retain(|name| {

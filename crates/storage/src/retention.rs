@@ -201,7 +201,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the deleted segments from `index-summaries` and `damaged-ranges`.
+    /// Removes the deleted segments from the files that record index checksums (`index-summaries`) and corrupt ranges
+    /// (`damaged-ranges`).
     fn prune_auxiliary_files(&mut self, first_kept: i64) -> io::Result<()> {
         let dir = self.shared.dir.clone();
         let summaries = self.shared.with_summaries(|all| {
@@ -216,7 +217,8 @@ impl Log {
         let ranges_path = dir.join(corruption::FILE_NAME);
         if disk.exists(&ranges_path)? {
             match corruption::write(disk, &dir, &self.shared.corrupt_ranges.load()) {
-                // A stale file is harmless, because recovery ignores ranges in deleted segments.
+                // An outdated list of corrupt ranges on disk is harmless, because recovery ignores ranges in deleted
+                // segments.
                 Err(error) if is_resource_exhausted(&error) => {}
                 other => other?,
             }

@@ -48,9 +48,10 @@ pub(crate) struct Scan {
     expected: i64,
     /// The latest leader epoch seen so far, or `None` if epoch ordering is not checked.
     leader_epoch: Option<i32>,
-    /// The offset below which leader epochs are ignored.
+    /// The offset below which the scan does not check that leader epochs never decrease.
     epochs_from: i64,
-    /// A previous log end offset, which no offset gap may span.
+    /// An offset that was once the log end offset. A batch is invalid if an offset gap before or inside it spans this
+    /// offset.
     previous_end: Option<i64>,
     resync_budget: u64,
 }
@@ -84,8 +85,8 @@ impl Scan {
         }
     }
 
-    /// Makes the scan treat unreadable pages (`EIO`) as zeros if other pages in the same read succeed. An open log uses
-    /// this to record bad sectors as corrupt ranges that another replica can repair.
+    /// Makes the scan treat unreadable pages (`EIO`) as zeros if other pages in the same read succeed. Bad sectors are
+    /// then reported as corruption, which can be repaired from another replica.
     pub fn tolerate_unreadable(&mut self) {
         self.window.tolerates_unreadable = true;
     }
@@ -116,8 +117,8 @@ impl Scan {
         self.leader_epoch = Some(epoch);
     }
 
-    /// Treats an offset gap that spans `offset`, a previous log end offset, as invalid, whether the gap is before a
-    /// batch or inside one. Compaction can create such a gap, but never in the last segment.
+    /// Makes the scan reject a batch if an offset gap before or inside it spans `offset`, which was once the log end
+    /// offset. Compaction can create such a gap, but never in the last segment.
     pub fn set_previous_end(&mut self, offset: i64) {
         self.previous_end = Some(offset);
     }
@@ -167,8 +168,9 @@ impl Scan {
         self.window.get(position, size as usize, VERIFY_CHUNK)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Returns whether a batch that follows an offset gap has a corrupt base offset, which the CRC does not cover. This
-    /// is assumed if the batch at position `next` conflicts with it but would be valid without it.
+    /// Returns whether an offset gap before a batch is really a corrupt base offset, which the CRC does not cover. This
+    /// is assumed if the following batch, at position `next`, starts before this batch's end but continues correctly
+    /// from the previous batch.
     fn has_corrupt_base_offset(&mut self, header: &BatchHeader, next: u64) -> io::Result<bool> {
         if header.base_offset == self.expected {
             return Ok(false);
@@ -201,8 +203,8 @@ impl Scan {
     }
 
     fn find_next_valid(&mut self, invalid_position: u64) -> io::Result<Option<(u64, i64)>> {
-        // The invalid batch's length field is tried first, because it is probably intact and record data can look like
-        // a batch.
+        // First look for the next batch where the invalid batch's length field points. That field is probably intact,
+        // whereas a search could mistake record data for a batch.
         if let Some(header) = self.window.header(invalid_position, HEADER_CHUNK)?
             && let Some(size) = header.size()
             && let Some((next, _)) = self.batch_at(invalid_position.saturating_add(size as u64), self.expected)?
@@ -249,8 +251,8 @@ impl Scan {
     }
 }
 
-/// Returns whether a batch is consistent with `end` having been the log end offset, meaning that no offset gap spans
-/// `end`.
+/// Returns whether `end` can once have been the log end offset, given this batch. It cannot if an offset gap before or
+/// inside the batch spans `end`.
 fn is_consistent_with_end(header: &BatchHeader, end: i64) -> bool {
     header.base_offset <= end && (header.last_offset() < end || header.base_offset == end || is_dense(header))
 }

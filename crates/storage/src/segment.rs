@@ -30,7 +30,7 @@ pub(crate) struct Segment {
     size: AtomicU64,
     /// The position below which reads have verified all CRCs.
     verified_to: AtomicU64,
-    /// The position from which all bytes were written by this process.
+    /// The file position from which all bytes were written by this broker process, rather than before its start.
     written_from: u64,
     file: ArcSwapOption<OpenFile>,
     /// Whether compaction or a reset replaced this segment, so that its file name may refer to a different file.
@@ -50,9 +50,9 @@ struct OpenFile(Arc<dyn File>);
 enum IndexState {
     /// The indexes are not in memory and must be read from disk or rebuilt.
     Unloaded,
-    /// The indexes are read-only and may be evicted at any time.
+    /// The indexes are in memory and read-only. They may be dropped at any time to free memory.
     Loaded(Arc<Indexes>),
-    /// The indexes are being appended to and cannot be evicted.
+    /// The indexes are being appended to, so they must stay in memory.
     Writable(Box<Indexes>),
 }
 
@@ -234,8 +234,8 @@ impl Segment {
         }
     }
 
-    /// Seals the writable indexes, which makes them evictable, and returns them. Returns `None` if they are not
-    /// writable.
+    /// Finalizes the indexes when appends end, and returns them. They become read-only and may be dropped from memory.
+    /// Returns `None` if they are not writable.
     pub fn seal_indexes(self: &Arc<Self>, shared: &Shared) -> Option<Arc<Indexes>> {
         let sealed = {
             let mut state = self.indexes.write();

@@ -18,7 +18,7 @@ use crate::scan::{Scan, ScanItem};
 use crate::segment::Segment;
 use crate::summary::{self, Fingerprint, Summaries, Summary};
 
-/// The state of one log that readers, sync tickets and compactions share with the writer.
+/// The state of one log that readers, flush jobs and compactions share with the writer.
 pub(crate) struct Shared {
     pub files: FileCache,
     pub dir: PathBuf,
@@ -28,23 +28,26 @@ pub(crate) struct Shared {
     pub corrupt_ranges: ArcSwap<Vec<CorruptRange>>,
     /// A copy of the writer's leader epoch cache, which may lag by one batch.
     pub epochs: ArcSwap<EpochCache>,
-    /// A lock held while a segment file is truncated, so that an epoch repair cannot write to a position that new
-    /// batches reuse.
+    /// A lock held while a segment file is truncated. It stops the in-place repair of a corrupt leader epoch from
+    /// writing to a file position that new batches reuse.
     pub truncation_lock: Mutex<()>,
     log_start: AtomicI64,
     end: AtomicI64,
     index_interval: AtomicU32,
-    /// The contents of `index-summaries`, or `None` if the file has not been loaded.
+    /// The checksums and lengths of the closed segments' indexes, from the `index-summaries` file. `None` if the file
+    /// has not been loaded.
     summaries: Mutex<Option<Summaries>>,
-    /// A lock that serializes the writing of auxiliary files by sync tickets.
+    /// A lock that lets only one flush job at a time write the log's index, snapshot and checkpoint files.
     pub aux_files_lock: Mutex<()>,
-    /// Whether the directory is about to be deleted. The read lock is held while files are accessed by name.
+    /// Whether the log's directory is about to be deleted. A thread holds the read lock while it accesses the log's
+    /// files by path.
     abandoned: RwLock<bool>,
-    /// A lock-free copy of `abandoned` for readers.
+    /// Whether the log's directory is about to be deleted. This is a lock-free copy of `abandoned` for readers.
     was_abandoned: AtomicBool,
-    /// A counter that is incremented by each truncation or reset, to invalidate compactions in progress.
+    /// A counter that is incremented whenever the log is partly or fully truncated, to invalidate compactions in
+    /// progress.
     generation: AtomicU32,
-    /// The generation in which compaction found corruption, or 0 if it found none.
+    /// The value of the truncation counter `generation` when compaction found corruption, or 0 if it found none.
     uncleanable: AtomicU32,
 }
 
@@ -102,8 +105,8 @@ impl Shared {
         self.was_abandoned.store(true, Ordering::Release);
     }
 
-    /// Runs `f`, which accesses the log's files by name. Returns `None` instead if the log was abandoned, because the
-    /// directory may belong to another log.
+    /// Runs `f`, which accesses the log's files by path. Returns `None` instead if the log is being deleted, because a
+    /// new log may reuse its directory name.
     pub fn unless_abandoned<R>(&self, f: impl FnOnce() -> R) -> Option<R> {
         let abandoned = self.abandoned.read();
         (!*abandoned).then(f)
@@ -119,7 +122,7 @@ impl Shared {
         self.abandoned.write()
     }
 
-    /// Returns whether the log was abandoned, without taking a lock.
+    /// Returns whether the log was taken out of service for deletion, without taking a lock.
     pub fn is_abandoned(&self) -> bool {
         self.was_abandoned.load(Ordering::Acquire)
     }
@@ -128,7 +131,8 @@ impl Shared {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Increments the generation. Must be called before a truncation or reset removes any record.
+    /// Increments the counter that invalidates compactions in progress. Must be called before a truncation or reset
+    /// removes any record.
     pub fn bump_generation(&self) {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
@@ -149,7 +153,8 @@ impl Shared {
         self.index_interval.store(bytes, Ordering::Relaxed);
     }
 
-    /// Calls `f` with the index summaries, loading them from disk if necessary.
+    /// Calls `f` with the index checksums and maximum timestamps of the closed segments, loading them from the
+    /// `index-summaries` file if necessary.
     pub fn with_summaries<R>(&self, f: impl FnOnce(&mut Summaries) -> R) -> io::Result<R> {
         let mut summaries = self.summaries.lock();
         if summaries.is_none() {
@@ -158,8 +163,8 @@ impl Shared {
         Ok(f(summaries.get_or_insert_default()))
     }
 
-    /// Returns a segment's index summary if it was written for a segment of `size` bytes. The summaries are cached only
-    /// if the log has more than one segment.
+    /// Returns a segment's index checksums and maximum timestamp from the `index-summaries` file, if they were recorded
+    /// for a segment of `size` bytes. The file is cached only if the log has more than one segment.
     pub fn summary(&self, base_offset: i64, size: u64) -> io::Result<Option<Summary>> {
         let find = |all: &Summaries| all.get(&base_offset).filter(|summary| summary.log_size == size).copied();
         let mut summaries = self.summaries.lock();
@@ -174,8 +179,8 @@ impl Shared {
         Ok(found)
     }
 
-    /// Loads the indexes for the first `size` bytes of `segment`. Uses the index files if they match their summary, and
-    /// otherwise rebuilds the indexes from the log.
+    /// Loads the indexes for the first `size` bytes of `segment`. Uses the index files if they match their recorded
+    /// lengths and checksums, and otherwise rebuilds the indexes from the log.
     pub fn load_indexes(&self, segment: &Arc<Segment>, size: u64) -> io::Result<Indexes> {
         if size == 0 {
             return Ok(Indexes::new(segment.base_offset));
@@ -299,7 +304,8 @@ impl Shared {
             all
         });
         if !is_current() {
-            // The thread that removed the segment may have pruned the corrupt ranges before these were added.
+            // Another thread removed the segment concurrently. It may have cleared the segment's corrupt ranges before
+            // the new ones were added above, so they are removed here.
             self.corrupt_ranges
                 .rcu(|ranges| ranges.iter().filter(|range| !found.contains(range)).copied().collect::<Vec<_>>());
         }

@@ -19,13 +19,14 @@ pub(crate) const FILE_NAME: &str = "index-summaries";
 const VERSION: u16 = 1;
 const HEAD_LEN: usize = 10;
 const ENTRY_LEN: usize = 48;
-/// The maximum file size in bytes. A larger file is treated as missing.
+/// The maximum size of the `index-summaries` file in bytes. A larger file is treated as missing.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 
-/// The index summary of one closed segment.
+/// The lengths and checksums of one closed segment's index files, and the segment's maximum timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
-    /// The size of the log file in bytes when the segment was closed. The summary is invalid for any other size.
+    /// The size of the segment's `.log` file in bytes when it was closed. The other fields are invalid if the file now
+    /// has a different size.
     pub log_size: u64,
     pub offset_index: Fingerprint,
     pub time_index: Fingerprint,
@@ -47,7 +48,7 @@ impl Fingerprint {
     }
 }
 
-/// Index summaries, keyed by segment base offset.
+/// The index checksums and maximum timestamp of each closed segment, keyed by base offset.
 pub(crate) type Summaries = BTreeMap<i64, Summary>;
 
 impl Summary {
@@ -67,7 +68,8 @@ impl Summary {
     }
 }
 
-/// Reads the summaries in `dir`. Returns an empty map if the file is missing or corrupt.
+/// Reads each closed segment's index checksums and maximum timestamp from the `index-summaries` file in `dir`. Returns
+/// an empty map if the file is missing or corrupt.
 pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Summaries> {
     match read_file(disk, &dir.join(FILE_NAME), MAX_FILE_BYTES) {
         Ok(bytes) => Ok(bytes.and_then(|bytes| decode(&bytes)).unwrap_or_default()),
@@ -76,7 +78,8 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Summaries> {
     }
 }
 
-/// Durably removes the summaries of the given segments from the file in `dir`.
+/// Durably removes the index checksums and maximum timestamps of the given segments from the `index-summaries` file in
+/// `dir`.
 pub(crate) fn remove(disk: &dyn Disk, dir: &Path, segments: impl Iterator<Item = i64>) -> io::Result<()> {
     let mut summaries = read(disk, dir)?;
     let before = summaries.len();

@@ -1,4 +1,4 @@
-//! Tracking of unflushed writes, and the sync tickets that flush them.
+//! Tracking of a log's unflushed writes, and the jobs ("sync tickets") that flush them.
 //!
 //! A ticket runs on any thread, without access to the [`crate::Log`]. It flushes the segment files, then the
 //! directories that have new entries. Finally, it writes the *auxiliary files* (indexes, producer snapshots and the
@@ -16,26 +16,26 @@ use parking_lot::Mutex;
 use crate::files::{FileCache, UnsyncedHandle};
 use crate::shared::Shared;
 
-/// The maximum number of outstanding tickets tracked. On overflow, all are invalidated except the oldest, which may be
-/// running.
+/// The maximum number of uncompleted flush jobs tracked per log. On overflow, all are invalidated except the oldest,
+/// which may be running.
 const MAX_TICKETS: usize = 4096;
 
-/// A flush job that makes all records below an offset durable. At most one ticket per log may run at a time.
+/// A flush job that makes all records below an offset durable. At most one such job per log may run at a time.
 pub struct SyncTicket {
     shared: Arc<Shared>,
     end_offset: i64,
-    /// The sequence number of the last change that this ticket flushes, which also identifies the ticket.
+    /// The sequence number of the last write that this flush job covers. It also identifies the job.
     last_change: u64,
     /// The segment files to flush, with their base offsets.
     files: Vec<(i64, Arc<dyn File>)>,
     dirs: Vec<Arc<dyn Dir>>,
     aux_files: Vec<PendingOp>,
-    /// Whether the auxiliary files were deferred to the next ticket because the disk was full or the open file limit
-    /// was reached.
+    /// Whether writing the index, snapshot and checkpoint files was deferred to the next flush, because the disk was
+    /// full or the open file limit was reached.
     postponed: AtomicBool,
 }
 
-/// An operation on an auxiliary file, performed after the log data is durable.
+/// A write or deletion of an index, snapshot or checkpoint file, performed after the log data is durable.
 #[derive(Clone)]
 enum AuxFileOp {
     Write(PathBuf, Bytes),
@@ -50,13 +50,13 @@ impl AuxFileOp {
     }
 }
 
-/// An auxiliary file operation that is waiting for the next flush.
+/// A write or deletion of an index, snapshot or checkpoint file that is waiting for the next flush.
 #[derive(Clone)]
 struct PendingOp {
     change: u64,
     op: AuxFileOp,
-    /// The sequence number of the latest change applied to this path, or `CANCELED`. All pending operations on the path
-    /// share it, so that a slow older ticket cannot overwrite a newer file.
+    /// The sequence number of the latest operation performed on this file, or `CANCELED`. All pending operations on the
+    /// file share it, so that a slow, older flush job cannot overwrite a newer version.
     applied: Arc<AtomicU64>,
 }
 
@@ -68,8 +68,8 @@ impl SyncTicket {
         self.end_offset
     }
 
-    /// Flushes the data and writes the auxiliary files, blocking until both are durable. If the disk is full or the
-    /// open file limit is reached, the auxiliary files are deferred to the next ticket.
+    /// Flushes the log data, then writes the index, snapshot and checkpoint files. Blocks until all are durable. If the
+    /// disk is full or the open file limit is reached, writing those files is deferred to the next flush.
     ///
     /// # Errors
     ///
@@ -81,7 +81,8 @@ impl SyncTicket {
             // The log is being deleted, so its data does not need to be durable.
             return Ok(());
         }
-        // The error is wrapped because a failed fsync must never be retried, even for `ENOSPC`.
+        // The error is wrapped so that callers do not treat `ENOSPC` as retriable. A failed fsync must never be
+        // retried.
         for (_, file) in &self.files {
             file.sync_data().map_err(io::Error::other)?;
         }
@@ -97,8 +98,8 @@ impl SyncTicket {
             if file.is_linked()? {
                 continue;
             }
-            // Retention and compaction also unlink files, but they remove the segment from the list first or put a new
-            // file in its place.
+            // Retention and compaction also unlink files. That is not an error, and is recognizable: they first remove
+            // the segment from the log's segment list, or they put a new file at the same path.
             let segments = self.shared.segments.load();
             let Some(segment) = segments.iter().find(|segment| segment.base_offset == *base_offset) else { continue };
             let path = segment.path(&self.shared);
@@ -114,7 +115,7 @@ impl SyncTicket {
 
     fn write_or_postpone_aux_files(&self) -> io::Result<()> {
         match self.write_aux_files() {
-            // The existing auxiliary files are intact, so the new versions can be written later.
+            // The existing index, snapshot and checkpoint files are intact, so their new versions can be written later.
             Err(error) if is_resource_exhausted(&error) => {
                 self.postponed.store(true, Ordering::Release);
                 Ok(())
@@ -138,8 +139,8 @@ impl SyncTicket {
             }
         }
         dir.sync().map_err(io::Error::other)?;
-        // Old snapshots are deleted only after the new ones are durable, so that a crash cannot lose both. A crash may
-        // restore an old snapshot, which is harmless because any operation that invalidates snapshots flushes the
+        // Old producer snapshots are deleted only after the new ones are durable, so that a crash cannot lose both. A
+        // crash may undo the deletion. That is harmless, because any operation that invalidates snapshots flushes the
         // directory first.
         for pending in &due {
             if let AuxFileOp::Remove(path) = &pending.op {
@@ -150,7 +151,7 @@ impl SyncTicket {
         Ok(())
     }
 
-    /// Returns whether the auxiliary files were deferred to the next ticket.
+    /// Returns whether writing the index, snapshot and checkpoint files was deferred to the next flush.
     pub(crate) fn has_postponed(&self) -> bool {
         self.postponed.load(Ordering::Acquire)
     }
@@ -163,19 +164,19 @@ pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     }
 }
 
-/// The unflushed writes of one log. Each entry has a change sequence number, so that a completed ticket clears exactly
-/// the writes that it flushed.
+/// The unflushed writes of one log. Each write has a sequence number, so that a completed flush job clears exactly the
+/// writes that it covered.
 #[derive(Default)]
 pub(crate) struct PendingWrites {
     changes: u64,
-    /// The segment files with unflushed data, as (change number, base offset, file). They stay open until they are
-    /// flushed.
+    /// The segment files with unflushed data, as (sequence number of the last write, base offset, file). They stay open
+    /// until they are flushed.
     files: Vec<(u64, i64, UnsyncedHandle<dyn File>)>,
     /// The directories with unflushed entries. They are opened in advance, so that flushing cannot fail at the open
     /// file limit.
     dirs: Vec<(u64, UnsyncedHandle<dyn Dir>)>,
     aux_files: Vec<PendingOp>,
-    /// The last change number of each outstanding ticket.
+    /// For each uncompleted flush job, the sequence number of the last write that it covers.
     tickets: Mutex<Vec<u64>>,
 }
 
@@ -195,7 +196,7 @@ impl PendingWrites {
         self.dirs.push((self.changes, files.track_unsynced(dir.into())));
     }
 
-    /// Schedules an auxiliary file to be replaced after all data written so far is durable.
+    /// Schedules an index, snapshot or checkpoint file to be replaced after all log data written so far is durable.
     pub fn schedule_write(&mut self, path: PathBuf, contents: Vec<u8>) {
         self.schedule(AuxFileOp::Write(path, contents.into()));
     }
@@ -211,8 +212,8 @@ impl PendingWrites {
         self.aux_files.push(PendingOp { change: self.changes, op, applied });
     }
 
-    /// Cancels the pending operations on `paths`. After this returns, no ticket is performing them or will perform
-    /// them.
+    /// Cancels the pending writes and deletions of the files at `paths`. After this returns, no flush job is performing
+    /// them or will perform them.
     pub fn cancel(&mut self, paths: &[PathBuf], shared: &Shared) {
         let _guard = shared.aux_files_lock.lock();
         self.aux_files.retain(|pending| {
@@ -240,7 +241,7 @@ impl PendingWrites {
         Ok(())
     }
 
-    /// Returns whether an operation on the auxiliary file at `path` is pending.
+    /// Returns whether a write or deletion of the file at `path` is waiting for the next flush.
     pub fn is_pending(&self, path: &Path) -> bool {
         self.aux_files.iter().any(|pending| pending.op.path() == path)
     }
@@ -249,12 +250,13 @@ impl PendingWrites {
         self.files.is_empty() && self.dirs.is_empty() && self.aux_files.is_empty()
     }
 
-    /// Discards all pending writes, because they are already durable or obsolete. Outstanding tickets are invalidated.
+    /// Discards all pending writes, because they are already durable or obsolete. Uncompleted flush jobs are
+    /// invalidated.
     pub fn clear(&mut self) {
         *self = PendingWrites { changes: self.changes, ..PendingWrites::default() };
     }
 
-    /// Returns a ticket for all pending writes, or `None` if there are none.
+    /// Returns a job that flushes all pending writes, or `None` if there are none.
     pub fn ticket(&self, shared: &Arc<Shared>, end_offset: i64) -> Option<SyncTicket> {
         if self.is_empty() {
             return None;
@@ -277,7 +279,8 @@ impl PendingWrites {
         })
     }
 
-    /// Clears the writes that `ticket` flushed. Returns `false` if the ticket is no longer valid.
+    /// Clears the pending writes that the flush job `ticket` made durable. Returns `false` if the job was invalidated,
+    /// for example by a log reset.
     pub fn complete(&mut self, ticket: &SyncTicket) -> bool {
         let tickets = self.tickets.get_mut();
         let last_change = ticket.last_change;

@@ -14,13 +14,14 @@ use crate::sync::remove_if_exists;
 use crate::walk::TornTail;
 
 const CHUNK_BYTES: usize = 256 << 10;
-/// The maximum number of saved tails for the same offset.
+/// The maximum number of backup copies that recovery keeps of log tails truncated at the same offset.
 const MAX_COPIES_PER_OFFSET: u32 = 100;
 
-/// Durably truncates the log to `end`, and updates the listing so that the shortened segment is the last one.
+/// Durably truncates the log to `end`, and updates recovery's list of segment files so that the shortened segment is
+/// the last one.
 ///
-/// The order of the steps lets recovery repeat an interrupted truncation: save the tail, remove the later segments from
-/// last to first, then shorten the torn segment.
+/// The order of the steps lets recovery repeat an interrupted truncation: back up the bytes to be removed, remove the
+/// later segments from last to first, then shorten the torn segment.
 pub(crate) fn truncate(recoverer: &mut Recoverer<'_>, torn: TornTail, end: i64) -> Result<(), OpenError> {
     let later: Vec<SegmentFile> = recoverer.listing.segments.split_off(torn.segment + 1);
     let segment_file = recoverer.listing.segments[torn.segment];

@@ -26,7 +26,7 @@ use crate::sync::remove_if_exists;
 struct TruncationPoint {
     /// The index of the last retained segment in the segment list.
     segment: usize,
-    /// The new size of that segment in bytes.
+    /// The size in bytes of the last retained segment after the truncation.
     position: u64,
     end: i64,
 }
@@ -57,11 +57,12 @@ impl Log {
     /// Durably removes all batches that contain an offset of `offset` or higher.
     ///
     /// The new log end offset is [`Log::end_after_truncation`]. Truncating to the log end offset only removes a leader
-    /// epoch that has no records. Outstanding sync tickets are invalidated.
+    /// epoch that has no records. Uncompleted flush jobs are invalidated.
     ///
-    /// The caller must first mark the partition in [`crate::unclean::UncleanPartitions`], because auxiliary files are
-    /// rewritten before the truncation. It must also lower the log's checkpointed offsets to at most the new end, or
-    /// recovery after a crash would report the truncated records as missing.
+    /// The caller must first mark the partition as needing crash recovery in [`crate::unclean::UncleanPartitions`],
+    /// because snapshot and checkpoint files are rewritten before the truncation. It must also lower the log's
+    /// checkpointed offsets to at most the new end, or recovery after a crash would report the truncated records as
+    /// missing.
     ///
     /// # Errors
     ///
@@ -76,8 +77,9 @@ impl Log {
         if offset < log_start_offset {
             return Err(ChangeError::BelowLogStart { offset, log_start_offset });
         }
-        // After all records are deleted, the last epoch starts at the log end offset. The old segment files must be
-        // removed with that epoch, or the epochs of later batches would appear to decrease.
+        // After all records are deleted, the last leader epoch is empty: it starts at the log end offset. Removing that
+        // epoch must also remove the old segment files. Otherwise, new batches could follow old batches that have a
+        // higher epoch.
         let has_empty_epoch = self.epochs.entries().last().is_some_and(|entry| entry.start_offset >= offset);
         if offset < self.shared.end() || has_empty_epoch {
             self.truncate(offset).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
@@ -86,7 +88,8 @@ impl Log {
     }
 
     fn truncate(&mut self, offset: i64) -> io::Result<()> {
-        // Flushing first ensures that no outstanding ticket writes an auxiliary file after the truncation.
+        // Flushing first ensures that no earlier flush job writes an outdated index, snapshot or checkpoint file after
+        // the truncation.
         self.sync_now()?;
         let (shared, point) = (self.shared.clone(), self.truncation_point(offset)?);
         let segments = shared.segments.load_full();
@@ -95,8 +98,8 @@ impl Log {
             return self.reset_to(shared.log_start(), last.created_ms);
         }
         let (disk, dir) = (shared.files.disk(), shared.files.disk().open_dir(&shared.dir)?);
-        // The snapshots are listed from disk, because a truncation that failed on a full disk may have left an
-        // untracked one.
+        // The producer snapshots are listed from disk, because a truncation that failed on a full disk may have left
+        // one that is missing from the in-memory list.
         self.snapshots =
             disk.names(&shared.dir)?.iter().filter_map(|name| names::parse_offset(name, ".snapshot")).collect();
         self.snapshots.sort_unstable();
@@ -104,8 +107,8 @@ impl Log {
         let (producers, epochs) = self.rebuild_state(&point)?;
         shared.with_summaries(|all| drop(all.split_off(&last.base_offset)))?;
         summary::remove(disk, &shared.dir, segments[point.segment..].iter().map(|segment| segment.base_offset))?;
-        // The snapshot marks the new end as durable, so that recovery does not mistake a gap between segments for a
-        // torn tail.
+        // A producer snapshot at the new log end offset tells recovery that the log is durable up to there. Without it,
+        // recovery would mistake an offset gap between segments for a torn tail.
         replace_file(disk, &shared.dir.join(names::snapshot(point.end)), &producer_snapshot::encode(&producers))?;
         replace_file(disk, &shared.dir.join(epochs::FILE_NAME), &epochs.encode())?;
         self.truncate_files(&point, last, &*file, &*dir).map_err(io::Error::other)?;
@@ -176,7 +179,8 @@ impl Log {
     ) -> io::Result<()> {
         let (disk, dir) = (self.shared.files.disk(), &self.shared.dir);
         self.shared.bump_generation();
-        // Later snapshots are deleted first, because recovery would otherwise expect the truncated records to exist.
+        // Producer snapshots beyond the new log end offset are deleted first, because recovery would otherwise expect
+        // the truncated records to exist.
         let kept = self.snapshots.partition_point(|&offset| offset <= point.end);
         for offset in self.snapshots.drain(kept..) {
             remove_if_exists(disk, &dir.join(names::snapshot(offset)))?;

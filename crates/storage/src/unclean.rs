@@ -17,11 +17,12 @@ use chronik_protocol::types::{PartitionId, TopicId};
 use crate::checkpoint::parse_number;
 use crate::partition_metadata::{decode_id, encode_id};
 
-/// The name of the file, relative to the data directory.
+/// The name of the file in the data directory that lists the partitions needing recovery after a crash.
 pub const FILE_NAME: &str = "unclean-partitions";
 
 const VERSION: &str = "0\n";
-/// The maximum file size in bytes, enough for more than a million partitions. A larger file is treated as invalid.
+/// The maximum size of the `unclean-partitions` file in bytes, enough for more than a million partitions. A larger file
+/// is treated as invalid.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A set of partitions, identified by topic ID and partition index.
@@ -31,15 +32,16 @@ pub type Partitions = BTreeSet<(TopicId, PartitionId)>;
 pub struct UncleanPartitions {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The open file, or `None` if reopening it after a replacement failed, for example at the open file limit.
+    /// The open `unclean-partitions` file. `None` if it was rewritten and could not be reopened, for example at the
+    /// open file limit.
     file: Option<Arc<dyn File>>,
     len: u64,
     marked: Partitions,
 }
 
 impl UncleanPartitions {
-    /// Reads the list in `dir`. Returns `None` if the file is missing, corrupt or of an unsupported version, in which
-    /// case any partition may be unclean.
+    /// Reads the list of partitions that need crash recovery from `dir`. Returns `None` if the file is missing, corrupt
+    /// or of an unsupported version, in which case any partition may need recovery.
     ///
     /// # Errors
     ///
@@ -52,7 +54,8 @@ impl UncleanPartitions {
         }
     }
 
-    /// Creates or replaces the list in `dir` with the partitions in `marked`. The file is durable on return.
+    /// Creates or replaces the file in `dir` that lists the partitions needing recovery after a crash, filling it with
+    /// `marked`. The file is durable on return.
     ///
     /// # Errors
     ///
@@ -65,7 +68,8 @@ impl UncleanPartitions {
         Ok(UncleanPartitions { disk, path, file: Some(file), len: contents.len() as u64, marked })
     }
 
-    /// Durably marks a partition as unclean. Costs one fsync, or no I/O if the partition is already marked.
+    /// Durably adds a partition to the list of those that need recovery after a crash. Costs one fsync, or no I/O if
+    /// the partition is already listed.
     ///
     /// # Errors
     ///
@@ -85,18 +89,20 @@ impl UncleanPartitions {
             }
             other => other?,
         }
-        // The error kind is dropped because a failed fsync must never be retried, even for `ENOSPC`.
+        // The error kind is dropped so that callers do not treat `ENOSPC` as retriable. A failed fsync must never be
+        // retried.
         file.sync_data().map_err(|error| io::Error::other(error.to_string()))?;
         self.len += text.len() as u64;
         self.marked.insert((topic, partition));
         Ok(())
     }
 
-    /// Durably unmarks every partition for which `keep` returns `false`. Writes nothing if no partition is unmarked.
+    /// Durably removes every partition for which `keep` returns `false` from the list of those that need recovery after
+    /// a crash. Writes nothing if no partition is removed.
     ///
     /// # Errors
     ///
-    /// If the disk is full or the open file limit is reached, the file may still list the unmarked partitions, which is
+    /// If the disk is full or the open file limit is reached, the file may still list the removed partitions, which is
     /// harmless. After any other error, its contents are unknown.
     pub fn retain(&mut self, mut keep: impl FnMut(TopicId, PartitionId) -> bool) -> io::Result<()> {
         let before = self.marked.len();
@@ -105,8 +111,8 @@ impl UncleanPartitions {
             return Ok(());
         }
         let replaced = replace_file(&*self.disk, &self.path, encode(&self.marked).as_bytes());
-        // The file is reopened even if the replacement failed, because later marks must be written to the file that
-        // currently has the name.
+        // The file is reopened even if replacing it failed, because later lines must be appended to whichever version,
+        // old or new, is now at its path.
         self.file = None;
         let opened = self.file().map(drop);
         replaced.and(opened)

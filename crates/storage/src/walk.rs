@@ -20,9 +20,9 @@ use crate::scan::{Scan, ScanItem};
 
 /// The state that recovery rebuilds by scanning the last segments of a log.
 pub(crate) struct Walk {
-    /// The index of the first scanned segment in the listing.
+    /// The index of the first scanned segment in the list of the log's segment files.
     pub first: usize,
-    /// The sealed indexes of the scanned segments. Empty if only the tail of the last segment was scanned.
+    /// The indexes rebuilt for the scanned segments. Empty if only the tail of the last segment was scanned.
     pub indexes: Vec<Indexes>,
     pub producers: ProducerStates,
     pub epochs: EpochCache,
@@ -30,7 +30,8 @@ pub(crate) struct Walk {
     pub appendable: bool,
     pub corrupt_ranges: Vec<CorruptRange>,
     pub torn: Option<TornTail>,
-    /// The segments with trailing bytes from a failed append, as (index in the listing, valid size in bytes).
+    /// The segments with trailing bytes from a failed append, as (index in the list of segment files, valid size in
+    /// bytes).
     pub trimmed: Vec<(usize, u64)>,
     /// Whether a scanned batch has an older leader epoch than the leader epoch cache.
     epoch_conflict: bool,
@@ -39,7 +40,7 @@ pub(crate) struct Walk {
 /// The location at which a torn tail starts.
 #[derive(Clone, Copy)]
 pub(crate) struct TornTail {
-    /// The index of the segment in the listing.
+    /// The index of the torn segment in the list of the log's segment files.
     pub segment: usize,
     pub position: u64,
     /// Whether a valid batch follows the invalid one in the same segment.
@@ -47,9 +48,11 @@ pub(crate) struct TornTail {
 }
 
 impl Recoverer<'_> {
-    /// Scans as little of the log as is safe. Also returns whether more than the tail was scanned.
+    /// Scans as little of the log as recovery safely can. Also returns whether more than the tail of the last segment
+    /// was scanned.
     ///
-    /// `ranges_known` is `false` if the `damaged-ranges` file is corrupt, which forces a scan of the whole log.
+    /// `ranges_known` is `false` if the file that lists the log's corrupt ranges is itself corrupt, which forces a scan
+    /// of the whole log.
     pub fn walk_log(
         &mut self,
         ranges_known: bool,
@@ -157,8 +160,8 @@ impl Recoverer<'_> {
         if walk.epoch_conflict {
             walk = self.walk(0, verify_from, snapshot, EpochCache::default())?;
         }
-        // The scan cannot see epochs that start in a corrupt or missing range. They are copied from the checkpoint,
-        // because a repair accepts only batches whose epoch is known.
+        // The scan cannot see leader epochs that start in a corrupt or missing range. They are copied from the leader
+        // epoch checkpoint, because repairing the range from another replica accepts only batches whose epoch is known.
         let contains =
             |range: &CorruptRange, offset| (range.from_offset..range.to_offset.min(walk.end)).contains(&offset);
         for entry in epochs.iter().flat_map(|checkpointed| checkpointed.entries()) {
@@ -285,16 +288,16 @@ impl Recoverer<'_> {
         self.corrupt_ranges.iter().chain(&walk.corrupt_ranges).filter(at_end)
     }
 
-    /// Updates `walk` at the end of a segment, where `expected` is the next offset, and detects a gap before the next
-    /// segment.
+    /// Updates the recovery state `walk` after a segment has been scanned, and detects an offset gap before the next
+    /// segment. `expected` is the offset after the segment's last batch.
     fn finish_segment(&self, at: usize, next_base: Option<i64>, expected: i64, walk: &mut Walk) {
         let segment_file = self.listing.segments[at];
         let lost = self.ranges_at_end(segment_file, walk).map(|range| range.to_offset).max();
         walk.end = lost.unwrap_or(expected).max(expected);
         walk.appendable = lost.is_none();
         let Some(next_base) = next_base else { return };
-        // Above the durable offset, a gap between segments means that a crash lost records. Only compaction or
-        // advancing the log start offset creates a legitimate gap.
+        // In the part of the log that is not known to be flushed, an offset gap between segments means that a crash
+        // lost records. Only compaction or advancing the log start offset creates a legitimate gap.
         if walk.end < next_base && walk.end >= self.durable_offset && next_base > self.checkpointed.log_start_offset {
             walk.torn = Some(TornTail { segment: at, position: segment_file.len, has_valid_batches: false });
         } else {

@@ -244,8 +244,8 @@ fn segments_emptied_by_compaction_are_merged() {
     (0..30).for_each(|_| append_from_new_producer(&mut log, 600));
     assert_eq!(log_names(&disk).len(), 30, "each segment should contain one batch");
     compact(&mut log, 0, compaction_options(), NOW).expect("compaction should be due");
-    // Sixteen empty batches fill a segment. Only the last compacted segment and the active segment still contain a
-    // record.
+    // Compaction leaves only the headers of the first 28 batches, and 16 such empty batches fill a segment. Only the
+    // last compacted segment and the active segment still contain a record.
     let first_offsets = [0, 16, 28, 29];
     assert_eq!(log_names(&disk), first_offsets.map(|offset| format!("{offset:020}.log")));
     sync(&mut log);
@@ -273,7 +273,8 @@ fn segments_emptied_by_compaction_are_merged() {
 fn empty_last_batch_lets_readers_reach_log_end() {
     let disk = disk();
     let (mut log, _) = open(&disk, &small_segments(), with_recovery_point(0), LastShutdown::Clean);
-    // Compaction removes records without a key. The failed append leaves the active segment empty.
+    // These records have no key, so compaction removes them all. The failed append below rolls a new active segment and
+    // leaves it empty.
     append_some(&mut log, 20, 100);
     let rule = FaultRule {
         call: DiskCall::Write,
@@ -338,7 +339,8 @@ fn corrupt_log_is_not_compacted() {
     assert!(names(&disk).iter().all(|name| !name.ends_with(".cleaned")), "{:?}", names(&disk));
 }
 
-/// A corrupt range refers to byte positions in the original file, so that file must remain until it is repaired.
+/// A segment that is found corrupt during compaction must not be replaced until it is repaired, because the corruption
+/// is recorded by byte position in the original file.
 #[test]
 fn segment_corrupted_during_compaction_is_not_replaced() {
     let disk = disk();
@@ -415,7 +417,8 @@ fn concurrent_retention_does_not_resurrect_deleted_key() {
     );
 }
 
-/// Truncation removes the newer record for a key, so the older record must survive.
+/// The log is truncated during compaction. That removes the newer record for a key, so compaction must not remove the
+/// older one.
 #[test]
 fn truncation_during_compaction_keeps_older_record() {
     let disk = disk();
@@ -653,7 +656,7 @@ fn snapshot_always_covers_compacted_range() {
         fixture.write();
         fixture.compact();
         sync(&mut fixture.log);
-        // Several segments roll before the next flush, and each roll schedules a snapshot.
+        // Several segments roll before the next flush, and each roll schedules a producer snapshot.
         let before = fixture.all_records.clone();
         fixture.write();
         fixture.disk.record();

@@ -140,7 +140,8 @@ fn offset_gap_may_exceed_segment_offset_range() {
     }
 }
 
-/// The snapshot's file name is the only evidence that distinguishes the gap from lost records.
+/// Recovery needs only a producer snapshot's file name, not its contents, to tell a legitimate offset gap from lost
+/// records.
 #[test]
 fn corrupt_snapshot_still_validates_large_gap() {
     let disk = disk();
@@ -153,7 +154,8 @@ fn corrupt_snapshot_still_validates_large_gap() {
     assert_eq!((recovery.truncated_at, read_all(&log).concat()), (None, fetched(&all)));
 }
 
-/// Without the snapshot, recovery would mistake the gap for lost records and truncate the batches after it.
+/// A producer snapshot must be written with a batch that follows a large offset gap. Without it, recovery would mistake
+/// the gap for lost records and truncate the batches after it.
 #[test]
 fn append_after_large_gap_requires_durable_snapshot() {
     let disk = disk();
@@ -187,7 +189,8 @@ fn append_after_large_gap_requires_durable_snapshot() {
     assert_eq!(read_all(&reopened).concat(), [fetched(&[(0, 0)]), next].concat());
 }
 
-/// Each failed attempt has already sealed the active segment.
+/// Each append that fails on a full disk has already finalized the active segment in order to roll it. A retry must
+/// still succeed.
 #[test]
 fn append_after_large_gap_succeeds_after_repeated_enospc() {
     for first in [vec![], vec![(0, 0)]] {
@@ -218,7 +221,8 @@ fn append_after_large_gap_succeeds_after_repeated_enospc() {
     }
 }
 
-/// The log must end right after its last batch, or recovery would report the offsets in the gap as missing.
+/// After truncating to an offset inside an offset gap, the log must end right after its last batch. Otherwise, recovery
+/// would report the offsets in the gap as missing.
 #[test]
 fn truncation_inside_gap_ends_log_before_gap() {
     for (to, end) in [(8, 8), (9, 9), (10, 9), (49, 9), (50, 9), (51, 51), (52, 51), (70, 51), (71, 51), (72, 72)] {
@@ -346,8 +350,8 @@ fn check_epochs(log: &Log, batches: &[Vec<u8>]) {
     assert_eq!(entries, expected);
 }
 
-/// Only the latest snapshot distinguishes a gap between segments from lost records, and truncation deletes that
-/// snapshot.
+/// Recovery needs the latest producer snapshot to tell an offset gap between segments from lost records. Truncation
+/// deletes that snapshot, so it must write a new one.
 #[test]
 fn truncation_after_large_gap_keeps_gap_valid() {
     let disk = disk();
@@ -401,7 +405,8 @@ fn truncation_on_full_disk_can_be_retried() {
     }
 }
 
-/// The leftover snapshot covers records that the second truncation removes.
+/// A failed truncation leaves a producer snapshot behind. A second truncation must delete it, because it covers records
+/// that are removed.
 #[test]
 fn snapshot_from_failed_truncation_is_removed_by_next() {
     let disk = disk();
@@ -422,7 +427,8 @@ fn snapshot_from_failed_truncation_is_removed_by_next() {
     assert_eq!((reopened.log_end_offset(), &recovery.corrupt_ranges[..]), (41, &[][..]));
 }
 
-/// If the empty epoch were kept, a leader that does not know that epoch would request the same truncation forever.
+/// Truncation must remove a leader epoch that has no records. Otherwise, a leader that does not know that epoch would
+/// request the same truncation forever.
 #[test]
 fn truncation_at_log_end_removes_empty_epoch() {
     let disk = disk();
@@ -466,7 +472,7 @@ fn existing_readers_observe_log_reset() {
     assert_eq!(reader.read(200, 1, true, i64::MAX).expect("read from the log"), fetched(&[(200, 8)]));
 }
 
-/// A ticket may still be running on another thread during the reset.
+/// A flush job created before the log is reset may still run on another thread. It must not write the old log's files.
 #[test]
 fn stale_ticket_writes_no_files_after_reset() {
     let disk = disk();

@@ -81,20 +81,20 @@ fn partition_files_match_kafka_format() {
         "00000000000000000005.log",
         &[&batches[5..].concat(), &header.to_bytes()[..], &idempotent[61..]].concat(),
     );
-    // The first entry is for the third batch, because 138 bytes exceed the 100-byte interval. The entries are (offset
-    // 2, position 138) and (offset 4, position 276).
+    // The first offset index entry is for the third batch, because the 138 bytes before it exceed the 100-byte index
+    // interval. The entries are (offset 2, position 138) and (offset 4, position 276).
     assert_file(&disk, "00000000000000000000.index", &hex("00000002 0000008a 00000004 00000114"));
-    // The maximum timestamp is 3000 (offset 1) at the first entry and 4000 (offset 4) at the second.
+    // The time index has two entries, each with the maximum timestamp so far: 3000 (offset 1) and 4000 (offset 4).
     assert_file(&disk, "00000000000000000000.timeindex", &hex("0000000000000bb8 00000001 0000000000000fa0 00000004"));
     assert_file(&disk, "00000000000000000005.index", &hex("00000003 0000008a"));
-    // The timestamp is that of the idempotent batch, 1,700,000,000,000.
+    // The only time index entry has the timestamp of the idempotent producer's batch, 1,700,000,000,000.
     assert_file(&disk, "00000000000000000005.timeindex", &hex("0000018bcfe56800 00000003"));
     assert_file(&disk, "leader-epoch-checkpoint", b"0\n2\n7 0\n8 4\n");
     assert_file(&disk, "partition.metadata", b"version: 0\ntopic_id: ESIzRFVmR4iZqrvM3e7_AA");
-    // The snapshot contains version 1, a CRC and no entries.
+    // The producer snapshot contains version 1, a CRC and no producers.
     assert_file(&disk, "00000000000000000005.snapshot", &hex("0001 48674bc7 00000000"));
-    // The entry has producer ID 0x1234, epoch 3, last sequence 6, last offset 8, offset delta 1, the timestamp, no
-    // coordinator epoch and no open transaction.
+    // The producer snapshot's only entry has producer ID 0x1234, epoch 3, last sequence 6, last offset 8, offset delta
+    // 1, the batch's timestamp, no coordinator epoch and no open transaction.
     let entry = "0000000000001234 0003 00000006 0000000000000008 00000001 0000018bcfe56800 ffffffff ffffffffffffffff";
     let entries = hex(&format!("00000001 {entry}"));
     let snapshot = [&hex("0001")[..], &crc32c::crc32c(&entries).to_be_bytes(), &entries].concat();

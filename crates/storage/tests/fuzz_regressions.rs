@@ -47,7 +47,8 @@ fn add_to_field(disk: &SimDisk, offset: i64, field: usize, delta: u32) {
     disk.corrupt(&dir().join(name), corrupt).expect("modify the file");
 }
 
-/// Deletes the producer snapshots, so that only the recovery point determines the durable offset.
+/// Deletes the producer snapshots, so that recovery has only the recovery point to tell how much of the log was
+/// flushed.
 fn delete_snapshots(disk: &SimDisk) {
     for name in names(disk).iter().filter(|name| name.ends_with(".snapshot")) {
         disk.remove_file(&dir().join(name)).expect("delete the file");
@@ -94,7 +95,8 @@ fn corruption_after_gap_is_reported_to_readers() {
     assert!(is_corrupt(&log, gap), "a read in the gap should report corruption instead of returning nothing");
 }
 
-/// Writes a `damaged-ranges` file that contains `range` and has a valid checksum.
+/// Writes the file that lists a log's corrupt ranges (`damaged-ranges`), with `range` as its content and a valid
+/// checksum.
 fn write_ranges(disk: &SimDisk, range: CorruptRange) {
     let mut out = vec![0, 1, 0, 0, 0, 0, 0, 0, 0, 1];
     let numbers =
@@ -241,7 +243,8 @@ fn lowered_base_offset_does_not_hide_previous_batch() {
             let corrupt = |bytes: &mut Vec<u8>| bytes[position..position + 8].copy_from_slice(&lowest.to_be_bytes());
             disk.corrupt(&dir().join(&name), corrupt).expect("modify the file");
             let (log, _) = open(&disk, &options(), with_recovery_point(30), last_shutdown);
-            // Offsets are read in reverse, because sequential reads would use cached positions and skip the search.
+            // Offsets are read in reverse, because a sequential read would continue at the cached file position and
+            // skip the index lookup.
             for offset in (lowest..bad).chain(bad + 1..30).rev() {
                 let found = log.reader().read(offset, 1, true, 30);
                 assert_eq!(
@@ -279,8 +282,8 @@ fn on_disk(disk: &SimDisk) -> Vec<Vec<u8>> {
 #[test]
 fn out_of_order_leader_epoch_is_repaired() {
     let anywhere = (0..60).flat_map(|bad| [(bad, 0, 7), (bad, 1, 0), (bad, 3, 4)]);
-    // These batches are in closed segments, because a decreasing epoch above the durable offset is treated as a torn
-    // tail.
+    // These batches are in closed segments, because recovery treats a decreasing leader epoch in possibly unflushed
+    // data as a torn tail.
     let within_an_epoch = [7, 18, 30].into_iter().flat_map(|bad| (0..4).map(move |bit| (bad, 3, bit)));
     for (bad, byte, bit) in anywhere.chain(within_an_epoch) {
         for (last_shutdown, recovery_point) in

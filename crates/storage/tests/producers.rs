@@ -96,7 +96,7 @@ fn check_expiration_after_restart(timestamp: i64) {
         builder.push(timestamp, None, Some(&vec![b'v'; len]), &[]);
         builder.build().expect("build the batch")
     };
-    // The large log is closed with a producer snapshot, and the small log without one.
+    // Closing the large log (40,000-byte values) writes a producer snapshot. Closing the small log does not.
     for (len, last_shutdown) in [
         (10, LastShutdown::Clean),
         (10, LastShutdown::Unclean),
@@ -164,7 +164,8 @@ fn producer_state_matches_model_across_restarts() {
                 }
             };
             if batches[0].2 == -1 {
-                // The placeholder entry is removed, because a producer's first batch may start at any sequence.
+                // A new producer has a placeholder batch in the model, used only to pick a sequence number. It is
+                // removed, because a producer's first batch may start at any sequence.
                 model.remove(&producer);
             }
             let expected = model_check(&model, producer, epoch.max(0), sequence, records);
@@ -209,8 +210,8 @@ fn producer_state_matches_model_across_restarts() {
     }
 }
 
-/// Acknowledgments wait for the flush, so it must not need a second directory fsync. A crash may keep an old snapshot,
-/// but must not lose both the old and the new one.
+/// Produce acknowledgments wait for the flush, so deleting the old producer snapshot must not add a second directory
+/// fsync. A crash may keep the old snapshot, but must not lose both the old and the new one.
 #[test]
 fn old_snapshot_is_deleted_after_new_one_is_flushed() {
     let disk = disk();

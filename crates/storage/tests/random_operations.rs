@@ -23,8 +23,8 @@ struct Replica {
     /// The batches that the log must contain.
     batches: Vec<Vec<u8>>,
     log_start: i64,
-    /// The minimum log end offset. It is set when a crash loses the batch after a large offset gap but keeps the
-    /// segment rolled for it.
+    /// A lower bound on the log end offset. It is set when a crash loses a batch that follows a large offset gap, but
+    /// keeps the empty segment that was rolled for that batch.
     min_end: i64,
     /// The offset at or above which a crash may lose records.
     synced: i64,
@@ -119,8 +119,8 @@ impl Replica {
     fn truncate(&mut self) {
         let to = match self.batches.len() {
             0 => return,
-            // The offset is chosen near a recent batch, because a uniformly random offset would almost always fall in a
-            // large gap.
+            // The truncation offset is chosen near a recent batch, because a uniformly random offset would almost
+            // always fall in a large offset gap.
             count => {
                 let near = header_of(&self.batches[count - 1 - self.rng.below(count.min(6) as u64) as usize]);
                 (near.base_offset - 2 + self.rng.below(5) as i64).max(self.log_start)
@@ -153,7 +153,7 @@ impl Replica {
 
     fn on_truncated(&mut self) {
         self.synced = self.end();
-        // The replacement records come from a new leader.
+        // Records appended after a truncation come from a new leader, so the leader epoch increases.
         self.epoch += 1;
         assert_eq!(self.log.synced_offset(), self.synced);
     }

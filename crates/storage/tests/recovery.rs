@@ -166,7 +166,8 @@ fn valid_batches_after_torn_batch_are_saved() {
     flip(&disk, &name, position + 100);
     let tail = contents(&disk, &name)[position as usize..].to_vec();
     let later_contents: Vec<_> = later.iter().map(|name| contents(&disk, name)).collect();
-    // The snapshots are deleted because they would mark the early segments as durable.
+    // The producer snapshots are deleted, because recovery would take them as proof that the early segments were
+    // flushed.
     for name in names(&disk).iter().filter(|name| name.ends_with(".snapshot")) {
         disk.remove_file(&dir().join(name)).expect("delete the file");
     }

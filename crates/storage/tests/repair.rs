@@ -106,7 +106,8 @@ fn incremental_repair_restores_records_and_producer_state() {
         let at: u64 = batches[..batch].iter().map(|batch| batch.len() as u64).sum();
         flip(&disk, "00000000000000000000.log", at + 30);
     }
-    // An empty `damaged-ranges` file is invalid, which forces recovery to verify the whole log.
+    // An empty list of corrupt ranges (`damaged-ranges`) is an invalid file, which forces recovery to verify the whole
+    // log.
     disk.open(&file(CORRUPT_RANGES_FILE), OpenMode::CreateNew).expect("open the file");
     let (mut log, recovery) = open(&disk, &options(), with_recovery_point(8), LastShutdown::Unclean);
     assert_eq!(recovery.corrupt_ranges.len(), 1, "{recovery:?}");
@@ -314,7 +315,8 @@ fn stray_index_file_hides_no_records() {
     assert_eq!(log_names(&disk).len(), names.len());
 }
 
-/// The other replica may have compacted away a tombstone for a key that is still in this log.
+/// Batches with offset gaps must not replace a lost segment. The replica that supplies them may have compacted away a
+/// tombstone for a key that is still in this log.
 #[test]
 fn batches_with_gaps_cannot_restore_lost_segment() {
     let (disk, batches, names) = write_long_log();
@@ -340,7 +342,8 @@ fn batches_with_gaps_cannot_restore_lost_segment() {
     assert_eq!(read_all(&log), batches[first + 5..]);
 }
 
-/// Until it truncates, a former leader may have different records than the new leader at the same offsets.
+/// Repair must not copy a batch of another leader epoch. Until it truncates, a former leader may have different records
+/// than the new leader at the same offsets.
 #[test]
 fn repair_rejects_batch_from_different_leader_epoch() {
     let batch_in_epoch = |epoch| {

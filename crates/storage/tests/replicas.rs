@@ -99,7 +99,8 @@ fn epoch_end(log: &Log, epoch: i32) -> EpochEnd {
     EpochEnd { epoch, end_offset }
 }
 
-/// The number of follower truncations, resets, and resets to the base offset of a fetched batch.
+/// Counts how often a follower truncated its log, emptied it, or emptied it to restart at the base offset of a fetched
+/// batch.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts([u64; 3]);
 
@@ -381,7 +382,8 @@ impl Cluster {
         let contents_of = |Broker { log, high_watermark, .. }: &Broker| {
             assert_eq!(*high_watermark, log.log_end_offset(), "all records should be committed");
             let batches = read_range(log, start, *high_watermark);
-            // The first epoch is excluded, because its start offset depends on which earlier records the replica had.
+            // The first leader epoch is left out of the comparison, because its start offset depends on which earlier
+            // records the replica had.
             let first = batches.first().map_or(start, |batch| header_of(batch).base_offset.max(start));
             let later = log.epochs().entries().iter().filter(|entry| entry.start_offset > first).copied();
             (batches, later.collect::<Vec<_>>())

@@ -83,8 +83,8 @@ fn small_read_does_not_pin_large_buffer() {
     append_some(&mut log, 1, 900_000);
     append_some(&mut log, 1, 100);
     let (reader, end) = (log.reader(), log.log_end_offset());
-    // The cases are: the next batch exceeds the limit, the batch is the last one, and the first batch itself exceeds
-    // the limit.
+    // Three reads are tested: one that stops because the next batch exceeds `max_bytes`, one of the log's last batch,
+    // and one whose first batch alone exceeds `max_bytes`.
     let kept = [(0, 600_000), (2, 600_000), (0, 1)].map(|(from, max_bytes)| {
         let read = || reader.read(from, max_bytes, true, end).expect("read from the log");
         drop(read());
@@ -176,7 +176,8 @@ fn segment_rolls_when_index_is_full() {
     let options = LogOptions { segment_index_bytes: 40, index_interval_bytes: 0, segment_bytes: 1 << 20, ..options() };
     let mut log = open_with(&disk, options);
     (0..12).for_each(|i| append_at(&mut log, NOW + i));
-    // 40 bytes fit five offset entries or three time entries, one of which is reserved for sealing.
+    // A 40-byte index fits five offset entries or three time entries. One time entry is reserved for the final entry
+    // that is added when the segment rolls.
     assert_eq!(base_offsets(&disk), [0, 3, 6, 9]);
 }
 
@@ -560,7 +561,7 @@ fn abandoned_log_writes_no_files_and_rejects_reads() {
     ticket.run().expect("run the sync ticket");
     assert!(names(&disk).is_empty(), "the ticket wrote into another log's directory: {:?}", names(&disk));
     let is_removed = |read: Option<ReadError>| matches!(read, Some(ReadError::Removed));
-    // The new log has empty files with the same names.
+    // Simulate a new log in the recreated directory: empty files with the same names as those of the deleted log.
     for name in ["00000000000000000000.log", "00000000000000000000.index", "00000000000000000000.timeindex"] {
         disk.open(&dir().join(name), OpenMode::CreateNew).expect("open the file");
     }
@@ -623,7 +624,8 @@ fn open_files_stay_within_limit() {
     sync(&mut log);
     assert!(log_names(&disk).len() > 5);
     let batches = read_all(&log);
-    // A deleted file uses disk space until it is closed, so the space that is not freed measures the open files.
+    // A deleted file uses disk space until it is closed. The space that deleting the segments does not free therefore
+    // shows how many are still open.
     let space = |disk: &SimDisk| disk.space(&dir()).expect("query disk space").free_bytes;
     let lens: u64 = log_names(&disk).iter().map(|name| contents(&disk, name).len() as u64).sum();
     let before = space(&disk);

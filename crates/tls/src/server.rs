@@ -49,7 +49,8 @@ pub struct AcceptedClient {
 #[derive(Default)]
 pub struct ClientChain {
     certificates: Vec<CertificateDer<'static>>,
-    /// The verifier that last accepted the chain.
+    /// The verifier that last accepted the client's certificate chain. It changes when the TLS configuration is
+    /// reloaded.
     verifier: Weak<ClientVerifier>,
     /// The earliest expiry time in the chain, in seconds since the Unix epoch.
     valid_until_s: i64,

@@ -312,7 +312,8 @@ async fn trusted_leaf_certificate_cannot_act_as_a_ca() {
         round_trip(&impostor, &trusting(alice.truststore()), "localhost").await.is_err(),
         "a broker certificate signed by a non-CA should be rejected"
     );
-    // The result is the same if the truststore also contains a real CA.
+    // A certificate signed by a trusted non-CA certificate is also rejected if the truststore contains a real CA as
+    // well.
     let authority = TestCa::new("ours");
     let both = pem(format!("{}{text}", authority.0));
     let broker = TlsConfig { truststore: Some(both), ..broker };

@@ -9,7 +9,8 @@ use crate::clients;
 use crate::kill::run_with_timeout;
 use crate::run::{Failed, root, target_dir};
 
-/// Timeout for the run that injects each fault once. The script stops starting new faults after about a minute.
+/// Timeout for the test run that injects each kind of fault once. The Python test script stops starting new faults
+/// after about a minute.
 const EACH_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time by which a randomized run may exceed its requested duration.
 const GRACE_PERIOD: Duration = Duration::from_secs(300);

@@ -26,8 +26,8 @@ const SUITES: [(&str, &[&str]); 4] = [
     ("rskafka", &["--set", "num.partitions=3"]),
     ("franz-go", &[]),
 ];
-/// The suite of librdkafka tests that cover more cases if the broker requires authentication. Each test starts its own
-/// brokers.
+/// The name of the suite that reruns some librdkafka tests against brokers that require authentication, because they
+/// then cover more cases. Each test starts its own brokers.
 const SECURED: &str = "librdkafka-secured";
 /// The secured tests as (test number, security protocol, subtest). An empty subtest runs the whole test. Subtests run
 /// separately because a test stops at its first failing subtest.
@@ -62,7 +62,8 @@ struct Options {
     nodes: Option<String>,
     /// Address of a running broker to test instead of starting one.
     bootstrap: Option<String>,
-    /// The column in which the results are recorded.
+    /// The column of the compatibility table in which the results are recorded. Each column stands for one broker
+    /// setup.
     column: String,
     only: Option<String>,
     /// Name prefixes of the tests to run. An empty list selects all tests.

@@ -24,7 +24,8 @@ fn pages() -> Result<Vec<Page>, Failed> {
 /// Writes every generated page and chart.
 pub fn write() -> Result<(), Failed> {
     pages()?.iter().try_for_each(write_page)?;
-    // The protocol crate is slow to compile, so its own test writes and checks the API reference.
+    // The protocol crate is slow to compile, so xtask does not link it. A test in that crate writes and checks the page
+    // that lists the supported Kafka APIs.
     run(cargo(&["test", "-p", "chronik-protocol", "reference_page"]).env("WRITE_PAGE", "1"))
 }
 

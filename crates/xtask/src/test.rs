@@ -118,8 +118,8 @@ fn split_broker_arg(args: &[String]) -> (PathBuf, &[String]) {
 /// Runs the unit and wire protocol tests. They use the broker binary from the `build` step.
 fn unit_tests() -> Result<(), Failed> {
     let mut command = cargo(&["test", "--quiet", "--workspace", "--profile", PROFILE]);
-    // Use the crash image count of an optimized build. The tests default to a lower count when debug assertions are
-    // enabled.
+    // Make the storage crash test check as many post-crash disk images as in an optimized build. It defaults to fewer
+    // when debug assertions are enabled.
     let images = std::env::var("CHRONIK_CRASH_IMAGES").unwrap_or_else(|_| "50000".into());
     run(command.env("CHRONIK_BIN", broker()).env("CHRONIK_CRASH_IMAGES", images))
 }
@@ -131,12 +131,14 @@ fn number(args: &[String], at: usize, default: u64) -> Result<u64, Failed> {
     }
 }
 
-/// Runs the simulation of standalone brokers. `args` are `[SEEDS] [FIRST] [BROKERS]`.
+/// Runs the deterministic simulation of standalone brokers. `args` are the number of seeds, the first seed and the
+/// number of brokers, all optional.
 pub fn simulate(args: &[String]) -> Result<(), Failed> {
     simulate_with(args, 1, "histories", "invariants_hold_for_all_seeds")
 }
 
-/// Runs the simulation of a cluster whose brokers share a metadata quorum. `args` are `[SEEDS] [FIRST] [BROKERS]`.
+/// Runs the deterministic simulation of a cluster whose brokers share a metadata quorum. `args` are the number of
+/// seeds, the first seed and the number of brokers, all optional.
 pub fn simulate_quorums(args: &[String]) -> Result<(), Failed> {
     simulate_with(args, 3, "quorums", "cluster_invariants_hold_for_all_seeds")
 }

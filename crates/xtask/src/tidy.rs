@@ -45,7 +45,8 @@ const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];
 /// Crates that must not use I/O, clocks, randomness or tasks. They may not depend on any crate in `IMPURE`.
 const PURE: &[&str] = &["protocol", "config", "consensus", "metadata", "coordinator", "replication", "security"];
 const IMPURE: &[&str] = &["tokio", "rand", "getrandom", "rustix", "socket2", "axum", "tracing-subscriber"];
-/// Calls that production code must make through the `env` crate, so that the simulator can replace them.
+/// Direct uses of clocks, threads and other OS facilities, which are banned in production code. It must go through the
+/// `env` crate, so that the simulator can replace them.
 const BANNED: &[&str] = &[
     "Instant::now",
     "SystemTime::now",
@@ -64,7 +65,8 @@ const BANNED: &[&str] = &[
     "RandomState::new",
     "std::env::var",
 ];
-/// The binary crate. It may use banned calls because it reads files and environment variables before an `Env` exists.
+/// The crate that builds the `chronik` binary. It may call the OS directly, because it reads files and environment
+/// variables before the I/O abstraction `Env` exists.
 const COMPOSITION_ROOT: &str = "chronik";
 const MAX_LINES: usize = 800;
 /// The `max_width` of `rustfmt.toml`, which rustfmt does not apply to comments.
@@ -129,7 +131,7 @@ fn check_module_layers(problems: &mut Vec<String>) -> Result<(), Failed> {
         let above = order.iter().take_while(|other| **other != module);
         let text = read(&file)?;
         let production_code = text.split("\n#[cfg(test)]").next().unwrap_or_default();
-        // A module's tests are exempt because they may start a complete broker.
+        // A module's tests may use any other module, because they may start a complete broker.
         let is_test = relative.ends_with("tests");
         for other in above.filter(|other| order.contains(&module.as_str()) && !is_test && uses(production_code, other))
         {

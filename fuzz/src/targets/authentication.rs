@@ -15,7 +15,7 @@ use chronik_security::session::{GRACE_MS, SaslSession};
 const JWKS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"iojj3XQJ8ZX9UtstPLpdcspnCb8dlBIb83SIAbQPb1w"}]}"#;
 const JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJldmEiLCJleHAiOjl9.gFYXbge4FJrlmQu4o-2HbqJYDsIkFSOH-cBYvEgSkOJ9pQLm3rlH0FkakihDe5qL5-Vfddk6Wi6s4rfJ-ydgBw";
 const LIFETIME_MS: u64 = 10_000;
-/// Separator between the steps of an input. The first byte of each step selects its action.
+/// The byte that splits a fuzz input into steps of a SASL session. The first byte of each step selects its action.
 const STEP_SEPARATOR: u8 = b'\n';
 
 static KEYS: LazyLock<Jwks> = LazyLock::new(|| Jwks::parse(JWKS.as_bytes()).expect("the key set is valid"));

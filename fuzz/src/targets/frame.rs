@@ -27,7 +27,8 @@ pub(super) fn run(input: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<_> =
         request::samples().map(|(key, version, body)| request::frame(key, version, &body)).collect();
-    // Add an ApiVersions request with a future version, an unknown API key and a truncated header.
+    // Add three more seed inputs: an ApiVersions request with a future version, a request with an unknown API key, and
+    // a truncated header.
     seeds.push(request::frame(18, 99, &[]));
     seeds.push(request::frame(9999, 0, &[]));
     seeds.push(vec![0, 3, 0]);

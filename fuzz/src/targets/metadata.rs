@@ -20,10 +20,10 @@ const CRC_LEN: usize = 4;
 
 /// Flag in the first input byte: decode the input as a snapshot.
 const SNAPSHOT: u8 = 1;
-/// Flag: give the snapshot a valid magic number, format, feature level, record count and checksum, so that decoding
-/// reaches the records.
+/// Flag in the first input byte: give the snapshot a valid magic number, format, feature level, record count and
+/// checksum, so that decoding reaches the records.
 const FIX_HEADER: u8 = 2;
-/// Flag: decode the input as a metadata log entry, which contains a sequence of records.
+/// Flag in the first input byte: decode the input as a metadata log entry, which contains a sequence of records.
 const ENTRY: u8 = 4;
 
 pub(super) fn run(input: &[u8]) {
@@ -97,7 +97,7 @@ pub(super) fn build_snapshot(bytes: &[u8]) -> Vec<u8> {
     let mut records = 0u64;
     let mut level = 0;
     let mut rest = body;
-    // A one-byte length prefix is enough for the records in a short input.
+    // Each record in the fuzz input has a one-byte length prefix, which is enough because the inputs are short.
     while let Some((&length, after)) = rest.split_first() {
         let (record, after) = after.split_at(usize::from(length).min(after.len()));
         rest = after;
@@ -214,7 +214,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let entries = [&records[..0], &records[..2], &records[5..8], &records[..]];
     seeds.extend(entries.map(|records| [&[ENTRY], &encode_entry(records)[..]].concat()));
     seeds.push([&[ENTRY], &records[0].encode()[..]].concat());
-    // After each record, add a snapshot of the image and the raw record sequence so far.
+    // After each record, add two seed inputs: a snapshot of the metadata image so far, and the raw records so far.
     let mut image = Image::default();
     let mut sequence = vec![SNAPSHOT | FIX_HEADER, 5, 1];
     for (offset, record) in (0..).zip(&records) {

@@ -27,7 +27,8 @@ use crate::budget;
 
 const DATA_DIR: &str = "/data";
 const NOW_MS: i64 = 1_700_000_000_000;
-/// Memory budget per input byte: that of the `metadata` target plus the simulated disk's copies.
+/// Memory budget per input byte: the budget for decoding metadata records, plus the simulated disk's copies of the
+/// file.
 const PER_BYTE: usize = 1024;
 const FIXED: usize = 12 * 1024 * 1024;
 
@@ -35,7 +36,8 @@ const FIXED: usize = 12 * 1024 * 1024;
 const SNAPSHOT: u8 = 1;
 const FIX_CHECKSUMS: u8 = 2;
 const UNCLEAN: u8 = 4;
-/// Flag: set the recovery point to the original log end offset, so that the whole log counts as flushed.
+/// Flag in the first input byte: set the recovery point to the original log end offset, so that the whole log counts as
+/// flushed.
 const DURABLE: u8 = 8;
 
 struct FixedClock;

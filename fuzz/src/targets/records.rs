@@ -16,13 +16,14 @@ use crate::budget;
 const NOW_MS: i64 = 1_700_000_000_000;
 /// Maximum decompressed size of a batch in this target, in bytes.
 const MAX_DECOMPRESSED: usize = 64 * 1024;
-/// Fixed memory budget. It covers the codec and `walk` buffers, the largest LZ4 block that a short input can fill, and
-/// error lists.
+/// Fixed memory budget for one fuzz input. It covers the buffers of the codecs and the record reader, the largest LZ4
+/// block that a short input can fill, and lists of record errors.
 const FIXED: usize = 1536 * 1024;
-/// Memory budget per input byte. `walk` does not retain record data, but LZ4 can expand one byte to 255 within a block.
+/// Memory budget per input byte. The streaming record reader does not retain record data, but LZ4 can expand one byte
+/// to 255 within a block.
 const PER_BYTE: usize = 256;
-/// Fixed memory budget for `iterate`, which returns complete records. Two bytes of a record can decode to a 64-byte
-/// header in a vector that doubles as it grows.
+/// Fixed memory budget for the record reader `iterate`, which returns complete records. Two input bytes can decode to a
+/// record header that takes 64 bytes, in a vector that doubles as it grows.
 const ITERATE_FIXED: usize = FIXED + 96 * MAX_DECOMPRESSED;
 
 /// Flag in the first input byte: recompute the batch checksum and, by default, set a valid length and magic byte.
@@ -68,7 +69,8 @@ fn fix_header(bytes: &[u8], mode: u8) -> Bytes {
     out.freeze()
 }
 
-/// Checks that `walk` and `iterate` accept the same batches and report the same records.
+/// Checks that the two record readers, `walk` (metadata only) and `iterate` (complete records), accept the same batches
+/// and report the same records.
 fn check_readers_agree(header: &BatchHeader, body: &Bytes) {
     let limits = Limits { max_output_bytes: MAX_DECOMPRESSED };
     let mut walked: Vec<RecordMeta> = Vec::with_capacity(MAX_DECOMPRESSED / 7);
@@ -84,8 +86,8 @@ fn check_readers_agree(header: &BatchHeader, body: &Bytes) {
         let mut seen = 0;
         let iterated = records::iterate(header, body, limits).and_then(|mut records| {
             records.try_for_each(|record| {
-                // `walk` must have reported every record that `iterate` returns. The reverse does not hold for a
-                // corrupt body, because `iterate` decompresses the whole body first.
+                // The streaming reader `walk` must have reported every record that the reader `iterate` returns. The
+                // reverse does not hold for a corrupt body, because `iterate` decompresses the whole body first.
                 let (record, meta) = (record?, walked.get(seen));
                 assert!(
                     meta.is_some_and(|meta| matches_meta(header, &record, meta)),
@@ -211,8 +213,8 @@ fn raw_snappy() -> Vec<u8> {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for batch in batches().into_iter().chain([raw_snappy()]) {
-        // The rule bytes select the producer's codec, recompression with each codec, timestamp limits, and a compacted
-        // topic.
+        // Each byte encodes the topic settings to validate against: keep the producer's codec, recompress with each
+        // codec, limit timestamps, or compact the topic.
         for rules in [0xe0, 0x00, 0x20, 0x40, 0x60, 0x80, 0xe5, 0xe2] {
             seeds.push([&[FIX_HEADER, rules], &batch[..]].concat());
         }

@@ -33,7 +33,8 @@ const FIXED: usize = 4 * 1024 * 1024;
 
 /// Flag in the second input byte: open the log as after an unclean shutdown.
 const UNCLEAN: u8 = 1;
-/// Flag: recompute checksums so that parsing reaches the data that they protect.
+/// Flag in the fuzz input's mode byte: recompute the file's checksums, so that parsing reaches the data that they
+/// protect.
 const FIX_CHECKSUMS: u8 = 2;
 const TRUNCATE: u8 = 4;
 const RETAIN: u8 = 8;
@@ -63,7 +64,8 @@ pub(super) fn run(input: &[u8]) {
         let checkpointed =
             CheckpointedOffsets { log_start_offset: log_start.into(), recovery_point: recovery_point.into() };
         let shutdown = if mode & UNCLEAN == 0 { LastShutdown::Clean } else { LastShutdown::Unclean };
-        // Recovery trusts a `damaged-ranges` file that has a valid checksum.
+        // Recovery trusts its list of corrupt ranges (`damaged-ranges`) if the file's checksum is valid, even if the
+        // fuzzer made up the ranges.
         let trusts_ranges_file = name == "damaged-ranges";
         check_log(&disk, checkpointed, shutdown, mode, trusts_ranges_file);
     });
@@ -80,8 +82,8 @@ fn check_checkpoint(disk: &SimDisk, path: &Path) {
     }
 }
 
-/// Checks that recreating a readable `unclean-partitions` file preserves its entries, and that partitions marked later
-/// are added.
+/// Checks that rewriting a readable list of partitions that need crash recovery preserves its entries, and that
+/// partitions can be added afterward.
 fn check_unclean_partitions(disk: &SimDisk) {
     let dir = Path::new(DATA_DIR);
     let read = || UncleanPartitions::read(disk, dir).expect("disk I/O succeeds");
@@ -269,7 +271,8 @@ fn append(log: &mut Log) -> (i64, Bytes) {
     builder.push(NOW_MS, Some(b"key"), Some(b"value"), &[]);
     let bytes = builder.build().expect("one record fits in a batch");
     let header = BatchHeader::parse(&bytes).expect("a batch has a header");
-    // The check may pass or fail, because the fuzzed state may already contain this producer ID.
+    // The sequence number check may pass or fail, because the fuzzed producer state may already contain this producer
+    // ID.
     let _ = log.producers().check(&header, NOW_MS);
     match log.append(&header, &bytes[HEADER_LEN..], NOW_MS) {
         Ok(()) => {}

@@ -235,7 +235,8 @@ impl Broker {
     /// Resets the peak resident set size to the current one, if the kernel supports that (`clear_refs`, Linux 4.0).
     pub fn reset_peak_rss(&self) {
         if let Some(process) = &self.process {
-            // If the reset fails, a peak is also attributed to later test cases, but the memory limit is still checked.
+            // If resetting the peak RSS fails, an earlier peak is also attributed to later test cases, but the memory
+            // limit is still checked.
             let _ = std::fs::write(format!("/proc/{}/clear_refs", process.child.id()), "5");
         }
     }

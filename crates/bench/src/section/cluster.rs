@@ -235,8 +235,8 @@ fn run_failovers(bench: &mut Bench, broker: Broker) -> Result<(), MeasureError> 
     Ok(())
 }
 
-/// Produces one acknowledged record to a tenth of each topic's partitions. Writing to all of them would measure fsync
-/// time rather than leader election time.
+/// Produces one acknowledged record to each of a tenth of every topic's partitions. If all partitions had records, the
+/// failover benchmark would measure fsync time rather than leader election time.
 fn fill(bench: &Bench, bootstrap: &str, topics: u32) -> Result<(), MeasureError> {
     let (topics, partitions) = (topics.to_string(), bench.plan.partitions_per_topic.div_ceil(10).to_string());
     let output =

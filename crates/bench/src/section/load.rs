@@ -1,5 +1,5 @@
-//! Runs the sections that put long-running brokers under load. Each benchmark runs against every broker before the next
-//! one starts, so changes in machine performance affect all brokers equally.
+//! Runs the benchmarks that put long-running brokers under load. Each benchmark runs against every broker before the
+//! next one starts, so changes in machine performance affect all brokers equally.
 
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,7 @@ impl BrokerUnderTest {
 
 /// Starts the brokers, runs the warm-up and measured rounds, and stops the brokers.
 pub fn run(bench: &mut Bench) {
-    // Dropping a setup deletes its data directory, so the setups must outlive the broker processes.
+    // Dropping a `NodeSetup` deletes its data directory, so each must outlive its broker process.
     let (_setups, mut brokers) = launch_all(bench);
     bench.run_rounds(bench.plan.rounds, |bench, round| run_round(bench, &mut brokers, round));
     stop_all(bench, brokers);
@@ -162,7 +162,7 @@ pub fn sync_page_cache() {
     rustix::fs::sync();
 }
 
-/// Returns the subject under which results with `flush.messages=1` are reported, or `None` if `broker` is not Apache
+/// Returns the label under which results with `flush.messages=1` are reported, or `None` if `broker` is not Apache
 /// Kafka.
 pub fn flush_subject_for(broker: Broker) -> Option<Subject> {
     (broker == Broker::Kafka).then_some(Subject::KafkaFlush)

@@ -11,7 +11,8 @@ use crate::results::Metric;
 use crate::section::load::{BrokerUnderTest, sync_page_cache};
 use crate::subject::Subject;
 
-/// Maximum duration of a read-back. The probe times out much earlier if the broker stops responding.
+/// Maximum time to read the produced records back. The benchmark client times out much earlier if the broker stops
+/// responding.
 const READ_TIMEOUT_SECS: u32 = 120;
 
 /// The samples from a produce benchmark and from reading its records back.
@@ -32,7 +33,8 @@ pub fn round(bench: &mut Bench, brokers: &mut [BrokerUnderTest], round: u32) {
     }
 }
 
-/// Records the produce samples, and also the read-back samples if `row` has a consume row.
+/// Records the samples of a produce benchmark. If `row` also defines a consume benchmark, records the samples from
+/// reading the records back under that name.
 pub fn record(
     bench: &mut Bench,
     row: &ProduceRow,
@@ -97,7 +99,8 @@ pub fn read_back(
 ) -> Result<ProbeOutput, MeasureError> {
     let args =
         ["consume", bootstrap, topic, &partitions.to_string(), &acked.to_string(), &READ_TIMEOUT_SECS.to_string()];
-    // The extra 60 s covers the probe's 20 s metadata timeout before the read and its high watermark queries after it.
+    // The extra 60 s covers the benchmark client's 20 s metadata timeout before the read and its high watermark queries
+    // after it.
     let output = bench.client.probe(&args, Duration::from_secs(u64::from(READ_TIMEOUT_SECS) + 60))?;
     verify_read_back(&output.fields, acked, size)?;
     Ok(output)

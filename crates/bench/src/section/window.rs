@@ -47,7 +47,7 @@ fn measure(
     if !output.complete {
         return Err(MeasureError::Incomplete { line: output.fields.line().to_owned() });
     }
-    // The probe sends one extra, untimed record to establish the connection.
+    // The benchmark client sends one extra, untimed record to establish the connection.
     read_back(bench, &bootstrap, &topic, 1, u64::from(count) + 1, row.size)?;
     let fields = &output.fields;
     let acked = fields.number("acked")?;

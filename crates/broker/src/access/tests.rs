@@ -23,7 +23,8 @@ fn origin(name: &str, listener: usize) -> Origin {
     Origin { principal: user(name), ..Origin::new(address, address, listener, 1) }
 }
 
-/// Returns whether the certificate user `name` is accepted as a node by a node whose own principal is `one`.
+/// Returns whether a client with a certificate for user `name` may send inter-node requests to a node that itself
+/// authenticates as `User:one`.
 fn is_accepted_as_node(config: &BrokerConfig, image: &Image, name: &str) -> bool {
     let origin = Origin { own_principal: Some(user("one")), ..origin(name, 0) };
     is_node(config, image, &config.inter_broker.controllers, &origin)

@@ -117,8 +117,7 @@ struct ApiCall {
 }
 
 impl ApiCall {
-    /// Returns the context for a handler. The `Permit` parameter proves that the request has passed its authorization
-    /// guard.
+    /// Returns the context for a handler. The `Permit` parameter proves that the request has passed its ACL checks.
     fn handler_context<'a, B>(&'a self, broker: &'a B, _: &guards::Permit) -> RequestContext<'a, B> {
         self.context(broker)
     }
@@ -169,7 +168,8 @@ impl Api {
         let work = async move {
             let reply = match self.catch_up(&body).await {
                 Ok(()) => {
-                    // The image is read after catching up so that a quorum read is authorized against up-to-date ACLs.
+                    // The metadata image is taken only after catching up with the quorum (`metadata.read.quorum`), so
+                    // that the request is authorized against up-to-date ACLs.
                     let (config, image) = (self.cluster.settings.config(), self.image());
                     let api = (api::by_key(call.header.api_key).map_or("", |api| api.name), call.header.api_version);
                     call.access = Access::new(&call.origin, config, image, &self.audit, api);
@@ -412,7 +412,7 @@ fn reads_metadata(body: &RequestBody) -> bool {
     )
 }
 
-/// Encodes the response to a request that bypasses the guards and handlers, such as a SASL request.
+/// Encodes the response to a request that bypasses authorization and the API handlers, such as a SASL request.
 pub(crate) fn respond<R: Encodable>(header: &RequestHeader, response: &R) -> Reply {
     frame(header.api_key, header.api_version, header.correlation_id, response, VecDeque::new())
 }

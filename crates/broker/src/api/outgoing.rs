@@ -11,7 +11,7 @@ use chronik_protocol::frame::{ResponseFrame, is_placeholder};
 /// The unsent part of an encoded response. A "hole" in the frame is a placeholder for a range of a log file.
 pub(crate) struct Outgoing {
     frame: ResponseFrame,
-    /// The file ranges that fill the frame's holes, in order.
+    /// The log file ranges to send in place of the record placeholders ("holes") in the encoded response, in order.
     files: VecDeque<FileSlice>,
     /// Total size of the response in bytes, including the file ranges.
     pub(crate) size: usize,

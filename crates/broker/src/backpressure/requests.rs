@@ -1,11 +1,12 @@
 //! The broker-wide limit on buffered request bytes (`queued.max.request.bytes`).
 //!
 //! Only bytes that have arrived are counted, so a length prefix reserves nothing. A request counts until its response
-//! is ready. A request that may wait for other clients counts only until it starts.
+//! is ready. A long-polling request, such as Fetch or JoinGroup, is the exception: it counts only until its handler
+//! starts.
 //!
-//! While the limit is reached, no connection starts reading a new frame. Partially read frames are completed one at a
-//! time, so they cannot deadlock; a connection whose partial frame stalls or arrives too slowly is closed. Usage can
-//! therefore exceed the limit by one frame plus one read per connection.
+//! While the limit is reached, no connection starts reading a new request. Partially read requests are completed one at
+//! a time, so they cannot deadlock. A connection whose partial request stalls or arrives too slowly is closed. Usage
+//! can therefore exceed the limit by one request plus one socket read per connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,8 +18,8 @@ pub(crate) struct RequestMemory {
     /// The limit in bytes, or `None` for no limit.
     limit: Option<u64>,
     used: AtomicU64,
-    /// The ID of the one connection that may finish its partial frame while the limit is reached, or 0 for none.
-    /// Connection IDs start at 1.
+    /// The ID of the one connection that may finish reading a partly received request while `queued.max.request.bytes`
+    /// is reached, or 0 for none. Connection IDs start at 1.
     finishing: AtomicU64,
     /// The wakers of the connections that are waiting for memory, by connection ID.
     waiting: Mutex<BTreeMap<u64, Waker>>,
@@ -33,12 +34,13 @@ impl RequestMemory {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Returns whether usage has reached the limit.
+    /// Returns whether the buffered request bytes have reached `queued.max.request.bytes`.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.limit.is_some_and(|limit| self.used.load(Ordering::Acquire) >= limit)
     }
 
-    /// Returns whether the limit is reached and at least one connection is blocked by it.
+    /// Returns whether `queued.max.request.bytes` is reached and at least one connection is waiting for memory as a
+    /// result.
     pub(crate) fn is_contended(&self) -> bool {
         self.is_exhausted() && !self.waiting.lock().is_empty()
     }
@@ -90,8 +92,8 @@ impl RequestMemory {
         mid_frame && claim_slot().map_or_else(|other| other == connection_id, |_| true)
     }
 
-    /// Releases the connection's exclusive right to read past the limit, if it has it. Called when its frame is
-    /// complete or it pauses reading.
+    /// Releases the connection's exclusive right to finish reading a request while `queued.max.request.bytes` is
+    /// reached, if it has that right. Called when the request is complete or the connection pauses reading.
     pub(crate) fn release_slot(&self, connection_id: u64) {
         let released = self.finishing.load(Ordering::Relaxed) == connection_id
             && self.finishing.compare_exchange(connection_id, 0, Ordering::AcqRel, Ordering::Acquire).is_ok();

@@ -67,8 +67,8 @@ impl ResponseMemory {
     }
 }
 
-/// The memory reserved for a Fetch response that is still being built. It counts as unsent until dropped, because other
-/// fetches build their responses concurrently.
+/// The memory reserved for a Fetch response that is still being built. Until this value is dropped, it counts toward
+/// the broker-wide total of unsent response bytes, so that concurrent fetches take it into account.
 pub(crate) struct FetchReservation<'a> {
     memory: &'a ResponseMemory,
     pub(crate) bytes: usize,

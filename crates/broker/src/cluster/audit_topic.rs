@@ -123,7 +123,7 @@ impl AuditTopicWriter {
         if leader == self.settings.node_id() {
             return self.append(topic, &batch, now_ms).await;
         }
-        // The connection is cached again only if the request succeeds.
+        // The connection to the partition leader is kept for reuse only if the request succeeds.
         let mut connection = match leader_connection.take() {
             Some((to, connection)) if to == leader => connection,
             _ => self.peers.connect(leader).await?,

@@ -25,7 +25,8 @@ pub(crate) async fn create_initial_users<'a>(
     max_wait: Duration,
 ) -> Result<(), StartError> {
     let image = controller.image();
-    // The salt secret is set together with the cluster's first SCRAM credential or delegation token.
+    // A non-empty salt secret means that the cluster has had a SCRAM credential or delegation token before, because the
+    // secret is stored together with the first one.
     if !image.salt_secret().is_empty() {
         return Ok(());
     }

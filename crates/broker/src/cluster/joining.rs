@@ -43,8 +43,8 @@ pub(crate) struct JoiningNode {
     pub(crate) address: HostPort,
     /// Addresses of the nodes to contact, from `--join` or the quorum settings.
     pub(crate) seeds: Vec<HostPort>,
-    /// Number of nodes, including this one, that responded to discovery when this node joined. Startup waits for the
-    /// cluster to reach this size. 0 if the node was already a member or is standalone.
+    /// Number of nodes, including this one, that responded when this node contacted the configured addresses to join.
+    /// Startup waits for the cluster to reach this size. 0 if the node was already a member or is standalone.
     pub(crate) expected_nodes: usize,
     /// ID of this node's cluster if its local metadata log is missing or was discarded as corrupt. Such a node must
     /// fetch the metadata from the other members and must not bootstrap a new cluster.
@@ -66,8 +66,8 @@ impl JoiningNode {
         JoinQuorum { node_id, directory_id, host, port, has_log, is_empty }
     }
 
-    /// Builds the information that this node reports during discovery. `cluster_id` is `None` if the node has no
-    /// metadata yet.
+    /// Builds the information that this node reports to other nodes while they look for a cluster to join or form.
+    /// `cluster_id` is `None` if the node has no metadata yet.
     pub(crate) fn discovery_info(&self, cluster_id: Option<&str>) -> DiscoveryInfo {
         DiscoveryInfo {
             node_id: self.node_id,
@@ -81,9 +81,9 @@ impl JoiningNode {
         }
     }
 
-    /// Sends a discovery request to every quorum member and returns whether this node is isolated: it cannot reach a
-    /// majority of the members, or another member knows of an active controller. Call this only while this node knows
-    /// of no active controller.
+    /// Contacts every quorum member and returns whether this node is isolated. It is isolated if it cannot reach a
+    /// majority of the members, or if another member knows of an active controller. Call this only while this node
+    /// knows of no active controller.
     ///
     /// # Errors
     ///
@@ -128,14 +128,14 @@ fn member_addresses(image: &Image) -> Vec<HostPort> {
 
 /// This node's membership in the metadata quorum.
 pub(crate) enum Membership {
-    /// The node is the only owner of its metadata log until other nodes join it.
+    /// The node runs as a single-node cluster: it alone keeps the metadata log, until other nodes join it.
     Standalone,
     /// The node is a quorum member. `known_members` lists members that its local metadata image may not contain yet.
     Member { member_id: u64, known_members: Vec<QuorumMember> },
 }
 
 /// Determines whether this node runs standalone or as a quorum member, and joins the cluster if necessary. A node that
-/// is not a member yet waits without a timeout until enough of its seed nodes respond.
+/// is not a member yet waits, without a timeout, until enough of the nodes that it is configured to join respond.
 pub(crate) async fn resolve_membership(
     node: &mut JoiningNode,
     opened: &OpenedLog,
@@ -147,8 +147,9 @@ pub(crate) async fn resolve_membership(
         announce_member(node, member_id, opened.image(), peers).await?;
         return Ok(Membership::Member { member_id, known_members: Vec::new() });
     }
-    // A node that has never served may have crashed after it was admitted and before it caught up, so an old removal
-    // record does not stop it from joining again.
+    // A record of this node's removal stops it only if it has run as a broker before. Otherwise it may have crashed
+    // after joining but before replicating the metadata, in which case the record is outdated and the node may join
+    // again.
     if let Some(reason) = node.removal_reason(opened.image()).filter(|_| node.has_served) {
         return Err(StartError::RemovedFromCluster(reason));
     }
@@ -180,13 +181,16 @@ fn bootstrap_cluster(
     Ok(Membership::Standalone)
 }
 
-/// Remedy appended to the error when a member is configured to join a different cluster.
+/// Remedy appended to the startup error when this node already belongs to one cluster but is configured to join
+/// another.
 const WRONG_CLUSTER_HINT: &str = ". List only nodes of this node's own cluster in --join, or omit --join. To join the other cluster instead, \
      start with an empty data directory";
 
-/// Announces this member's current address to the other members and learns theirs. Any address may have changed while
-/// this node was offline. Fails if another process runs on a copy of this data directory, if this node was removed, or
-/// if its seed nodes belong to a different cluster.
+/// Announces this quorum member's current address to the other members and learns theirs, because any address may have
+/// changed while this node was offline.
+///
+/// Fails if another process runs on a copy of this data directory, if this node was removed from the cluster, or if the
+/// nodes that it is configured to join belong to a different cluster.
 async fn announce_member(
     node: &JoiningNode,
     member_id: u64,
@@ -195,8 +199,8 @@ async fn announce_member(
 ) -> Result<(), StartError> {
     let own_info = node.discovery_info(image.cluster_id());
     peers.set_discovery_info(own_info.clone());
-    // The list includes this node's previous address. If a process responds there with the same directory ID, this data
-    // directory is a copy of that node's.
+    // The addresses to contact include this node's own previous address. If a running node answers there with the same
+    // directory ID, this data directory is a copy of that node's.
     let recorded_addresses = member_addresses(image);
     let all: BTreeSet<_> = recorded_addresses.iter().chain(&node.seeds).cloned().collect();
     let all: Vec<_> = all.into_iter().collect();
@@ -229,15 +233,16 @@ async fn discover_and_join(
 ) -> Result<Membership, StartError> {
     let had_quorum = opened.had_quorum() || node.lost_log_cluster_id.is_some();
     let mut own_info = node.discovery_info(opened.image().cluster_id().or(node.lost_log_cluster_id.as_deref()));
-    // Other nodes' discovery requests block until this information is set. It is set first so that two starting nodes
-    // do not wait for each other.
+    // This node answers discovery requests only once its own discovery information is set. It is set before contacting
+    // other nodes, so that two starting nodes do not wait for each other.
     peers.set_discovery_info(own_info.clone());
     let mut warn_at = Instant::now() + FIRST_WARNING_DELAY;
-    // By this deadline, the session of an earlier process with the same node ID has expired.
+    // A node ID conflict may be caused by this node's own previous process. By this deadline, that process's broker
+    // session has expired.
     let new_deadline = || Instant::now() + node.session_timeout + WARNING_INTERVAL;
     let mut duplicate_id_deadline = None;
     loop {
-        // The seed list may include this node's own address.
+        // The configured addresses to join (`seeds`) may include this node's own address.
         let responses = peers.discover(&node.seeds).await;
         let responders = || responses.iter().filter_map(|(_, response)| response.as_ref());
         let directories = responders().map(|response| response.directory_id).chain([node.directory_id]);
@@ -245,8 +250,8 @@ async fn discover_and_join(
         let seen = responders().filter(|response| response.cluster_id.is_none()).map(|response| response.directory_id);
         own_info.visible_nodes = seen.chain([node.directory_id]).collect();
         if responses.iter().any(|(_, response)| response.is_none()) {
-            // A node that does not respond may have the cluster's metadata. Reporting an empty set prevents every other
-            // node from bootstrapping a new cluster while this node is still waiting.
+            // A node that did not respond may have an existing cluster's metadata. While waiting for it, this node
+            // reports that it sees no nodes, which prevents the others from bootstrapping a new cluster.
             own_info.visible_nodes.clear();
         }
         peers.set_discovery_info(own_info.clone());
@@ -275,8 +280,9 @@ async fn discover_and_join(
                     discovered.filter_map(|response| response.controller).map(|(host, port)| HostPort { host, port });
                 match send_join_request(node, &cluster_id, controllers.collect(), peers).await {
                     Ok(JoinedQuorum { cluster_id, node_id, member_id, members }) => {
-                        // Membership is persisted before the cluster ID. Otherwise a crash between the two writes would
-                        // let this node bootstrap a second cluster with the same ID.
+                        // The quorum state file, which marks this node as a quorum member, is written before the
+                        // cluster ID goes into `meta.properties`. In the other order, a crash between the two writes
+                        // would let this node bootstrap a second cluster with the same ID.
                         opened.persist_quorum_state().await?;
                         dir.join_cluster(&cluster_id, node_id)?;
                         node.node_id = node_id;

@@ -26,8 +26,8 @@ const HEARTBEAT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const CLUSTER_FORMATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that controlled shutdown waits for partition leadership to move to other brokers.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time that controlled shutdown waits for a controller to respond, and that a leadership transfer waits for
-/// the target. It is short because there is no controller when all nodes stop together.
+/// Maximum time that controlled shutdown waits for a controller to respond, and that a transfer of quorum leadership
+/// waits for the new leader to take over. It is short because there is no controller when all nodes stop together.
 const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without an active controller after which this node checks whether it is isolated or was removed, and the
 /// interval between such checks. It is longer than an election takes.
@@ -47,7 +47,7 @@ pub(crate) struct BrokerLifecycle {
     /// Whether the controller has fenced this broker because its disk accepts no writes. The value comes from heartbeat
     /// responses, because a broker that cannot write its metadata log may never see the fencing record.
     pub(crate) is_fenced_for_disk: watch::Sender<bool>,
-    /// Whether this node is isolated from the rest of the cluster. While it is, `true` is sent again every
+    /// Whether this node is isolated from the rest of the cluster. While it is, subscribers are notified again every
     /// `ISOLATION_TIMEOUT`.
     pub(crate) isolated: watch::Sender<bool>,
     pub(crate) is_shutting_down: AtomicBool,
@@ -97,8 +97,8 @@ impl BrokerLifecycle {
             }
             loop {
                 let before = lifecycle.controller.image();
-                // The heartbeat reports the applied metadata offset, so the reconciler gets a short time to catch up
-                // first.
+                // The heartbeat reports the offset of the metadata that this broker has applied, so wait briefly for
+                // pending metadata changes to be applied first.
                 let _ = timeout(HEARTBEAT_RETRY_INTERVAL, lifecycle.reconciler.wait_until_caught_up()).await;
                 let delay = lifecycle.run_heartbeat_round().await;
                 let is_drained = lifecycle.controller.image().is_drained(lifecycle.node.node_id);
@@ -106,9 +106,11 @@ impl BrokerLifecycle {
                     lifecycle.transfer_leadership().await;
                 }
                 sleep(HEARTBEAT_RETRY_INTERVAL.min(delay)).await;
-                // A heartbeat is sent early in three cases: a new controller has no sessions yet, a departing broker
-                // waits for all brokers to report that they applied its state change, or this node needs a membership
-                // update.
+                // The next heartbeat is sent early in three cases:
+                // - The controller has changed, and the new one has no broker sessions yet.
+                // - A broker's state has changed. A broker that is shutting down waits until all brokers report that
+                //   they have applied the change.
+                // - This node needs to be promoted to voter or to update its address.
                 let needs_heartbeat = |image: &Arc<Image>| {
                     image.epoch() != before.epoch()
                         || !image.shares_brokers(&before)
@@ -125,13 +127,15 @@ impl BrokerLifecycle {
         }));
     }
 
-    /// Waits until the metadata records that this node was removed, and then raises a fatal error. The image is already
-    /// newer than this node's registration, so a removal from before it joined cannot match.
+    /// Waits until the metadata records that this node was removed from the cluster, and then raises a fatal error. A
+    /// removal from before the node last joined cannot trigger this, because the local metadata already includes the
+    /// node's current registration.
     async fn watch_for_removal(&self) {
         let mut images = self.controller.subscribe();
         let removed = images.wait_for(|image| self.node.removal_reason(image).is_some()).await;
         let reason = removed.ok().and_then(|image| self.node.removal_reason(&image));
-        // A broker that is already shutting down finishes its clean shutdown instead.
+        // If the broker is already shutting down, its removal from the cluster is not treated as a fatal error, so that
+        // the shutdown finishes cleanly.
         if let Some(reason) = reason.filter(|_| !self.is_shutting_down.load(Ordering::Relaxed)) {
             self.raise_fatal_error(reason);
         }
@@ -160,8 +164,9 @@ impl BrokerLifecycle {
     async fn poll_members(&self) -> String {
         loop {
             sleep(ISOLATION_TIMEOUT).await;
-            // Without a controller, it is unknown whether other brokers still serve this broker's partitions, so this
-            // broker stops treating itself as fenced for disk.
+            // A broker that was fenced for a full or failed disk turns clients away so that they use other brokers.
+            // Without a controller it is unknown whether other brokers still serve its partitions, so that state is
+            // cleared.
             self.is_fenced_for_disk.send_if_modified(std::mem::take);
             let is_isolated = match self.node.is_isolated(&self.controller.image(), &self.peers).await {
                 Ok(is_isolated) => is_isolated,
@@ -221,8 +226,9 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Sends a heartbeat and handles the disk fencing and metadata divergence reported in the response. Returns `None`
-    /// if no controller responds within the heartbeat interval.
+    /// Sends a heartbeat and acts on the response, which may report that this broker is fenced because its disk accepts
+    /// no writes, or that its metadata differs from the majority's. Returns `None` if no controller responds within the
+    /// heartbeat interval.
     async fn send_heartbeat(&self) -> Option<Result<HeartbeatResponse, HeartbeatError>> {
         let heartbeat = BrokerHeartbeat {
             broker_id: self.node.node_id,
@@ -252,8 +258,8 @@ impl BrokerLifecycle {
             (&response, heartbeat.fingerprint)
         {
             let reason = format!(
-                "this node's metadata has diverged from the majority of nodes (local fingerprint: {local}; majority: \
-                 {majority})"
+                "this node's metadata has diverged from the majority of nodes: the hashes of their metadata at the \
+                 same offset differ (local fingerprint: {local}; majority: {majority})"
             );
             self.raise_fatal_error(reason);
         }
@@ -283,7 +289,7 @@ impl BrokerLifecycle {
     }
 
     /// Transfers leadership of the metadata log to another voter if this node is the leader. Unless this node is
-    /// shutting down, the target must be neither fenced nor drained.
+    /// shutting down, the target must not be fenced or marked with `broker.drain=true`.
     async fn transfer_leadership(&self) {
         let log = self.controller.log();
         let image = log.image();
@@ -294,7 +300,8 @@ impl BrokerLifecycle {
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(member.node_id));
         for voter in voters.filter(|member| member.node_id != self.node.node_id) {
             if log.leader().is_active_leader && log.transfer(voter.node_id).await.is_ok() {
-                // An offline voter does not take over, so the next voter is tried after the timeout.
+                // A leadership transfer to an offline voter never completes, so the next voter is tried after the
+                // timeout.
                 let _ = timeout(NO_CONTROLLER_TIMEOUT, leader.wait_for(|leader| !leader.is_active_leader)).await;
             }
         }

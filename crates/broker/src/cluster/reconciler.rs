@@ -128,8 +128,8 @@ fn affects_partitions(old_image: &Image, new_image: &Image) -> bool {
         || affects_fetchers(old_image, new_image)
 }
 
-/// Returns whether the set of partitions that this broker follows may have changed. New topics count, because followers
-/// start fetching immediately, whereas a leader opens its log on first use.
+/// Returns whether the set of partitions for which this broker is a follower may have changed. Creating a topic counts
+/// as a change, because followers start fetching immediately, whereas a leader opens its log on first use.
 fn affects_fetchers(old_image: &Image, new_image: &Image) -> bool {
     let changed = new_image.partitions_version().max(new_image.topics_version()) > old_image.offset();
     changed && new_image.brokers().nth(1).is_some()

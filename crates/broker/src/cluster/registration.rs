@@ -62,8 +62,8 @@ impl Registration {
             let (reason, is_final) = match controller.register_broker(request).await {
                 Ok(Ok(registered)) => return Ok(registered.broker_epoch),
                 Ok(Err(e)) => (e.to_string(), !e.is_retriable()),
-                // If the controller is another node, it transfers leadership when it cannot write to its disk, so a
-                // retry can succeed.
+                // The controller is out of disk space or file descriptors. If it is another node, a retry can succeed,
+                // because a controller that cannot write to its disk transfers leadership.
                 Err(e @ SubmitError::OutOfResources { .. }) => {
                     (e.to_string(), controller.log().leader().is_active_leader)
                 }

@@ -32,7 +32,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes requested in one repair fetch.
 const MAX_FETCH_BYTES: usize = 8 << 20;
 
-/// Background task that repairs corrupt ranges from other in-sync replicas.
+/// Background task that replaces corrupt records in the local logs with copies from other in-sync replicas.
 pub(crate) struct ReplicaRepairer {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
@@ -45,12 +45,13 @@ pub(crate) struct ReplicaRepairer {
 /// part of the key, so the remainder of a partly repaired range is not logged again.
 type LoggedRanges = BTreeSet<(PartitionKey, Offset, Offset)>;
 
-/// The result of trying to repair a range from one replica.
+/// The result of trying to replace a corrupt offset range with the copy from one other replica.
 enum RepairResult {
     Repaired,
-    /// The source replica cannot read the range either, or has different records at those offsets.
+    /// The replica that was asked for a copy cannot read the corrupt range either, or has different records at those
+    /// offsets.
     NotOnSource,
-    /// The attempt was inconclusive and may succeed later.
+    /// The repair attempt was inconclusive and may succeed later.
     RetryLater,
 }
 
@@ -92,8 +93,8 @@ impl ReplicaRepairer {
         }
         let mut previous_ranges = Vec::new();
         loop {
-            // A partly repaired range reappears as a shorter range, so the loop continues until a pass makes no
-            // progress.
+            // If only part of a corrupt range is repaired, the rest is reported as a new, shorter range, so the loop
+            // continues until a pass makes no progress.
             let ranges = partition.ranges_to_repair();
             if ranges == previous_ranges {
                 return;
@@ -112,8 +113,8 @@ impl ReplicaRepairer {
         }
     }
 
-    /// Tries to repair a range from each of the other in-sync replicas in turn, starting with the leader. Only in-sync
-    /// replicas are used because they have the same records that this log had.
+    /// Tries to repair a corrupt offset range from each of the other in-sync replicas in turn, starting with the
+    /// leader. Only in-sync replicas are used because they have the same records that this log had.
     async fn repair_range(&self, partition: &Arc<Partition>, metadata: &PartitionMetadata, range: CorruptRange) {
         let node_id = self.settings.node_id();
         let mut sources: Vec<_> = metadata.isr().iter().copied().filter(|id| *id != node_id).collect();
@@ -145,7 +146,7 @@ impl ReplicaRepairer {
     }
 
     async fn repair_from(&self, source: BrokerId, partition: &Arc<Partition>, range: CorruptRange) -> RepairResult {
-        // The source returns its first batch in full even if the batch exceeds this limit.
+        // The other replica returns its first batch in full even if the batch exceeds this size limit.
         let size = if range.is_missing() { MAX_FETCH_BYTES as u64 } else { range.to_position - range.from_position };
         let max_bytes = size.min(MAX_FETCH_BYTES as u64) as i32;
         let batches = match self.fetch(source, partition.key, partition.repair_fetch_position(&range), max_bytes).await
@@ -157,7 +158,8 @@ impl ReplicaRepairer {
         let missing = batch_headers(&batches).take_while(|header| header.last_offset() < range.to_offset);
         let bytes = missing.filter_map(|header| header.size()).sum::<usize>().min(batches.len());
         if batches.is_empty() {
-            // The source returns only records below its high watermark, which has not reached this range yet.
+            // The replica that supplies the copy returns only records below its high watermark, which has not reached
+            // the corrupt range yet.
             return RepairResult::RetryLater;
         }
         let (partition, now_ms) = (partition.clone(), self.env.clock.wall_ms());
@@ -169,9 +171,9 @@ impl ReplicaRepairer {
         }
     }
 
-    /// Fetches committed records from another broker's local replica, starting at `from_offset`. The result is
-    /// `OffsetOutOfRange` also if that replica diverges from this one, which is detected by comparing `epoch_before`,
-    /// the leader epoch of the preceding record.
+    /// Fetches committed records from another broker's replica, leader or not, starting at `from_offset`.
+    /// `epoch_before` is the leader epoch of the preceding local record. If it shows that the two logs diverge, the
+    /// result is `OffsetOutOfRange`.
     async fn fetch(
         &self,
         source: BrokerId,

@@ -141,8 +141,8 @@ impl Checkpoints {
                     (*offset, is_lowered) = (end, true);
                 }
             }
-            // The log is truncated to below the lost range and will fetch those offsets again, so the loss marker no
-            // longer applies.
+            // `lost_before` records that the log's first segments went missing. If the log is truncated to below that
+            // offset, the replica fetches those records again, so the entry is removed.
             if entries.lost_before.get(&name).is_some_and(|lost_before| *lost_before > end) {
                 is_lowered = entries.lost_before.remove(&name).is_some();
             }

@@ -21,8 +21,8 @@ use crate::directory::unclean::UncleanTracker;
 
 const META_PROPERTIES: &str = "meta.properties";
 const LOCK: &str = ".lock";
-/// Names that may exist in a directory that is otherwise new: file system artifacts, version control placeholders, and
-/// `secure`, which holds the credentials for joining a cluster.
+/// File names that may exist in a directory that still counts as new: file system artifacts, version control
+/// placeholders, and `secure`, which holds the credentials for joining a cluster.
 const ALLOWED_IN_NEW_DIRECTORY: [&str; 6] = [".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found", "secure"];
 /// Name of the clean shutdown marker, the same as Kafka's. It is written as the last step of a clean shutdown and
 /// removed at startup.
@@ -73,7 +73,7 @@ pub enum DataDirError {
     NotEmpty {
         /// Path of the directory.
         dir: String,
-        /// Name of the first unexpected entry.
+        /// Name of the first unexpected file or subdirectory.
         name: String,
     },
     /// The operation needs an existing data directory, but there is no `meta.properties`.
@@ -231,8 +231,8 @@ impl DataDir {
         }
     }
 
-    /// Restores the clean shutdown marker if it existed when the directory was opened. Every log that this process
-    /// opened must be closed first.
+    /// Writes the clean shutdown marker back if it existed when the directory was opened, because opening removes it.
+    /// Every log that this process opened must be closed first.
     pub(crate) fn restore_clean_marker(&self) -> io::Result<()> {
         if self.was_clean { self.mark_clean() } else { Ok(()) }
     }
@@ -302,10 +302,12 @@ impl DataDir {
         }
     }
 
-    /// Returns whether the path still refers to the directory that was locked, and marks the directory as failed if
-    /// not. Writes by path would go to a different directory, and writes to open files could be lost.
+    /// Returns whether the data directory's path still refers to the directory that was locked at startup, and marks
+    /// the directory as failed if not. New files would otherwise go to a different directory, and writes to open files
+    /// could be lost.
     pub(crate) fn check_in_place(&self) -> bool {
-        // An error from the check is ignored, because the next write by path reports the problem.
+        // An I/O error from this check is ignored, because the next write that opens a file in the directory reports
+        // the problem.
         let has_moved = matches!(self.lock.is_in_place(), Ok(false));
         if has_moved {
             self.fail("the directory was removed, unmounted or replaced while the broker was running");
@@ -362,7 +364,7 @@ impl DataDir {
                     } else {
                         info!(
                             free_bytes = space.free_bytes,
-                            "free disk space has reached log.dirs.min.free.bytes again: accepting produce requests"
+                            "free disk space is back above log.dirs.min.free.bytes: accepting produce requests"
                         );
                     }
                 }

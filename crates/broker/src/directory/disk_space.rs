@@ -10,9 +10,9 @@ use tracing::{info, warn};
 /// Number of bytes by which free space must grow before the disk stops counting as full. It covers one batch of the
 /// default `message.max.bytes` and the accompanying files.
 const RESUME_FREE_BYTES: u64 = 2 << 20;
-/// Time in milliseconds without a failed write after which the disk stops counting as full if at least
-/// `RESUME_FREE_BYTES` are free. This covers limits other than bytes, such as inodes or quotas. It is longer than the
-/// retry backoff of clients.
+/// Time in milliseconds without a failed write after which the disk stops counting as full, provided that at least
+/// `RESUME_FREE_BYTES` are free. This lets the broker resume when the cause was an inode or quota limit, which free
+/// space does not reflect. It is longer than the retry backoff of clients.
 const QUIET_PERIOD_MS: u64 = 30_000;
 
 /// Tracker of disk-full errors. The disk counts as full from the first such error until a poll finds that the condition
@@ -25,15 +25,15 @@ struct State {
     /// The lowest free space in bytes at any write that failed since the last poll, or `None` if none failed. It is
     /// sampled at the failure because space may have been freed by the next poll.
     free_at_failure: Option<u64>,
-    /// The ongoing disk-full period, or `None` if polls have not found one.
+    /// The current period of being out of disk space, or `None` if the periodic free space check has not detected one.
     full_period: Option<FullPeriod>,
 }
 
 /// A period during which the disk counts as full.
 struct FullPeriod {
-    /// The lowest free space seen during the period, in bytes.
+    /// The lowest free space seen while the disk has counted as full, in bytes.
     free_bytes: u64,
-    /// Monotonic time in milliseconds of the last poll that found a failed write.
+    /// Monotonic time in milliseconds of the last free space check that found that a write had failed.
     last_failure_ms: u64,
 }
 
@@ -117,8 +117,8 @@ mod tests {
         assert!(!space.is_full());
     }
 
-    /// Free space must be sampled when the write fails. Otherwise the failure looks like an inode or quota limit, and
-    /// the broker stays fenced for the whole quiet period.
+    /// Free space must be sampled when the write fails, not at the next poll. Otherwise a briefly full disk looks like
+    /// an inode or quota limit, and the broker stays fenced until no write has failed for `QUIET_PERIOD_MS`.
     #[test]
     fn disk_full_only_between_polls_recovers_at_next_poll() {
         let space = DiskSpace::default();

@@ -85,7 +85,7 @@ impl LogDirs {
     }
 
     /// Deletes the `.log` files of a removed partition to free disk space. `partition.metadata` is kept, because it
-    /// must identify the directory's topic for as long as a checkpoint refers to the directory.
+    /// must identify the directory's topic for as long as a checkpoint file has an entry for the partition.
     pub(crate) fn remove_logs(&self, topic: &str, index: PartitionId) -> io::Result<()> {
         let dir = self.path_of(topic, index);
         let names = match self.dir.disk().names(&dir) {
@@ -128,7 +128,8 @@ impl LogDirs {
     }
 }
 
-/// Schedules a job that deletes the first directory in the queue and then schedules the next one.
+/// Schedules a background job that deletes the first directory in the deletion queue and then schedules the job for the
+/// next directory.
 fn remove_first(tasks: Arc<dyn Tasks>, disk: Arc<dyn Disk>, removals: Arc<Mutex<VecDeque<PathBuf>>>) {
     tasks.clone().run_blocking(Box::new(move || {
         let Some(path) = removals.lock().front().cloned() else { return };

@@ -1,5 +1,6 @@
-//! The data directory: its identity, lock and health, and the directory-wide state about partition logs (checkpoints,
-//! stray partitions and unclean partitions).
+//! The data directory: its identity, lock and health, and the directory-wide state about partition logs. That state
+//! consists of the checkpoint files, the partitions that the metadata does not assign to this broker ("stray"), and
+//! those that need recovery after a crash ("unclean").
 
 mod checkpoints;
 mod data_dir;

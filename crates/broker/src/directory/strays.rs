@@ -28,24 +28,27 @@ use chronik_protocol::types::PartitionKey;
 
 const STRAY_DIR: &str = "stray";
 
-/// Names of the checkpoint files that are kept next to a topic's stray partitions.
+/// Names of the checkpoint files in `stray/<topic id>/`, which holds partitions that the metadata does not assign to
+/// this broker.
 const CHECKPOINTS: [&str; 3] = [checkpoint::RECOVERY_POINT, checkpoint::LOG_START, checkpoint::HIGH_WATERMARK];
 
-/// Config key in a CreateTopics request that restores a topic from its stray partitions. The value is the topic ID. It
-/// may be empty if only one topic with that name has stray partitions.
+/// Config key in a CreateTopics request that restores a topic from partitions that were moved to `stray/` because the
+/// metadata did not assign them to this broker. The value is the topic ID. It may be empty if `stray/` holds only one
+/// topic with that name.
 pub(crate) const STRAY_TOPIC_ID: &str = "stray.topic.id";
 
 #[derive(Clone)]
 pub(crate) struct Stray {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
-    /// The log's recovery point and log start offset when it was moved aside.
+    /// The log's recovery point and log start offset when its directory was moved to `stray/`.
     pub(crate) checkpointed: CheckpointedOffsets,
-    /// The log's checkpointed high watermark when it was moved aside.
+    /// The log's checkpointed high watermark when its directory was moved to `stray/`.
     pub(crate) high_watermark: Offset,
 }
 
-/// The stray partitions in the data directory. Callers must hold the `Partitions::opening` lock to change them.
+/// The stray partitions: those found on disk that the metadata does not assign to this broker, and that are kept in
+/// `stray/` instead of being deleted. Callers must hold the `Partitions::opening` lock to change them.
 pub(crate) struct Strays {
     dir: Arc<DataDir>,
     partitions: Mutex<BTreeMap<PartitionKey, Stray>>,
@@ -64,7 +67,8 @@ impl Strays {
         self.root().join(encode_id(topic_id))
     }
 
-    /// Loads the stray partitions that earlier processes moved aside.
+    /// Loads the list of partitions that earlier runs moved to `stray/` because the metadata did not assign them to
+    /// this broker.
     pub(crate) fn load(&self) -> io::Result<()> {
         let disk = self.dir.disk();
         let mut found = BTreeMap::new();
@@ -90,13 +94,18 @@ impl Strays {
         Ok(())
     }
 
-    /// Reads the checkpoint files of a stray topic. An unreadable file is treated as empty. A log without a recovery
-    /// point is scanned in full when it is restored.
+    /// Reads the checkpoint files that are kept with a topic's partitions in `stray/`. An unreadable file is treated as
+    /// empty. A log without a recovery point is scanned in full when it is restored.
     fn read_checkpoints(&self, dir: &Path) -> [Offsets; 3] {
         CHECKPOINTS.map(|name| {
             let read = checkpoint::read_offsets(&**self.dir.disk(), &dir.join(name));
-            read.inspect_err(|e| warn!("ignoring an unreadable checkpoint file of a stray topic: {e}"))
-                .unwrap_or_default()
+            read.inspect_err(|e| {
+                warn!(
+                    "ignoring an unreadable checkpoint file of a stray topic (one that was moved to stray/); its logs \
+                 are scanned in full if they are restored: {e}"
+                )
+            })
+            .unwrap_or_default()
         })
     }
 
@@ -108,13 +117,15 @@ impl Strays {
         self.partitions.lock().values().cloned().collect()
     }
 
-    /// Returns whether a topic with this name has stray partitions.
+    /// Returns whether `stray/` holds partitions of a topic with this name. They were moved there because the metadata
+    /// did not assign them to this broker.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
         self.partitions.lock().values().any(|stray| stray.topic.as_str() == name)
     }
 
-    /// Selects the stray topic to restore and returns its ID and partition count. `id` is the value of
-    /// [`STRAY_TOPIC_ID`]. If `num_partitions` is -1, the count is the highest stray partition index plus one.
+    /// Selects the topic to restore from the partitions that were moved to `stray/`, and returns its ID and partition
+    /// count. `id` is the value of [`STRAY_TOPIC_ID`]. If `num_partitions` is -1, the count is the highest partition
+    /// index in `stray/` plus one.
     ///
     /// # Errors
     ///
@@ -133,7 +144,12 @@ impl Strays {
         }
         let ids = topics.keys().copied().map(encode_id).collect::<Vec<_>>().join(", ");
         let found = match (id, topics.len()) {
-            (_, 0) => return Err(format!("there are no stray partitions of topic '{name}' on this broker")),
+            (_, 0) => {
+                return Err(format!(
+                    "there are no stray partitions of topic '{name}' on this broker: its stray/ directory holds \
+                     nothing to restore the topic from"
+                ));
+            }
             ("", 1) => topics.pop_first(),
             ("", _) => {
                 return Err(format!(
@@ -143,8 +159,12 @@ impl Strays {
             }
             (id, _) => decode_id(id).and_then(|id| topics.remove_entry(&id)),
         };
-        let (topic_id, min_partitions) = found
-            .ok_or_else(|| format!("no stray topic named '{name}' has the ID {id}; available topic IDs: {ids}"))?;
+        let (topic_id, min_partitions) = found.ok_or_else(|| {
+            format!(
+                "no stray topic named '{name}' has the ID {id} (in this broker's stray/ directory); available topic \
+                 IDs: {ids}"
+            )
+        })?;
         match num_partitions {
             -1 => Ok((topic_id, min_partitions)),
             fewer if fewer < min_partitions => {
@@ -154,7 +174,8 @@ impl Strays {
         }
     }
 
-    /// Creates the target directory for each stray topic and writes the partitions' checkpoint entries there.
+    /// Creates `stray/<topic id>/` for each topic in `strays`, the partitions that the metadata does not assign to this
+    /// broker, and writes their checkpoint entries there.
     pub(crate) fn prepare(&self, strays: &[Stray]) -> io::Result<()> {
         let disk = self.dir.disk();
         for topic_strays in strays.chunk_by(|a, b| a.key.topic_id == b.key.topic_id) {
@@ -178,8 +199,8 @@ impl Strays {
         disk.sync_dir(self.dir.path())
     }
 
-    /// Moves partition directories into the directories created by [`Strays::prepare`]. Returns the partitions that
-    /// could not be moved, each with its error.
+    /// Moves the directories of stray partitions (those that the metadata does not assign to this broker) into the
+    /// directories created by [`Strays::prepare`]. Returns the partitions that could not be moved, each with its error.
     pub(crate) fn set_aside<'a>(&self, strays: &'a [Stray]) -> Vec<(&'a Stray, io::Error)> {
         let disk = self.dir.disk();
         let mut failed = Vec::new();
@@ -193,10 +214,11 @@ impl Strays {
         failed
     }
 
-    /// Moves a stray partition back to `path`. Does nothing if the partition is not stray or `path` exists.
+    /// Moves a partition from `stray/`, where it was kept while the metadata did not assign it to this broker, back to
+    /// `path`. Does nothing if the partition is not in `stray/` or `path` exists.
     ///
     /// `recover` runs first and must leave the log cleanly closed, so that after a crash the partition is either still
-    /// stray or fully recovered.
+    /// in `stray/` or fully recovered.
     pub(crate) fn restore(
         &self,
         key: PartitionKey,
@@ -218,13 +240,15 @@ impl Strays {
         if !partitions.keys().any(|other| other.topic_id == key.topic_id)
             && let Err(e) = disk.remove_dir_all(&dir)
         {
-            warn!(dir = %dir.display(), "cannot delete the topic's stray directory after restoring its last partition: {e}");
+            warn!(dir = %dir.display(),
+                "cannot delete the topic's stray directory after restoring its last partition; the leftover \
+                 directory in stray/ holds no records: {e}");
         }
         Ok(())
     }
 
-    /// Stops tracking the stray partitions of a deleted topic. Returns their directory for the caller to delete, or
-    /// `None` if the topic has none.
+    /// Forgets the partitions of a deleted topic that were moved to `stray/`. Returns their directory for the caller to
+    /// delete, or `None` if the topic has none there.
     pub(crate) fn forget(&self, topic_id: TopicId) -> Option<PathBuf> {
         let mut partitions = self.partitions.lock();
         let before = partitions.len();

@@ -15,8 +15,8 @@ use chronik_protocol::types::PartitionKey;
 pub(crate) struct UncleanTracker {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// Partitions that the previous process left unclean. `None` means that this is unknown, so every partition counts
-    /// as unclean.
+    /// Partitions that need crash recovery because the previous process was writing to them. `None` means that this is
+    /// unknown, so every partition needs recovery.
     left_unclean: Option<Partitions>,
     /// State that is set when startup recovery has finished.
     recovered: OnceLock<RecoveredState>,
@@ -29,13 +29,14 @@ struct RecoveredState {
 }
 
 impl UncleanTracker {
-    /// Reads the list of unclean partitions that the previous process left. The list is ignored after a clean shutdown.
+    /// Reads the list of partitions that the previous process was writing to, which need crash recovery. The list is
+    /// ignored after a clean shutdown.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: PathBuf, was_clean: bool) -> io::Result<Self> {
         let left_unclean = if was_clean { Some(Partitions::new()) } else { UncleanPartitions::read(&*disk, &dir)? };
         Ok(UncleanTracker { disk, dir, left_unclean, recovered: OnceLock::new() })
     }
 
-    /// Returns whether a partition's log must be opened as clean or as unclean.
+    /// Returns whether a partition's log was closed cleanly or needs crash recovery when it is opened.
     pub(crate) fn start_mode(&self, key: PartitionKey) -> LastShutdown {
         let name = (key.topic_id, key.index);
         let unclean = match (self.recovered.get(), &self.left_unclean) {
@@ -46,7 +47,8 @@ impl UncleanTracker {
         if unclean { LastShutdown::Unclean } else { LastShutdown::Clean }
     }
 
-    /// Records that all unclean partitions except `unrecovered` are recovered and durable. Call this only once.
+    /// Records that startup has recovered and flushed every partition that needed crash recovery, except those in
+    /// `unrecovered`. Call this only once.
     pub(crate) fn finish_recovery(&self, unrecovered: Partitions) -> io::Result<()> {
         let marks = UncleanPartitions::create(self.disk.clone(), &self.dir, unrecovered.clone())?;
         self.recovered
@@ -63,14 +65,16 @@ impl UncleanTracker {
         self.recovered.get().ok_or_else(|| io::Error::other("startup recovery has not finished"))
     }
 
-    /// Marks a partition as unclean before the first write to its log. The first call for a partition blocks on an
-    /// fsync. Returns the errors of [`UncleanPartitions::mark`].
+    /// Records on disk that a partition's log will need recovery if this process crashes. Call this before the first
+    /// write to the log. The first call for a partition blocks on an fsync. Returns the errors of
+    /// [`UncleanPartitions::mark`].
     pub(crate) fn mark(&self, key: PartitionKey) -> io::Result<()> {
         self.recovered_state()?.marks.lock().mark(key.topic_id, key.index)
     }
 
-    /// Clears the marks of all partitions except unrecovered ones and those for which `keep` returns true. No partition
-    /// can be marked while `keep` runs. Returns the errors of [`UncleanPartitions::retain`].
+    /// Shrinks the on-disk list of partitions that need recovery after a crash. A partition stays listed if `keep`
+    /// returns true or its startup recovery failed. No partition can be added while `keep` runs. Returns the errors of
+    /// [`UncleanPartitions::retain`].
     pub(crate) fn retain(&self, keep: impl Fn(PartitionKey) -> bool) -> io::Result<()> {
         let recovered = self.recovered_state()?;
         let keep = |topic_id, index| {

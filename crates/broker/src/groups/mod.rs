@@ -59,7 +59,8 @@ pub(crate) struct Groups {
     timers: Mutex<BTreeSet<(i64, String)>>,
     /// Wakes the timer task when a new timer is earlier than all existing ones.
     timer_wakeup: Notify,
-    /// Tracks running store tasks: each holds a receiver, so the channel is closed when none is running.
+    /// Tracks the tasks that are writing group state to the metadata log. Each holds a receiver, so the channel is
+    /// closed when none is running.
     store_tasks: watch::Sender<()>,
 }
 
@@ -82,15 +83,15 @@ struct LoadedGroupState {
     durability_waiters: Vec<oneshot::Sender<Result<(), ErrorCode>>>,
     /// Whether a task is writing this group's changes, or its deletion, to the metadata log.
     storing: bool,
-    /// Whether this group counts toward [`MAX_UNSTORED_GROUPS`].
+    /// Whether this group is not in the metadata log yet, and so counts toward [`MAX_UNSTORED_GROUPS`].
     unstored: bool,
     /// Whether the group has been removed from the map of loaded groups. A caller that still holds a reference must
     /// look the group up again.
     is_unloaded: bool,
     /// The metadata offset up to which this broker is known to have been the group's only coordinator since loading it.
     coordinator_offset: Offset,
-    /// Whether another broker may have taken over as coordinator. If so, pending changes are discarded instead of
-    /// stored.
+    /// Whether another broker may have taken over as the group's coordinator. If so, pending changes are discarded
+    /// instead of written to the metadata log.
     is_lost: bool,
 }
 
@@ -106,8 +107,8 @@ pub(crate) struct GroupListing {
 enum LoadGroupError {
     /// This broker is not the group's coordinator.
     NotCoordinator,
-    /// The group does not exist, and either the operation does not create groups or [`MAX_UNSTORED_GROUPS`] has been
-    /// reached.
+    /// The group does not exist and was not created: either the operation does not create groups, or too many new
+    /// groups are not in the metadata log yet ([`MAX_UNSTORED_GROUPS`]).
     NotFound,
 }
 
@@ -136,8 +137,8 @@ impl AnyGroup {
         }
     }
 
-    /// Returns whether the group has no members and no unwritten changes. Pending member IDs of a classic group do not
-    /// prevent deletion.
+    /// Returns whether the group has no members and no changes that still have to be written to the metadata log. In a
+    /// classic group, a member ID that was handed out but has not joined yet does not prevent deletion.
     fn may_be_deleted(&self) -> bool {
         match self {
             AnyGroup::Classic(group) => group.may_be_deleted(),
@@ -194,7 +195,7 @@ impl Groups {
 
     /// Applies a new metadata image. Unloads the groups that may have moved to another coordinator, failing their
     /// pending requests with `NOT_COORDINATOR`. Loads this broker's groups that have members, which starts their
-    /// session timeouts. Only the reconciler calls this.
+    /// session timeouts. Only the task that applies metadata changes (`Reconciler`) calls this.
     pub(crate) async fn apply_image(self: &Arc<Self>, image: &Image) {
         let loaded: Vec<_> = self.loaded.lock().values().cloned().collect();
         let node_id = self.settings.node_id();
@@ -204,8 +205,8 @@ impl Groups {
                 if state.coordinator_offset >= image.offset() {
                     continue;
                 }
-                // Another broker may have been the coordinator between two images. In that case the in-memory state is
-                // stale, and the group must be reloaded.
+                // This broker may have lost and regained the coordinator role between the last applied metadata image
+                // and this one. In that case the in-memory state is stale, and the group must be reloaded.
                 if image.is_coordinator_since(node_id, &loaded.id, state.coordinator_offset) {
                     state.coordinator_offset = image.offset();
                     continue;
@@ -227,8 +228,8 @@ impl Groups {
         }
     }
 
-    /// Submits a group write to the controller. The controller accepts it only if no other broker can have been the
-    /// group's coordinator after metadata offset `since`.
+    /// Submits a change of a group's state or offsets to the controller. The controller accepts it only if no other
+    /// broker can have been the group's coordinator after metadata offset `since`.
     fn submit(
         &self,
         since: Offset,
@@ -306,7 +307,9 @@ impl Groups {
                     for (member_id, timeout) in group.tick(&snapshot.view()) {
                         let cause = match timeout {
                             MemberTimeout::Session => "session timeout expired",
-                            MemberTimeout::Rebalance => "it did not revoke or rejoin within the rebalance timeout",
+                            MemberTimeout::Rebalance => {
+                                "it did not revoke its partitions or rejoin within the rebalance timeout"
+                            }
                         };
                         info!(group = loaded.id, member_id, "removed member from consumer group: {cause}");
                     }
@@ -393,7 +396,8 @@ impl Groups {
         AnyGroup::Classic(Box::new(ClassicGroup::new(self.classic_settings())))
     }
 
-    /// Runs `operation` with the group locked, loading the group if necessary, and then applies the resulting effects.
+    /// Runs `operation` with the group locked, loading the group if necessary. Afterwards sends the responses, starts
+    /// the metadata log writes and sets the timer that the operation calls for.
     fn with_group<R>(
         self: &Arc<Self>,
         group_id: &str,
@@ -413,8 +417,8 @@ impl Groups {
         }
     }
 
-    /// Applies the effects of an operation: sends responses, starts a store task if there are changes, updates the
-    /// timer, and unloads the group if it is idle.
+    /// Completes an operation on a group: sends its responses, starts a task that writes any changes to the metadata
+    /// log, updates the group's timer, and unloads the group if it is idle.
     fn apply_effects(
         self: &Arc<Self>,
         loaded: &Arc<LoadedGroup>,
@@ -463,7 +467,8 @@ impl Groups {
         self.remove_entry(loaded, timer_ms);
     }
 
-    /// Stops counting the group toward [`MAX_UNSTORED_GROUPS`], because it has been stored or unloaded.
+    /// Stops counting the group toward [`MAX_UNSTORED_GROUPS`], the limit on groups that exist only in memory. Call
+    /// this when the group has been written to the metadata log or unloaded.
     fn count_as_stored(&self, state: &mut LoadedGroupState) {
         if std::mem::take(&mut state.unstored) {
             self.unstored.fetch_sub(1, Ordering::Relaxed);

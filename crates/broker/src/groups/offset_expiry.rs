@@ -6,7 +6,8 @@ use chronik_metadata::Image;
 use chronik_metadata::image::{CommittedOffset, Group};
 use chronik_metadata::record::TopicPartitions;
 
-/// Which of a group's committed offsets its members are using.
+/// Which of a group's committed offsets are in use, meaning that a member subscribes to their topic. Such offsets do
+/// not expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetUsage {
     /// The group has no members.
@@ -17,10 +18,10 @@ pub(crate) enum OffsetUsage {
     Unknown,
 }
 
-/// Returns the group's expired offsets by topic, each topic with the latest commit time among them.
+/// Returns the group's expired offsets grouped by topic, and for each topic the latest commit time among them.
 ///
-/// An unused offset expires `retention_ms` after it was committed or after its classic group became empty, whichever is
-/// later. An explicit expiry time from the commit request takes precedence.
+/// If no member uses an offset, it expires `retention_ms` after it was committed or after its classic group became
+/// empty, whichever is later. An explicit expiry time from the commit request takes precedence.
 pub(crate) fn expired_offsets(
     image: &Image,
     group: &Group,

@@ -34,7 +34,7 @@ pub(crate) struct Committer<'a> {
 }
 
 impl AnyGroup {
-    /// Returns which committed offsets the group's members are using.
+    /// Returns the topics whose committed offsets are still in use by the group's members and so must not expire.
     fn offset_usage(&self) -> OffsetUsage {
         match self {
             AnyGroup::Classic(group) => match (group.state(), group.subscribed_topics()) {
@@ -109,7 +109,8 @@ impl Groups {
         let result = tokio::select! {
             biased;
             result = queued => result,
-            // The write is already queued and proceeds even if its future is dropped.
+            // The client does not wait for the offset commit to be written. The write is already queued and proceeds
+            // even if its future is dropped.
             () = std::future::ready(()), if acks == CommitAcks::None => return Ok(rejected),
         };
         match result {
@@ -150,8 +151,8 @@ impl Groups {
 
     /// Deletes an empty group and its offsets. The first attempt is submitted before the returned future is polled.
     pub(crate) fn delete(self: &Arc<Self>, group_id: &str) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
-        /// Backoff between retries while a write for the group, such as the last member leaving, is in progress. After
-        /// the last retry the client gets `COORDINATOR_LOAD_IN_PROGRESS`.
+        /// Backoff between attempts to delete a group while a metadata log write for it, such as the last member
+        /// leaving, is in progress. After the last attempt the client gets `COORDINATOR_LOAD_IN_PROGRESS`.
         const RETRY_BACKOFFS_MS: [u64; 5] = [2, 10, 50, 250, 1_000];
         let (first, groups, group_id) = (self.remove(group_id, false), self.clone(), group_id.to_owned());
         async move {
@@ -173,8 +174,8 @@ impl Groups {
             if state.group.is_dead() {
                 return Err(ErrorCode::GroupIdNotFound);
             }
-            // As in Kafka, pending member IDs do not block an explicit deletion. They do block the automatic removal of
-            // an expired group.
+            // As in Kafka, a member ID that was handed out but has not joined yet (KIP-394) does not block
+            // DeleteGroups. It does block the automatic removal of an expired group.
             let is_deletable = if only_without_offsets { state.group.is_idle() } else { state.group.may_be_deleted() };
             if !is_deletable {
                 return Err(ErrorCode::NonEmptyGroup);
@@ -182,8 +183,8 @@ impl Groups {
             if state.storing {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
-            // The group stays loaded in the `Dead` state until it is removed from the image, so that no request reloads
-            // it during the deletion.
+            // The group stays loaded in the `Dead` state until it is removed from the metadata image, so that no
+            // request reloads it during the deletion.
             state.group.shut_down(ErrorCode::CoordinatorNotAvailable, out);
             state.storing = true;
             let request = RemoveGroups { group_ids: vec![group_id.to_owned()], only_without_offsets };
@@ -208,7 +209,8 @@ impl Groups {
                 Ok(other) => unreachable!("unexpected controller response to RemoveGroups: {other:?}"),
                 Err(e) => Err(e.code()),
             };
-            // The error is ignored because the group may have moved to another coordinator.
+            // Failing to clear the group's write-in-progress flag is harmless: the group may have moved to another
+            // coordinator.
             let _ = groups.with_group(&group_id, false, |state, _, _| state.storing = false);
             // The send fails only if the client has disconnected.
             let _ = done.send(result);
@@ -263,8 +265,8 @@ impl Groups {
         }
     }
 
-    /// Removes expired offsets, and empty groups that have no offsets left. `retention_ms` is the offset retention
-    /// period.
+    /// Removes expired offsets, and removes empty groups that have no offsets left. `retention_ms` is the offset
+    /// retention period.
     pub(crate) async fn expire_offsets(self: &Arc<Self>, retention_ms: i64) {
         for (index, (group_id, _)) in self.controller.image().groups().enumerate() {
             if index % GROUPS_PER_YIELD == 0 {
@@ -273,7 +275,8 @@ impl Groups {
             let now_ms = self.env.clock.wall_ms();
             let queued = self.with_group(group_id, false, |state, _, _| {
                 if state.storing || state.has_pending_writes() {
-                    // A write is pending, so the group's state and timestamp in the image are stale.
+                    // A change to the group has not reached the metadata log yet, so its stored state and timestamp are
+                    // stale. The group is skipped in this expiration check.
                     return None;
                 }
                 let image = self.controller.image();
@@ -298,7 +301,7 @@ impl Groups {
                     group = group_id,
                     "removed expired offsets, or deleted the group because it has no members and no offsets"
                 ),
-                // The group has become active again or was already deleted.
+                // There is nothing to expire after all: the group has become active again or was already deleted.
                 Err(ErrorCode::NonEmptyGroup | ErrorCode::GroupIdNotFound | ErrorCode::CoordinatorLoadInProgress) => {}
                 Err(error) => warn!(
                     group = group_id,

@@ -19,7 +19,7 @@ use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState};
 const MAX_BUSY_RETRIES: u32 = 40;
 const BUSY_RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The next write for a group.
+/// The next change of a group's state to write to the metadata log.
 enum GroupWrite {
     Generation(GroupRecord),
     /// The accumulated changes of a consumer group, if any, and the requests that are waiting for them to become
@@ -51,8 +51,8 @@ pub(super) async fn store(groups: Arc<Groups>, loaded: Arc<LoadedGroup>) {
             let mut state = loaded.state.lock();
             let next = state.take_next_write(&loaded.id);
             state.storing = next.is_some();
-            // Waiters are notified only after `storing` is updated, because a client may delete the group immediately
-            // afterwards.
+            // Waiting requests are answered only after `storing` (write in progress) is updated. A client may delete
+            // the group as soon as it has its response, and a deletion is rejected while `storing` is set.
             for done in completed.drain(..) {
                 // The send fails only if the client has disconnected.
                 let _ = done.send(Ok(()));
@@ -77,8 +77,8 @@ pub(super) async fn store(groups: Arc<Groups>, loaded: Arc<LoadedGroup>) {
         state.durability_waiters.extend(waiting);
         state.fail_durability_waiters(error);
         if let AnyGroup::Consumer(_) = &state.group {
-            // The in-memory group is ahead of the metadata log, so it is unloaded and later reloaded from the stored
-            // state.
+            // The write failed, so the in-memory group has changes that the metadata log lacks. It is unloaded, and
+            // later reloaded from the metadata log.
             return groups.unload(&loaded, state);
         }
     }
@@ -191,7 +191,8 @@ mod tests {
         assert_eq!(run_write(&[Err(SubmitError::Busy)]), (Err(SubmitError::Busy), MAX_BUSY_RETRIES + 1));
     }
 
-    /// The write may already have been applied, and applying it again could undo a later write.
+    /// A group write with an unknown outcome must not be retried: it may already have been applied, and applying it
+    /// again could undo a later write.
     #[test]
     fn write_with_unknown_outcome_is_not_retried() {
         let failed = SubmitError::Failed { reason: "EIO".into() };

@@ -47,7 +47,7 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
                 "first leave should wait for the blocked fsync"
             );
         }
-        // The second leave is queued behind the write of the first.
+        // The second member's leave request is queued behind the blocked metadata log write for the first member's.
         let second = groups.consumer_heartbeat(GROUP, leave_request("b"), true, all());
         tokio::pin!(second);
         assert!(tokio::time::timeout(Duration::ZERO, &mut second).await.is_err());

@@ -35,8 +35,8 @@ impl<B> RequestContext<'_, B> {
         format!("/{}", self.origin.peer.ip().to_canonical())
     }
 
-    /// Yields to other connections if the time slice has expired. To preserve request order, this connection then
-    /// starts no further request until [`RequestContext::mark_applied`] is called.
+    /// Yields to other connections if this request has used up its time slice. To preserve request order, this
+    /// connection then starts no further request until [`RequestContext::mark_applied`] is called.
     pub(crate) async fn yield_if_expired(&self, time_slice: &mut TimeSlice, clock: &dyn chronik_env::clock::Clock) {
         if time_slice.is_expired(clock) {
             self.origin.has_pending_effects.store(true, Ordering::Relaxed);
@@ -44,7 +44,8 @@ impl<B> RequestContext<'_, B> {
         }
     }
 
-    /// Marks the request as applied, which allows the connection to start its next request.
+    /// Signals that the request has taken effect (for example, its records are appended), which allows the connection
+    /// to start its next request.
     pub(crate) fn mark_applied(&self) {
         self.origin.has_pending_effects.store(false, Ordering::Relaxed);
     }

@@ -59,11 +59,11 @@ pub(crate) struct Meter {
     usage: Arc<ClientQuotas>,
     clock: Arc<dyn Clock>,
     start: Instant,
-    /// Thread time in nanoseconds, excluding the current poll.
+    /// Thread time spent handling the request, in nanoseconds, excluding the poll of its future that is in progress.
     spent_ns: AtomicU64,
     /// The thread time that has already been charged to the request quota, in nanoseconds.
     charged_ns: AtomicU64,
-    /// The start of the current poll, in nanoseconds since `start`.
+    /// When the current poll of the request's future began, in nanoseconds since `start`.
     poll_start_ns: AtomicU64,
     throttle_ms: AtomicI64,
 }
@@ -134,7 +134,8 @@ impl<B> RequestContext<'_, B> {
         throttle_ms
     }
 
-    /// Refunds bytes that were charged but will not be sent. The throttle time is not reduced.
+    /// Returns bytes to the client's quota that were charged but will not be sent. The throttle time already computed
+    /// is not reduced.
     pub(crate) fn refund(&self, quota_type: QuotaType, amount: usize) {
         if let Some(meter) = self.meter {
             meter.usage.refund(&meter.quotas, quota_type, self.client(), meter.now_ms(), amount as f64);

@@ -18,8 +18,8 @@ use crate::access::Access;
 use crate::network::{ListenerAccounts, Network};
 use crate::origin::Origin;
 
-/// The client of one secured HTTP connection. The connection carries a single request, so it cannot outlive a revoked
-/// credential.
+/// The client of one HTTP connection that requires authentication. The connection carries a single request, so a
+/// revoked credential cannot keep working on it.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) network: Arc<Network>,
@@ -58,8 +58,8 @@ impl Caller {
         }
     }
 
-    /// Checks the credentials against the listener's SASL mechanisms and returns the principal from the first mechanism
-    /// that accepts them.
+    /// Checks the HTTP client's credentials against the SASL mechanisms of the listener named in
+    /// `http.security.listener.name`, and returns the principal from the first mechanism that accepts them.
     async fn authenticate(&self, mut mechanisms: Vec<Mechanism>, credentials: Credentials) -> Option<Principal> {
         let (Credentials { user, secret }, Origin { listener, peer, .. }) = (credentials, self.origin.clone());
         mechanisms.retain(|mechanism| (*mechanism == Mechanism::OAuthBearer) == user.is_none());

@@ -11,7 +11,11 @@ use crate::metrics::TopicTraffic;
 pub(super) fn write_exporter_metrics(text: &mut Exposition, snapshot: &Snapshot) {
     text.family("kafka_brokers", MetricType::Gauge, "Number of brokers in the cluster")
         .sample(&[], snapshot.image.brokers().count());
-    text.family("kafka_broker_info", MetricType::Gauge, "Broker ID and first registered address (always 1)");
+    text.family(
+        "kafka_broker_info",
+        MetricType::Gauge,
+        "Always 1; the labels give each broker's ID and first registered address",
+    );
     for broker in snapshot.image.brokers() {
         if let Some(endpoint) = broker.endpoints.first() {
             let address = format!("{}:{}", endpoint.host, endpoint.port);

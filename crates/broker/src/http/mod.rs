@@ -51,7 +51,8 @@ pub(crate) struct MonitoredBroker {
     pub(crate) requests: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) metrics: Arc<Metrics>,
-    /// The lock that allows only one scan of all partition logs on the blocking thread pool at a time.
+    /// Lock that lets only one metrics scrape at a time scan the partition logs, because the scan occupies a thread of
+    /// the blocking pool.
     pub(crate) log_scan_lock: Arc<Mutex<()>>,
     /// Whether the broker has finished starting and is not shutting down.
     pub(crate) ready: Arc<AtomicBool>,
@@ -117,8 +118,8 @@ async fn metrics(
     }
     let format = Format::from_accept_header(headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()));
     let collect = async {
-        // Scrapes run one at a time, and a scrape that is canceled while queued never starts, because the broker shares
-        // this small blocking thread pool.
+        // Scrapes run one at a time because they use the small blocking thread pool that the broker also needs. A
+        // scrape that is canceled while it waits for its turn never starts.
         let lock = broker.log_scan_lock.clone().lock_owned().await;
         let shared = broker.clone();
         let work = move || {

@@ -17,7 +17,8 @@ pub(super) fn render(text: &mut Exposition, broker: &MonitoredBroker, snapshot: 
     let (log, image) = (&**broker.controller.log(), &*snapshot.image);
     write_raft_metrics(text, log, image, snapshot.node_id);
     write_controller_metrics(text, log, image);
-    // The reconciler reports `Offset::MAX` once the broker is shutting down, so cap the value at the image's offset.
+    // The task that applies metadata changes reports `Offset::MAX` as its applied offset during shutdown, so cap the
+    // value at the metadata image's offset.
     let applied = broker.reconciler.applied_offset().min(image.offset());
     let name = "kafka_server_brokermetadatametrics_last_applied_record_offset";
     text.family(name, MetricType::Gauge, "Offset of the last metadata record that this broker has applied")

@@ -77,8 +77,8 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
                 served = serve(incoming, caller, routes) => served.unwrap_or_else(|e| debug!(%peer, "HTTP connection lost: {e}")),
             }
         });
-        // Serve on a worker. The control thread must stay free for elections, and the handshake thread may be flooded
-        // through another port.
+        // Serve the HTTP connection on a worker thread. The control thread must stay free for controller elections, and
+        // the thread for TLS and SASL handshakes may be flooded through another listener.
         network.env.tasks.spawn_on(0, served);
     }
 }

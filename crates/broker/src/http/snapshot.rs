@@ -25,7 +25,8 @@ pub(super) struct Snapshot {
     pub(super) partitions: Vec<PartitionRow>,
     pub(super) groups: Vec<GroupRow>,
     pub(super) traffic: Vec<TrafficRow>,
-    /// Totals over all partitions, including those omitted from `partitions`.
+    /// Partition counts over all partitions, including those that get no per-partition metrics because of
+    /// `metrics.max.partitions`.
     pub(super) counts: PartitionCounts,
     pub(super) isr_shrinks: u64,
     pub(super) isr_expands: u64,
@@ -77,7 +78,8 @@ pub(super) struct TrafficRow {
 }
 
 impl Snapshot {
-    /// Takes a snapshot. Blocks, because computing time lag and the size of a closed log may read from disk.
+    /// Collects the partition and consumer group state for one metrics scrape. Blocks, because computing consumer lag
+    /// in seconds and the size of a closed log may read from disk.
     pub(super) fn take(broker: &MonitoredBroker) -> Self {
         let image = broker.controller.image();
         let mut budget = broker.settings.config().max_metric_partitions;
@@ -143,7 +145,8 @@ fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
             omitted += group.offsets().len() as u64;
             continue;
         }
-        // The group itself uses one unit of the budget, so groups without offsets are limited too.
+        // Each consumer group counts as one item toward the limit on reported offsets, so that the number of groups
+        // without offsets is limited too.
         budget -= group.offsets().len() + 1;
         let offsets = group.offsets().iter().filter_map(|committed| {
             let topic = image.topic_by_id(committed.topic_id)?;
@@ -179,7 +182,8 @@ fn group_rows(broker: &MonitoredBroker, image: &Image) -> (Vec<GroupRow>, u64) {
 
 /// A cache of the append times of the oldest record that each consumer group has not consumed.
 struct LagTimes {
-    /// The append times that the previous scrape found.
+    /// The append times of the records at committed offsets, cached from the previous metrics scrape to compute
+    /// consumer lag in seconds.
     previous: AppendTimes,
     current: AppendTimes,
 }
@@ -189,8 +193,8 @@ impl LagTimes {
         let key = (topic.id, index, offset);
         let appended_ms = match (broker.partitions.get_if_open(topic.id, index), self.previous.get(&key)) {
             (Some(partition), _) => appended_ms(&partition, offset)?,
-            // Use the cached time for a closed log. The log has not changed, and opening it on every scrape would
-            // prevent its eviction.
+            // Use the cached append time for a closed log. The log has not changed, and opening it on every scrape
+            // would keep an idle log open forever.
             (None, Some(cached)) => *cached,
             (None, None) => appended_ms(&*broker.partitions.get_leader(topic, index).ok()?, offset)?,
         };

@@ -41,8 +41,8 @@ pub(crate) struct LogMetrics {
     pub(crate) unclean_elections: Counter,
     /// The number of records that this broker truncated because the partition leader does not have them.
     pub(crate) truncated_records: Counter,
-    /// The number of truncated records that were known to be committed, which means that a leader without them was
-    /// elected.
+    /// The number of committed records that this broker truncated as a follower. Any such record means that a replica
+    /// that lacked it was elected leader.
     pub(crate) lost_records: Counter,
 }
 

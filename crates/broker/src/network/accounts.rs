@@ -78,8 +78,8 @@ impl Accounts for ListenerAccounts<'_> {
     }
 
     fn delegation_token(&self, hash: Hash, token_id: &str) -> (Credential, Option<Principal>) {
-        // The decoy salt must differ from that of a user with the same name. Otherwise equal salts would reveal that
-        // the name does not exist.
+        // An unknown token ID gets a fake SCRAM credential. Its salt must differ from the fake salt for a user with the
+        // same name, or equal salts would reveal that the name does not exist.
         let decoy = self.decoy_credential(hash, &format!("token {token_id}"), &[]);
         let lookup = || {
             let digest = TokenHmac::new(self.config.delegation_tokens.as_ref()?.secret_key.reveal(), token_id).digest();

@@ -6,14 +6,16 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use tokio::time::{Duration, Instant};
 
-/// The backlog that each charged connection adds to its address. An address is limited once its backlog reaches
-/// `MAX_BACKLOG`, which allows a burst of 1,000 connections and then 100 per second.
+/// The time that each connection that closes without authenticating adds to its IP address's leaky bucket, which drains
+/// in real time. The address is rate-limited once the bucket holds `MAX_BACKLOG`. This allows a burst of 1,000
+/// connections and then 100 per second.
 const COST_PER_CONNECTION: Duration = Duration::from_millis(10);
 const MAX_BACKLOG: Duration = Duration::from_secs(10);
 /// The maximum number of tracked addresses. When it is reached, the state of all addresses is cleared.
 const MAX_TRACKED_ADDRESSES: usize = 65_536;
 
-/// A leaky-bucket rate limiter that stores, for each address, the time at which its backlog will have drained.
+/// A per-IP leaky-bucket rate limiter for connections that close without authenticating. It stores, for each address,
+/// the time at which its bucket will be empty.
 #[derive(Default)]
 pub(crate) struct AuthRateLimiter(BTreeMap<IpAddr, Instant>);
 

@@ -67,8 +67,8 @@ impl SaslAuthenticator {
     /// starts a re-authentication.
     pub(super) fn intercepts(&self, frame: &[u8]) -> bool {
         let session = &self.state.lock().session;
-        // A SaslHandshake that comes too soon after the last authentication is left to the regular handler, as on a
-        // listener without SASL.
+        // A SaslHandshake that comes too soon after the last authentication does not start a re-authentication. It goes
+        // to the normal request handler, which responds as it would on a listener without SASL.
         let is_reauthentication =
             frame::api_key(frame) == Some(SaslHandshakeRequest::KEY) && session.may_begin(self.now_ms());
         is_reauthentication || session.identity().is_none() || session.pending_mechanism().is_some()
@@ -87,7 +87,8 @@ impl SaslAuthenticator {
         Ok(())
     }
 
-    /// See [`SaslSession::check_revocation`].
+    /// Fails if the credential that the client authenticated with is no longer valid. See
+    /// [`SaslSession::check_revocation`].
     pub(super) fn check_revocation(&self) -> Result<(), SessionError> {
         self.state.lock().session.check_revocation(&self.accounts())
     }

@@ -35,8 +35,8 @@ use crate::api::{self, Reply};
 use crate::origin::Origin;
 use crate::time_slice::{TimeSlice, defer_wake};
 
-/// The inactivity after which a connection is closed if it ties up memory that other connections need, or if it is
-/// already closing.
+/// How long a connection may be inactive before it is closed, if it holds memory that other connections need or is
+/// already waiting to close.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval for rechecking a connection that is inactive beyond `STALL_TIMEOUT` but was left open. Memory can
 /// become contended again at any time.
@@ -45,7 +45,7 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a connection's SASL credential and TLS certificate are checked for expiry and revocation.
 const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// The minimum age at which a client connection is closed because this node is isolated from the cluster.
+/// How long a client connection must have been open before it is closed because this node is isolated from the cluster.
 const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The idle timeout used for `connections.max.idle.ms=-1` (never). A century is long enough and does not overflow the
 /// timer.
@@ -58,8 +58,8 @@ const SLOW_CLIENT_REASON: &str = "queued.max.request.bytes is exhausted and this
 enum StopReason {
     /// The client has authenticated. The connection stays open and moves from the handshake thread to a worker.
     Authenticated,
-    /// This node is isolated or fenced for disk, so the client is disconnected to make it use other brokers. The cause
-    /// is logged once elsewhere, not per connection.
+    /// This node is isolated from the cluster, or fenced because its disk is full, so the client is disconnected to
+    /// make it use other brokers. The cause is logged once elsewhere, not per connection.
     BrokerUnavailable,
     ClosedByPeer,
     Idle,
@@ -95,7 +95,7 @@ pub(super) struct Connection {
     should_linger: bool,
     /// Whether reading from the socket was enabled at the last poll.
     reading: bool,
-    /// The time since which this client has tied up request memory that other connections are waiting for.
+    /// When this client started to hold request memory that other connections are waiting for.
     blocking_since: Option<Instant>,
     /// The quota throttle timer. No requests are read or started until it fires (KIP-219).
     throttle: Option<Pin<Box<Sleep>>>,
@@ -174,9 +174,9 @@ impl Connection {
     async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
         let (network, authentication) = (self.network.clone(), self.authentication.clone());
         let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
-        // Existing clients are disconnected, and their in-flight requests dropped, when the broker becomes fenced for
-        // disk. A connection opened later is closed at its first client request, because until then it could be from
-        // another node.
+        // When the broker is fenced because its disk is full, existing clients are disconnected and their in-flight
+        // requests are dropped. A connection opened later is closed only at its first client request, because until
+        // then it could be from another node.
         let mut is_fenced_for_disk = network.is_fenced_for_disk.clone();
         is_fenced_for_disk.mark_unchanged();
         tokio::select! {
@@ -206,8 +206,8 @@ impl Connection {
             }
             StopReason::Rejected(reason) => {
                 match self.authentication.as_ref().filter(|authenticator| !authenticator.is_authenticated()) {
-                    // While the broker is starting, the client is waiting for the broker, so this is not audited as an
-                    // authentication failure.
+                    // If the broker is still starting, the delay in authenticating is not the client's fault, so the
+                    // close is not written to the audit log as an authentication failure.
                     Some(_) if self.network.api.api().is_none() => debug!(%peer, "connection closed: {reason}"),
                     Some(authenticator) => authenticator.log_failure(&self.origin, None, &reason),
                     None => warn!(%peer, "connection closed: {reason}"),
@@ -321,7 +321,8 @@ impl Connection {
         let reading = if self.may_read() {
             self.has_memory(cx)
         } else {
-            // This connection is not reading, so let another connection finish its partial frame.
+            // When request memory is exhausted, connections take turns to finish reading a partial request. This
+            // connection is not reading, so it gives up its turn.
             self.network.requests.release_slot(self.origin.connection_id);
             false
         };
@@ -395,9 +396,9 @@ impl Connection {
     }
 
     fn may_read(&self) -> bool {
-        // Behind a request that blocks the pipeline, read only once, to detect a disconnect. The rest of a partial
-        // frame stays in the socket, because it would use memory for as long as the client makes the earlier request
-        // wait.
+        // While an earlier request blocks later ones from starting, read from the socket only once, to detect a
+        // disconnect. The rest of a partly read request stays in the socket. Otherwise the client could hold that
+        // memory for as long as it keeps the earlier request waiting.
         let can_buffer = self.input.buffered_bytes() == 0 || !self.requests.is_blocked();
         self.closing.is_none()
             && self.end_of_input.is_none()

@@ -9,7 +9,7 @@ use crate::api::Api;
 #[derive(Default)]
 pub(crate) struct StartupGate {
     api: OnceLock<Arc<Api>>,
-    /// The signal that wakes the waiting requests, in arrival order, when the gate opens.
+    /// The signal that wakes the waiting requests, in arrival order, when the broker has finished starting.
     opened: Notify,
 }
 
@@ -32,7 +32,8 @@ impl StartupGate {
             let opened = self.opened.notified();
             match self.api.get() {
                 Some(api) => return api.clone(),
-                // No wakeup is lost, because `opened` receives notifications from the moment it was created.
+                // No wakeup is lost, because the `opened` future was created before the check above and receives every
+                // later notification.
                 None => opened.await,
             }
         }

@@ -77,7 +77,7 @@ impl FrameReader {
     }
 
     /// Reads from the socket once. The read stops at the end of the current frame if `current_frame_only` is set or the
-    /// frame is larger than the initial buffer, so a large frame has a block to itself.
+    /// frame is larger than the initial buffer, so that a large frame does not share its buffer with the next one.
     pub(crate) fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
@@ -122,8 +122,9 @@ impl FrameReader {
         self.block.as_ref().map_or(&[], |block| &block.as_ref()[..self.filled])
     }
 
-    /// Takes the buffer for the next read. It grows toward `frame_size` bytes only as far as the bytes that the client
-    /// has actually sent justify.
+    /// Takes the buffer for the next read. If the frame does not fit, the buffer grows toward `frame_size` bytes, but
+    /// only in proportion to what the client has actually sent, so that a false length prefix cannot force a large
+    /// allocation.
     fn take_buffer(&mut self, frame_size: usize) -> Block {
         let Some(block) = self.block.take() else { return self.pool.take(READ_BUFFER_BYTES) };
         let allowed = frame_size.min(self.largest_frame.max(self.filled * 2));

@@ -88,8 +88,8 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
-    /// Whether this node is isolated from the rest of the cluster. While it is, the value is sent again every few
-    /// seconds.
+    /// Whether this node is isolated from the rest of the cluster. While it is, this channel notifies its receivers
+    /// again every few seconds.
     pub(crate) is_isolated: watch::Receiver<bool>,
     /// Whether this broker is fenced because its disk is full. Its metadata image cannot advance without disk space, so
     /// clients are disconnected instead of being left to wait for metadata or records that never arrive.

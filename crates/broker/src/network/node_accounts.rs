@@ -6,7 +6,7 @@ use chronik_env::random::Random;
 use chronik_metadata::Image;
 use chronik_security::scram::{Credential, DEFAULT_ITERATIONS, Hash, SALT_BYTES};
 
-/// The inter-node accounts, each paired with the index of its listener.
+/// The SASL accounts that nodes use to authenticate to each other, each paired with the index of its listener.
 pub(crate) struct NodeAccounts(Vec<(usize, NodeAccount)>);
 
 pub(super) struct NodeAccount {
@@ -29,8 +29,8 @@ impl NodeAccounts {
         NodeAccounts(accounts.collect())
     }
 
-    /// Returns the inter-node account of a listener. Returns `None` on a standalone broker, which takes all SCRAM users
-    /// from the metadata.
+    /// Returns the SASL account with which other nodes authenticate on a listener. Returns `None` on a standalone
+    /// broker, which takes all SCRAM users from the metadata.
     pub(super) fn get(&self, listener: usize, config: &BrokerConfig, image: &Image) -> Option<&NodeAccount> {
         let is_clustered = !config.quorum.peers.is_empty() || image.quorum().next().is_some();
         self.0.iter().find(|(index, _)| *index == listener && is_clustered).map(|(_, account)| account)

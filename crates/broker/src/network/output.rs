@@ -50,8 +50,8 @@ impl ResponseWriter {
         self.responses.is_empty() && !self.needs_flush
     }
 
-    /// Returns whether the backlog of unsent responses is small enough to start another request. Above the broker-wide
-    /// soft limit, the backlog must be empty.
+    /// Returns whether this connection's backlog of unsent responses is small enough to start another request. If the
+    /// unsent responses of all connections exceed the broker's soft memory limit, the backlog must be empty.
     pub(super) fn has_capacity(&self) -> bool {
         let limit = if self.memory.exceeds_soft_limit() { 1 } else { MAX_UNSENT_BYTES };
         self.unsent_bytes < limit && self.responses.len() < MAX_UNSENT_RESPONSES

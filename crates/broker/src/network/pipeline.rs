@@ -28,8 +28,8 @@ pub(super) struct Pipeline {
 
 struct InFlightRequest {
     response: PendingResponse,
-    /// The request's frame size in bytes, which is charged until it completes. It is 0 for a request that may wait for
-    /// other clients.
+    /// The request's frame size in bytes, which counts toward `queued.max.request.bytes` until the request completes.
+    /// It is 0 for a long-polling request.
     bytes: usize,
     scheduling: Scheduling,
 }
@@ -92,7 +92,8 @@ impl Pipeline {
         self.pending.back().is_some_and(|previous| previous.scheduling != Scheduling::Pipelined)
     }
 
-    /// Returns whether the oldest in-flight request is of a type that may wait indefinitely for other clients.
+    /// Returns whether the oldest in-flight request is a long-polling request, which may wait indefinitely for other
+    /// clients.
     pub(super) fn is_behind_delayed_request(&self) -> bool {
         self.pending.front().is_some_and(|request| request.scheduling == Scheduling::LongPoll)
     }
@@ -121,12 +122,13 @@ impl Pipeline {
         scheduling: Scheduling,
         cx: &mut Context<'_>,
     ) {
-        // A request that may wait for other clients does not retain its frame, so it is not charged.
+        // A long-polling request does not keep its frame in memory while it waits, so it does not count toward
+        // `queued.max.request.bytes`.
         let mut pending =
             InFlightRequest { response, bytes: if scheduling == Scheduling::LongPoll { 0 } else { bytes }, scheduling };
         if scheduling == Scheduling::Pipelined {
-            // Poll once so that the request takes effect in order. Its response is collected when it reaches the front
-            // of the queue.
+            // Poll the handler once now, so that pipelined requests take effect in arrival order. Its response is
+            // collected when it reaches the front of the queue.
             let _ = pending.poll(cx);
         }
         self.pending_bytes += pending.bytes;

@@ -59,8 +59,8 @@ impl TlsListeners {
                 Err(e) => failures.push(format!("listener {}: {e}", listener.name)),
             }
         }
-        // Reload the inter-node connectors first. If that fails, the listeners stay unchanged, so the next check
-        // retries both.
+        // Reload the certificates for outgoing inter-node connections first. If that fails, the listeners keep their
+        // old certificates, so the next check retries both.
         if !changed.is_empty()
             && let Err(e) = peers.renew_certificates(config)
         {

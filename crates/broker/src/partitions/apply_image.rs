@@ -1,4 +1,5 @@
-//! Applies metadata changes to partitions. Only the reconciler calls this module.
+//! Applies metadata changes to this broker's partitions. The only caller is the reconciler, the task that processes
+//! each new metadata image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +23,8 @@ impl Partitions {
         }
         let node_id = self.settings.node_id();
         let open = {
-            // Taking the lock waits for any partition that is being opened with an older image, so that it is included.
+            // Taking the lock waits for any partition that is being opened with an older metadata image, so that the
+            // new metadata is applied to it too.
             let _opening = self.opening.lock();
             self.all_open()
         };
@@ -62,7 +64,8 @@ impl Partitions {
     /// Applies the log start offset, role and ISR from `metadata` to an open partition.
     fn apply_partition_state(&self, partition: &super::Partition, metadata: &Partition) {
         let node_id = self.settings.node_id();
-        // The log start offset is applied before the role, because this broker may become the leader.
+        // The log start offset is applied before the leader or follower role, so that a broker that becomes the leader
+        // already has the new start offset.
         if metadata.has_replica_on(node_id) && metadata.log_start_offset > partition.offsets().log_start {
             partition.advance_log_start(metadata.log_start_offset, self.env.clock.wall_ms());
         }
@@ -74,8 +77,8 @@ impl Partitions {
     /// Closes and deletes the local replicas of partitions that were reassigned to other brokers.
     fn remove_moved_replicas(&self, topic: &str, topic_id: TopicId, mut partitions: BTreeSet<PartitionId>) {
         let _opening = self.opening.lock();
-        // A partition may have been assigned to this broker again since. Its existing log is kept as a starting point
-        // for replication.
+        // A partition that was reassigned away may already be assigned to this broker again in the latest metadata. Its
+        // existing log is then kept as a starting point for replication.
         let image = self.controller.image();
         let is_unassigned = |metadata: &Partition| !metadata.has_replica_on(self.settings.node_id());
         partitions.retain(|index| image.partition(topic_id, *index).is_some_and(is_unassigned));

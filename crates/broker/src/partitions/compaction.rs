@@ -7,8 +7,8 @@ use super::Partitions;
 use crate::partitions::Partition;
 
 impl Partitions {
-    /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs are skipped because a log is
-    /// not evicted while it has data to compact. Blocks.
+    /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs can be skipped because an
+    /// idle log is not closed while it has data to compact. Blocks.
     pub(crate) fn compact(&self) {
         let keys: Vec<_> = self.all_open().iter().map(|partition| partition.key).collect();
         for key in keys {
@@ -16,8 +16,8 @@ impl Partitions {
             if !should_continue() || !self.settings.config().log_cleaner_enable {
                 return;
             }
-            // Partitions are looked up one at a time, because holding a reference prevents a partition from being
-            // evicted.
+            // Partitions are looked up one at a time, because holding a reference to a partition prevents its log from
+            // being closed when idle.
             let open = self.open.read().get(&key).cloned();
             let Some(partition) = open.filter(|open| open.config().cleanup_policy.compact) else { continue };
             let (topic, index) = (partition.topic.as_str(), partition.key.index);
@@ -26,8 +26,8 @@ impl Partitions {
             let Some(compacted) = partition.compact(first_dirty, options, now_ms, &should_continue) else {
                 continue;
             };
-            // The checkpoint is not updated if the partition was deleted meanwhile, because another topic may use its
-            // name.
+            // The partition's checkpoint entries are not updated if it was deleted in the meantime, because they may
+            // now belong to a new topic with the same name.
             let _opening = self.opening.lock();
             if self.open.read().contains_instance(&partition) {
                 self.checkpoints.set_first_dirty_offset(topic, index, compacted);

@@ -1,5 +1,5 @@
-//! Closes logs and writes checkpoints. Idle logs are evicted to keep the number of open logs low, and all logs are
-//! closed at shutdown. Checkpointed recovery points limit how much recovery has to scan after a crash.
+//! Closes logs and writes checkpoints. Idle logs are closed (evicted) to keep the number of open logs low, and all logs
+//! are closed at shutdown. Checkpointed recovery points limit how much recovery has to scan after a crash.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use super::open_partitions::OpenPartitions;
 use super::{Partition, Partitions};
 use crate::topics::META;
 
-/// Guard that clears a partition's closing state when it is dropped. After a panic, the partition is removed from the
-/// open set, so the next request reopens it.
+/// Guard that, when dropped, clears the mark that a partition's log is being closed. After a panic, the partition is
+/// removed from the map of open partitions, so the next request reopens it.
 struct ClosingGuard<'a> {
     open: &'a RwLock<OpenPartitions>,
     is_closed: bool,
@@ -25,7 +25,7 @@ impl Drop for ClosingGuard<'_> {
 }
 
 impl Partitions {
-    /// Flushes all open logs, evicts those that have not been used since the previous call, and writes the checkpoint
+    /// Flushes all open logs, closes those that have not been used since the previous call, and writes the checkpoint
     /// files. Blocks.
     pub(crate) fn checkpoint(&self) {
         for partition in self.all_open() {
@@ -37,8 +37,8 @@ impl Partitions {
             if !partition.was_used() && self.evict(&partition) {
                 continue;
             }
-            // The checkpoint is not updated if the partition was deleted meanwhile, because another topic may use its
-            // name.
+            // The partition's checkpoint entries are not updated if it was deleted in the meantime, because they may
+            // now belong to a new topic with the same name.
             let _opening = self.opening.lock();
             if self.open.read().contains_instance(&partition) {
                 self.update_checkpoint(&partition);
@@ -55,27 +55,30 @@ impl Partitions {
         if let Err(e) = self.checkpoints.write() {
             return warn!("cannot write the checkpoint files: {e}");
         }
-        // A partition is added to the open set before it is marked unclean, so this cannot clear a mark that is being
-        // set concurrently.
+        // Only closed partitions are removed from the list of logs that need recovery after a crash. A partition counts
+        // as open before it is added to that list, so this cannot undo a concurrent addition.
         match self.dir.unclean().retain(|key| self.open.read().is_open(&key)) {
             Ok(()) => {}
             Err(e) if is_resource_exhausted(&e) => {
                 warn!(
-                    "cannot remove closed partitions from the unclean partition list; retrying at the next \
-                     checkpoint: {e}"
+                    "cannot remove closed partitions from the unclean partition list (the logs to recover after a \
+                     crash); retrying at the next checkpoint: {e}"
                 )
             }
-            Err(e) => self.dir.fail(&format!("cannot write the unclean partition list: {e}")),
+            Err(e) => self
+                .dir
+                .fail(&format!("cannot write the unclean partition list (the logs to recover after a crash): {e}")),
         }
     }
 
     /// Applies retention to an idle partition and closes its log. Returns `false` if the log stays open because it is
     /// in use or cannot be closed now. Blocks.
     pub(super) fn evict(&self, partition: &Arc<Partition>) -> bool {
-        // An idle partition has exactly two references: the map's and the caller's.
+        // An idle partition has exactly two `Arc` references: one in the map of open partitions and one held by the
+        // caller.
         let is_in_use = || Arc::strong_count(partition) > 2 || partition.has_waiters();
-        // A log stays open if its age is tracked only in memory, because reopening would reset the age, or if it has
-        // data to compact, because closed logs are not compacted.
+        // An idle log stays open in two cases. If its oldest segment has no record timestamps, reopening would reset
+        // the age that retention uses. If it has data to compact, closing would stop its compaction.
         if self.dir.has_failed()
             || is_in_use()
             || partition.oldest_expires_ms().is_none()
@@ -83,21 +86,23 @@ impl Partitions {
         {
             return false;
         }
-        // Retention and the flush run before the lock is taken, so that opening other partitions does not wait for this
-        // I/O. Usually nothing is left to write afterward.
+        // Before an idle log is closed, retention and the flush run without the `opening` lock, so that opening other
+        // partitions does not wait for this I/O. Usually nothing is left to write when the log is then closed under the
+        // lock.
         self.apply_retention_to(partition);
         if !partition.prepare_close() {
             return false;
         }
         let _opening = self.opening.lock();
-        // After a directory failure, reopening the log could expose records that were never flushed. During shutdown,
-        // `Partitions::close` must close the log itself to learn whether that succeeded.
+        // The idle log stays open in two cases. After a data directory failure, reopening it could expose records that
+        // were never flushed. During shutdown, `Partitions::close` must close it to learn whether closing succeeded.
         if self.is_stopping() || self.dir.has_failed() {
             return false;
         }
         {
             let mut open = self.open.write();
-            // After `begin_closing`, any other user of the partition has to acquire `opening` first.
+            // `begin_closing` hides the partition from lookups, so any request that needs it afterward has to wait for
+            // the `opening` lock.
             if is_in_use() || !open.contains_instance(partition) {
                 return false;
             }
@@ -117,7 +122,8 @@ impl Partitions {
     /// Closes every open log. Returns whether all data is durable, which a clean shutdown requires. Call
     /// [`Partitions::set_stopping`] first. Blocks.
     pub(crate) fn close(&self) -> bool {
-        // The lock is held throughout, so that no log is evicted or deleted before its close result is known.
+        // The lock is held throughout, so that no other thread closes or deletes a log before this function knows
+        // whether it closed cleanly.
         let _opening = self.opening.lock();
         let mut clean = true;
         for partition in self.all_open() {
@@ -127,7 +133,8 @@ impl Partitions {
         clean && !self.dir.has_failed()
     }
 
-    /// Updates a partition's in-memory checkpoint entries and caches its size for use after it is closed.
+    /// Updates the in-memory copy of a partition's entries in the checkpoint files, and caches its log size for use
+    /// after the log is closed.
     pub(super) fn update_checkpoint(&self, partition: &Partition) {
         if partition.has_files() {
             partition.checkpoint();
@@ -142,8 +149,8 @@ impl Partitions {
         self.checkpoints.write().inspect_err(|e| error!("cannot write the checkpoint files: {e}")).is_ok()
     }
 
-    /// Updates the metadata log's in-memory checkpoint entries. The next start treats a metadata log that ends before
-    /// this recovery point as incomplete.
+    /// Updates the in-memory copy of the metadata log's entries in the checkpoint files. If the metadata log ends
+    /// before the checkpointed recovery point at the next start, it is treated as incomplete.
     fn update_metadata_checkpoint(&self) {
         self.checkpoints.set_offsets(
             META,

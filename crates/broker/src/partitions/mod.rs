@@ -69,7 +69,7 @@ pub(crate) struct Partitions {
     metrics: Arc<LogMetrics>,
     open: RwLock<OpenPartitions>,
     /// Lock held while a log is opened or closed, or while a partition directory is moved or deleted. Requests that
-    /// need to open a log wait for it. It must be acquired before `open`.
+    /// need to open a log wait for it. It must be acquired before the lock on `open`, the map of open partitions.
     opening: Mutex<()>,
     /// Whether the broker is shutting down. If set, no more logs are opened and maintenance stops at the next
     /// partition.
@@ -132,8 +132,8 @@ impl Partitions {
     fn open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Arc<Partition>, ErrorCode> {
         // Startup recovery needs exclusive access to the logs.
         let is_recovered = self.dir.unclean().is_recovery_finished();
-        // Shutdown is checked before taking the lock, which shutdown holds until all logs are closed, and again under
-        // the lock, so that no log is opened afterward.
+        // The shutdown flag is checked twice. The check before taking the lock avoids blocking, because shutdown holds
+        // the lock until all logs are closed. The check under the lock ensures that no log is opened after that.
         if !is_recovered || self.is_stopping() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -226,7 +226,7 @@ impl Partitions {
         all
     }
 
-    /// Returns the stray partitions in the data directory.
+    /// Returns the partitions whose data was moved to `stray/` because they were not assigned to this broker.
     pub(crate) fn strays(&self) -> &Strays {
         &self.strays
     }

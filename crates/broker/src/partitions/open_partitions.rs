@@ -57,7 +57,8 @@ impl OpenPartitions {
         self.closing = Some(key);
     }
 
-    /// Removes the closing partition if `is_closed`, and otherwise makes it visible to lookups again.
+    /// Finishes an attempt to close a partition: removes the partition if `is_closed`, and otherwise makes it visible
+    /// to lookups again.
     pub(super) fn end_closing(&mut self, is_closed: bool) {
         if let Some(key) = self.closing.take().filter(|_| is_closed) {
             self.remove(&key);

@@ -15,8 +15,8 @@ use super::partition::{Partition, PartitionParams};
 use crate::fault_injection::{Fault, is_injected};
 
 impl Partitions {
-    /// Opens a partition's log and recovers it if it is unclean. The caller must hold `opening` or otherwise have
-    /// exclusive access to the partition.
+    /// Opens a partition's log, and runs log recovery if it was not closed cleanly. The caller must hold the `opening`
+    /// lock or otherwise have exclusive access to the partition.
     pub(super) fn open_log(
         &self,
         image: &Image,
@@ -26,8 +26,8 @@ impl Partitions {
     ) -> Result<Partition, OpenError> {
         let path = self.directories.path_of(topic.as_str(), key.index);
         let io = |error| OpenError::Io { path: path.clone(), error };
-        // A deleted topic with the same name may still be open because the reconciler has not removed it yet. It is
-        // removed first, even if it has no files, because it could still create them.
+        // A partition of a deleted topic with the same name may still be open because the deletion has not been applied
+        // locally yet. It is removed first, even if it has no files, because it could still create them.
         let earlier_topic_id = self.open.read().topic_id_of(topic, key.index).filter(|open| *open != key.topic_id);
         earlier_topic_id
             .map_or(Ok(()), |earlier_topic_id| self.remove(topic.as_str(), [key.index], earlier_topic_id))
@@ -41,8 +41,8 @@ impl Partitions {
         let open = || {
             let (mut options, start) = (self.log_options(&config), self.dir.unclean().start_mode(key));
             self.restore_stray(key, topic, &path, options.clone())?;
-            // If the operator accepted a loss of metadata, the log may legitimately contain leader epochs newer than
-            // the metadata's.
+            // If the operator started the node despite lost metadata log records, the partition's log may legitimately
+            // contain leader epochs newer than the one in the metadata.
             if self.settings.config().accepted_metadata_end.is_none() {
                 options.max_leader_epoch = metadata.leader_epoch;
             }
@@ -68,7 +68,8 @@ impl Partitions {
                  lost files\" in the recovery guide");
         }
         if recovery.lost_start {
-            // The loss is persisted immediately, because the next start may find no other evidence of it.
+            // The loss of the log's first segment files is recorded in the checkpoint files immediately, because the
+            // next start may find no other evidence of it.
             self.checkpoints.set_lost_before(topic.as_str(), key.index, log.log_start_offset());
             if let Err(e) = self.checkpoints.write() {
                 warn!(topic = %topic, partition = key.index,
@@ -90,8 +91,8 @@ impl Partitions {
     }
 
     pub(super) fn topic_config(&self, image: &Image, topic: &str) -> TopicConfig {
-        // The cluster-wide `min.insync.replicas` is read from the image, because the live settings may lag behind it
-        // and the image's ISRs depend on that value.
+        // The cluster-wide `min.insync.replicas` is read from the metadata image, because the ISRs in the image depend
+        // on that value and the broker's own copy of the config may lag behind.
         let cluster_min_isr = image.broker_configs(None).get_key_value(MIN_INSYNC_REPLICAS);
         let overrides = cluster_min_isr.into_iter().chain(image.topic_configs(topic));
         TopicConfig::resolve(&self.settings.current(), overrides.map(|(key, value)| (key.as_str(), value.as_str())))

@@ -1,8 +1,8 @@
 //! Handles orphaned log directories, which belong to no partition that is assigned to this broker.
 //!
-//! An orphan is deleted only if the metadata records its topic as deleted. Otherwise it is moved aside as a stray
-//! partition. [`Partitions::sweep`] and [`Partitions::clean_up_orphan`] acquire the `opening` lock, and callers of all
-//! other functions must hold it.
+//! An orphan is deleted only if the metadata records its topic as deleted. Otherwise it is moved to `stray/`, which
+//! keeps its data. [`Partitions::sweep`] and [`Partitions::clean_up_orphan`] acquire the `opening` lock, and callers of
+//! all other functions must hold it.
 
 use std::io;
 use std::path::Path;
@@ -18,20 +18,22 @@ use super::Partitions;
 use super::opening::report_recovery;
 use crate::directory::Stray;
 
-/// The work that remains for startup recovery after the data directory has been swept.
+/// The work that remains for startup recovery after the log directories of unassigned partitions have been deleted or
+/// moved to `stray/`.
 pub(crate) struct SweepResult {
-    /// Partitions to recover: unclean logs, and stray partitions that are assigned to this broker again.
+    /// Partitions whose logs need recovery: those that were not closed cleanly, and those in `stray/` that are assigned
+    /// to this broker again.
     pub(crate) to_recover: Vec<(TopicName, PartitionId)>,
-    /// Unclean orphaned logs that could not be moved aside. They need recovery if their partition is assigned to this
-    /// broker later.
+    /// Logs that need crash recovery but are not assigned to this broker and could not be moved to `stray/`. They must
+    /// be recovered if their partition is assigned to this broker later.
     pub(crate) unrecovered: unclean::Partitions,
 }
 
-/// The classification of a log directory that appears to be orphaned.
+/// The classification of a log directory that appears to belong to no partition on this broker.
 enum Orphan {
     /// The topic was deleted, so the directory must be deleted.
     Deleted(PartitionKey),
-    /// The topic is not known to be deleted, so the directory must be moved aside.
+    /// The topic is not known to be deleted, so the directory is moved to `stray/` to keep its data.
     Stray(Stray),
     /// The directory has no readable topic ID.
     NoTopicId,
@@ -40,8 +42,8 @@ enum Orphan {
 }
 
 impl Partitions {
-    /// Deletes or moves aside all orphaned directories at startup, and returns the partitions that need recovery.
-    /// Blocks.
+    /// At startup, finds the log directories that belong to no partition on this broker and deletes them or moves them
+    /// to `stray/`. Returns the partitions that need log recovery. Blocks.
     pub(crate) fn sweep(&self, image: &Image) -> io::Result<SweepResult> {
         let _opening = self.opening.lock();
         self.directories.resume_removals()?;
@@ -74,23 +76,26 @@ impl Partitions {
             if image.was_deleted(key.topic_id) {
                 self.remove_strays(key.topic_id);
             } else if self.is_assigned(image, key.topic_id, key.index) {
-                info!(topic = %topic, partition = key.index, "a stray partition is assigned to this broker again; restoring it");
+                info!(topic = %topic, partition = key.index,
+                    "a stray partition (one whose data was moved to stray/ while it was not assigned to this broker) \
+                     is assigned to this broker again; restoring it");
                 to_recover.push((topic, key.index));
             }
         }
         if self.strays.len() > 0 {
             warn!(
                 partitions = self.strays.len(),
-                "the data directory contains stray partitions, and topics with their names will not be auto-created; \
-                 list them with `chronik storage info` and restore them with `chronik topic restore`"
+                "the data directory contains stray partitions (data in stray/ of partitions that are not assigned to \
+                 this broker), and topics with their names will not be auto-created; list them with `chronik storage \
+                 info` and restore them with `chronik topic restore`"
             );
         }
         Ok(SweepResult { to_recover, unrecovered })
     }
 
-    /// Returns whether the partition has a replica on this broker. A replica that was reassigned while the broker was
-    /// offline becomes stray instead of being deleted, because the broker cannot verify that the new replicas have all
-    /// of its records.
+    /// Returns whether the partition has a replica on this broker. A replica that was reassigned away while the broker
+    /// was offline is moved to `stray/` instead of being deleted, because the broker cannot verify that the new
+    /// replicas have all of its records.
     fn is_assigned(&self, image: &Image, topic_id: TopicId, index: PartitionId) -> bool {
         image.partition(topic_id, index).is_some_and(|metadata| metadata.has_replica_on(self.settings.node_id()))
     }
@@ -99,7 +104,8 @@ impl Partitions {
         self.dir.unclean().start_mode(PartitionKey { topic_id, index }) == LastShutdown::Unclean
     }
 
-    /// Deletes or moves aside one orphaned directory while the broker is running.
+    /// Deletes one log directory that belongs to no partition on this broker, or moves it to `stray/`, while the broker
+    /// is running.
     pub(super) fn clean_up_orphan(&self, topic: &TopicName, index: PartitionId) -> io::Result<()> {
         let _opening = self.opening.lock();
         match self.classify_orphan(topic, index) {
@@ -109,11 +115,12 @@ impl Partitions {
         }
     }
 
-    /// Classifies a directory that appeared to be orphaned in an earlier metadata image, using the latest image.
+    /// Decides what to do with a log directory that belonged to no partition on this broker in an earlier metadata
+    /// image, by checking it against the latest image.
     fn classify_orphan(&self, topic: &TopicName, index: PartitionId) -> Orphan {
         let Some(topic_id) = self.directories.read_topic_id(topic.as_str(), index) else { return Orphan::NoTopicId };
-        // The image is read after the topic ID. Metadata is durable before a log directory is created, so the image is
-        // at least as new as the directory.
+        // The metadata image is read after the directory's topic ID. Metadata is durable before a log directory is
+        // created, so the image is at least as new as the directory.
         let image = self.controller.image();
         let key = PartitionKey { topic_id, index };
         if self.is_assigned(&image, topic_id, index) {
@@ -151,8 +158,8 @@ impl Partitions {
         not_moved.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Moves partitions to the stray directory and removes their checkpoint entries. Returns those that could not be
-    /// moved, each with its error.
+    /// Moves the directories of partitions that are not assigned to this broker to `stray/`, and removes their entries
+    /// from the checkpoint files. Returns the partitions that could not be moved, each with its error.
     fn set_aside(&self, strays: &[Stray]) -> io::Result<Vec<(PartitionKey, io::Error)>> {
         if strays.is_empty() {
             return Ok(Vec::new());
@@ -165,7 +172,8 @@ impl Partitions {
             );
         }
         self.strays.prepare(strays)?;
-        // The checkpoint entries are removed first, because other topics may reuse these names after the move.
+        // The partitions' entries in the checkpoint files are removed before their directories move to `stray/`,
+        // because a new topic with the same name may then reuse the entries.
         strays.iter().for_each(|stray| self.checkpoints.remove(stray.topic.as_str(), stray.key.index));
         self.checkpoints.write()?;
         let not_moved = self.strays.set_aside(strays);
@@ -178,8 +186,8 @@ impl Partitions {
         Ok(not_moved.into_iter().map(|(stray, e)| (stray.key, e)).collect())
     }
 
-    /// Recovers a stray partition and moves it back to `path`. Does nothing if the partition is not stray. Blocks while
-    /// the tail of the log is recovered.
+    /// Moves a partition's directory from `stray/`, where it was kept while not assigned to this broker, back to
+    /// `path`. Does nothing if it is not in `stray/`. Blocks while log recovery checks the tail of the log.
     pub(super) fn restore_stray(
         &self,
         key: PartitionKey,
@@ -234,8 +242,8 @@ impl Partitions {
             }
             self.retention_due_ms.lock().remove(&key);
             self.closed_bytes.lock().remove(&key);
-            // The directory and its checkpoint entries may belong to a newer topic with the same name. If there is no
-            // directory, the entries refer to a lost one and are removed.
+            // The log directory and its entries in the checkpoint files may belong to a newer topic with the same name,
+            // and are then kept. If the directory is missing, the entries are stale and are removed.
             let dir_topic_id = self.directories.read_topic_id(topic, index);
             if dir_topic_id.is_none_or(|found| found == topic_id) {
                 self.checkpoints.remove(topic, index);
@@ -261,7 +269,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Deletes the stray partitions of a deleted topic.
+    /// Deletes the partitions of a deleted topic from `stray/`, where the data of unassigned partitions is kept.
     pub(super) fn remove_strays(&self, topic_id: TopicId) {
         if let Some(dir) = self.strays.forget(topic_id) {
             self.directories.remove_later(dir);

@@ -1,7 +1,8 @@
 //! Notifies delayed fetches and fetch sessions of partition changes, like Kafka's fetch purgatory.
 //!
-//! A fetch receives the set of partitions that changed, each at most once, and reads only those. A partition holds weak
-//! references to its watches, which live as long as the fetch or its session keeps them.
+//! A fetch receives the set of partitions that changed, each at most once, and reads only those. A fetch subscribes to
+//! a partition with a watch. The partition holds only weak references to its watches, so each lives as long as the
+//! fetch or its session keeps it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -12,11 +13,11 @@ use tokio::sync::Notify;
 /// The receiver of partition change notifications for one fetch or fetch session. Only one fetch may use it at a time.
 #[derive(Default)]
 pub(crate) struct Waiter {
-    /// Tokens of the partitions that changed. The length is bounded by the number of live watches plus those dropped
-    /// since the last `take_changed`.
+    /// The caller-assigned IDs of the watched partitions that changed. The list has at most one ID per subscription,
+    /// counting subscriptions that were dropped since the last `take_changed`.
     changed: Mutex<Vec<u64>>,
     woken: Notify,
-    /// Number of fetches that have started on this waiter.
+    /// Number of fetches that have used this receiver of partition change notifications.
     fetch_count: AtomicU64,
     is_fetching: AtomicBool,
 }
@@ -28,12 +29,13 @@ impl Waiter {
         self.is_fetching.store(true, Ordering::Relaxed);
     }
 
-    /// Marks the end of a fetch. The waiter remains usable for the session's next fetch.
+    /// Marks the end of a fetch. This receiver of partition change notifications can be reused by the fetch session's
+    /// next fetch.
     pub(crate) fn end_fetch(&self) {
         self.is_fetching.store(false, Ordering::Relaxed);
     }
 
-    /// Returns the tokens of the partitions that changed since the previous call.
+    /// Returns the caller-assigned IDs of the watched partitions that changed since the previous call.
     pub(crate) fn take_changed(&self) -> Vec<u64> {
         std::mem::take(&mut *self.changed.lock())
     }
@@ -44,21 +46,23 @@ impl Waiter {
     }
 }
 
-/// A waiter's subscription to the changes of one partition. Dropping it unsubscribes.
+/// A waiting fetch's subscription to the changes of one partition. Dropping it unsubscribes.
 pub(crate) struct Watch {
     watched: Weak<Watches>,
     waiter: Arc<Waiter>,
-    /// The value by which the waiter identifies the partition.
+    /// The ID by which the waiting fetch identifies the partition in change notifications.
     token: u64,
-    /// Whether the waiter has been notified and has not called `rearm` since.
+    /// Whether the waiting fetch has been notified of a change to this partition and has not called `rearm` since.
     is_notified: AtomicBool,
-    /// The waiter's fetch count when the partition last checked whether it is in use.
+    /// The number of fetches that the watching fetch session had started when the partition last checked whether it is
+    /// idle.
     fetch_count: AtomicU64,
 }
 
 impl Watch {
-    /// Enables the next notification. Call this before reading the partition. Returns `false` if the watch belongs to a
-    /// different partition instance than `watched`.
+    /// Re-enables change notifications for this partition, which stop after the first one. Call this before reading the
+    /// partition. Returns `false` if this subscription is not in `watched`, the subscriber list of the currently open
+    /// partition instance.
     pub(crate) fn rearm(&self, watched: &Arc<Watches>) -> bool {
         self.is_notified.swap(false, Ordering::AcqRel);
         self.watched.as_ptr() == Arc::as_ptr(watched)
@@ -77,13 +81,13 @@ impl Watch {
     }
 }
 
-/// The watches of one partition.
+/// The subscriptions of the fetches that wait for changes to one partition.
 #[derive(Default)]
 pub(crate) struct Watches(Mutex<Vec<Weak<Watch>>>);
 
 impl Watches {
-    /// Subscribes a waiter to this partition's changes. The partition may have closed before the subscription, so the
-    /// caller must look it up again afterward.
+    /// Subscribes a waiting fetch to this partition's changes. The partition may have closed before the subscription,
+    /// so the caller must look it up again afterward.
     pub(crate) fn add(self: &Arc<Self>, waiter: &Arc<Waiter>, token: u64) -> Arc<Watch> {
         let watch = Arc::new(Watch {
             watched: Arc::downgrade(self),
@@ -94,8 +98,8 @@ impl Watches {
         });
         let mut watches = self.0.lock();
         if watches.len() == watches.capacity() {
-            // Finished fetches leave dead entries. Reserving as many free slots as there are live entries keeps the
-            // amortized cost of this cleanup constant.
+            // Finished fetches leave dangling weak references in the list, which are removed when it is full. Reserving
+            // as many free slots as there are live references keeps the amortized cost of this cleanup constant.
             watches.retain(|watch| watch.strong_count() > 0);
             let live = watches.len();
             watches.reserve(live + 1);
@@ -104,7 +108,7 @@ impl Watches {
         watch
     }
 
-    /// Notifies all waiters that the partition has changed or closed, and removes dead entries.
+    /// Notifies all waiting fetches that the partition has changed or closed, and forgets those that have finished.
     pub(crate) fn notify(&self) {
         self.0.lock().retain(|watch| watch.upgrade().inspect(|watch| watch.notify()).is_some());
     }
@@ -116,7 +120,8 @@ impl Watches {
 
     /// Returns whether a fetch that watches the partition has started since the previous call.
     pub(crate) fn were_used(&self) -> bool {
-        // This uses `count` instead of `any` because `was_used` must update every watch.
+        // This uses `count` instead of `any`, which would stop early, because `was_used` has a side effect that every
+        // watching fetch needs.
         self.0.lock().iter().filter_map(Weak::upgrade).filter(|watch| watch.was_used()).count() > 0
     }
 }

@@ -48,15 +48,15 @@ impl Partitions {
         Ok(())
     }
 
-    /// Writes the checkpoints and marks recovery as finished. Recovery of the `unrecovered` partitions is retried when
-    /// they are opened. Blocks.
+    /// Writes the checkpoint files and marks startup log recovery as finished. The `unrecovered` partitions are
+    /// recovered when they are next opened. Blocks.
     fn finish_recovery(&self, unrecovered: unclean::Partitions) -> io::Result<()> {
         self.checkpoints.write()?;
         self.dir.unclean().finish_recovery(unrecovered)
     }
 
-    /// Returns the unclean partitions with `flush.mode=async` that have this broker in their ISR or ELR. This broker
-    /// may have lost records that it acknowledged for them as leader or follower.
+    /// Returns the partitions with `flush.mode=async` that were not closed cleanly and have this broker in their ISR or
+    /// ELR. This broker may have lost records that it acknowledged for them as leader or follower.
     fn unclean_async_replicas(&self, image: &Image) -> Vec<PartitionKey> {
         let includes_self = |ids: &[BrokerId]| ids.contains(&self.settings.node_id());
         self.unclean_keys_where(image, |topic, metadata| {
@@ -64,9 +64,9 @@ impl Partitions {
         })
     }
 
-    /// Returns the unclean partitions whose ISR contains this broker and at least one other. `was_flushed` selects
-    /// those with `flush.mode=sync` if true, and those with `async` if false. Even an fsynced log can lose records,
-    /// because recovery truncates corruption at its end as a torn tail.
+    /// Returns the partitions that were not closed cleanly and whose ISR contains this broker and at least one other.
+    /// `was_flushed` selects those with `flush.mode=sync` if true, and those with `async` if false. Even an fsynced log
+    /// can lose records, because recovery treats corruption at its end as an incomplete write and truncates it.
     fn unclean_in_shared_isr(&self, image: &Image, was_flushed: bool) -> Vec<PartitionKey> {
         let is_shared =
             |metadata: &Partition| metadata.isr().contains(&self.settings.node_id()) && metadata.isr().len() > 1;
@@ -75,9 +75,9 @@ impl Partitions {
         })
     }
 
-    /// Returns the unclean partitions with `flush.mode=sync` that this broker leads. They may have lost records that
-    /// clients have seen, because the mode may have been `async` when the records were written. Partitions without
-    /// files are included, because a power loss may have removed the files.
+    /// Returns the partitions with `flush.mode=sync` that this broker leads and that were not closed cleanly. They may
+    /// have lost records that clients have seen, because the mode may have been `async` when the records were written.
+    /// Partitions without files are included, because a power loss may have removed the files.
     fn unclean_sync_leaders(&self, image: &Image) -> Vec<PartitionKey> {
         let node_id = self.settings.node_id();
         self.unclean_keys_where(image, |topic, metadata| metadata.leader == node_id && !self.is_async(image, topic))
@@ -113,7 +113,8 @@ const RECOVERY_THREADS: usize = 2;
 /// Backoff between attempts to bump leader epochs.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Interval at which the request to leave the ISRs is repeated while the metadata does not change.
+/// Interval at which a broker that is recovering from a crash repeats its request to be removed from ISRs, if the
+/// metadata has not changed.
 const LEAVE_ISR_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum number of partitions in one request to bump leader epochs, which becomes one batch in the metadata log.
@@ -158,9 +159,9 @@ async fn bump_epochs(
     }
 }
 
-/// Removes this broker from the ISR of every unclean partition that has another live ISR member, so that a replica that
-/// did not crash leads it. Returns once no unclean partition has both this broker and another one in its ISR. The
-/// controller removes members that also crashed or that stay offline.
+/// After a crash, removes this broker from the ISR of every partition that was not closed cleanly and has another live
+/// ISR member, so that a replica that did not crash leads it. Returns once this broker no longer shares the ISR of any
+/// such partition with another broker. The controller removes members that also crashed or that stay offline.
 async fn leave_shared_isrs(
     partitions: &Partitions,
     controller: &ControllerHandle,
@@ -188,7 +189,8 @@ async fn leave_shared_isrs(
                 bump_epochs(controller, request, max_wait).await?;
             }
         }
-        // An error means that the controller is shutting down, which the next request reports.
+        // The result is ignored: a timeout leads to a retry, and if the controller is shutting down, the next request
+        // to it fails.
         let _ = timeout(LEAVE_ISR_RETRY_INTERVAL, images.changed()).await;
     }
 }
@@ -225,12 +227,12 @@ pub(crate) async fn recover(
         worker.await.ok_or_else(aborted)?;
     }
     let recovered = queue.to_recover.len();
-    // The controller is updated before recovery is marked as finished, so that a crash in between repeats these steps
-    // at the next start.
+    // The ISR and leader epoch changes are sent to the controller before log recovery is marked as finished, so that
+    // after a crash in between, the next start sends them again.
     let max_wait = Duration::from_millis(queue.partitions.settings.config().initial_broker_registration_timeout_ms);
-    // Leadership moves to other replicas first, and epochs are then bumped for the partitions that remain with this
-    // broker. An offline ISR member is removed only when its session expires, so the wait lasts at least two session
-    // timeouts.
+    // After a crash, leadership first moves to other in-sync replicas. Leader epochs are then bumped for the partitions
+    // that this broker still leads. An offline ISR member is removed only when its session expires, so the time limit
+    // is at least two session timeouts.
     let two_session_timeouts = Duration::from_millis(2 * queue.partitions.settings.config().broker_session_timeout_ms);
     leave_shared_isrs(&queue.partitions, controller, max_wait.max(two_session_timeouts)).await?;
     for chunk in queue.partitions.unclean_async_replicas(&queue.image).chunks(PARTITIONS_PER_REQUEST) {

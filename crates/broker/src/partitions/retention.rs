@@ -26,7 +26,9 @@ impl Partitions {
             }
             let Some(topic) = image.topic(name.as_str()).filter(|topic| topic.partition(index).is_some()) else {
                 if let Err(e) = self.clean_up_orphan(&name, index) {
-                    warn!(topic = %name, partition = index, "cannot delete or move aside an orphaned log directory: {e}");
+                    warn!(topic = %name, partition = index,
+                        "cannot delete, or move to stray/, a log directory that belongs to no partition on this \
+                         broker: {e}");
                 }
                 continue;
             };

@@ -1,4 +1,4 @@
-//! Tests of when partitions may be opened. A running broker supplies the controller and settings.
+//! Tests of when a broker may open a partition's log. A running broker supplies the controller and settings.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -84,8 +84,8 @@ struct UsageCounters {
 }
 
 impl UsageCounters {
-    /// Returns the meter for `key`, creating it with `new` if necessary. If there are many counters, this also
-    /// periodically evicts those that have been unused for `idle_ms`.
+    /// Returns the usage meter for `key`, creating it with `new` if necessary. If there are many meters, also
+    /// periodically removes those that have been unused for `idle_ms`.
     fn get_or_insert(&mut self, key: QuotaKey, now_ms: i64, idle_ms: i64, new: impl FnOnce() -> Meter) -> &mut Meter {
         if self.by_key.len() >= EVICTION_THRESHOLD && now_ms - self.last_eviction_ms >= idle_ms {
             self.by_key.retain(|_, counter| now_ms - counter.last_used_ms < idle_ms);
@@ -212,7 +212,7 @@ impl ClientQuotas {
         })
     }
 
-    /// Returns the idle time in milliseconds after which all of a counter's windows have expired.
+    /// Returns the idle time in milliseconds after which all of a client's recorded usage has left the quota windows.
     fn idle_ms(&self) -> i64 {
         [self.windows, self.mutation_windows]
             .map(|windows| windows.size_ms * windows.count as i64)

@@ -82,7 +82,8 @@ mod tests {
     fn burst_is_throttled_until_its_average_matches_the_quota() {
         let mut rate = Rate::default();
         rate.record(WINDOWS, 0, 20_000.0);
-        // The span is padded to ten windows, so the rate is 2,000 per second, which is twice the first quota below.
+        // The measured period is padded to ten one-second windows, so a burst of 20,000 counts as 2,000 per second,
+        // twice the quota of 1,000.
         assert_eq!(rate.per_second(WINDOWS, 0), 2_000.0);
         assert_eq!(rate.throttle_ms(WINDOWS, 0, 1_000.0), 10_000);
         assert_eq!(rate.throttle_ms(WINDOWS, 0, 2_000.0), 0);

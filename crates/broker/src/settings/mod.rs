@@ -57,7 +57,8 @@ impl LiveSettings {
         let [cluster_wide, per_broker] = self.dynamic_configs(image);
         let (settings, config) = match self.resolve(cluster_wide, per_broker) {
             Ok(resolved) => resolved,
-            // The configs were validated before they were committed, but possibly against different static settings.
+            // The dynamic configs can be invalid here although they were validated before they were committed, because
+            // the static settings may have been different then.
             Err(_) => self.resolve_skipping_invalid(cluster_wide, per_broker),
         };
         self.config.store(Arc::new(config));

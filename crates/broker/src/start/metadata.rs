@@ -28,13 +28,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// starting at the same time.
 const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(200);
-/// Time for which the other nodes must continuously report an active controller. A controller that has no majority
-/// without this node resigns within this time.
+/// How long the other nodes must continuously report an active controller before this node relies on it. A controller
+/// that has no majority without this node resigns within this time.
 const STABLE_CONTROLLER_PERIOD: Duration = Duration::from_secs(3);
 
 pub(super) struct StartedMetadata {
     pub(super) controller: ControllerHandle,
-    /// Whether the metadata log ends before its recovery point and the operator has accepted that loss.
+    /// Whether the metadata log has lost records (it ends before its checkpointed recovery point) and the operator has
+    /// chosen to start anyway.
     pub(super) is_behind: bool,
     /// This node's identity in the quorum.
     pub(super) node: JoiningNode,
@@ -74,16 +75,16 @@ async fn open_log(
         let options = LocalOptions { recovery_point, accepted_end, ..LocalOptions::new(dir.last_shutdown()) };
         OpenedLog::open(env, config.data_dir.clone(), options)
     };
-    // Lost metadata is fetched from the other nodes if any are configured, unless the operator has explicitly accepted
-    // the loss.
+    // A missing or corrupt metadata log is fetched from the other nodes if any are configured, unless the operator has
+    // explicitly chosen to start without the lost records.
     let can_refetch = !seeds.is_empty() && config.accepted_metadata_end.is_none();
     if !(can_refetch && recovery_point > 0 && OpenedLog::is_missing(&*env.disk, &config.data_dir)?) {
         let corruption = match open(recovery_point).await {
             Err(error) if can_refetch && error.is_corruption() => error,
             opened => return Ok((opened?, false)),
         };
-        // Unless the other nodes have a controller, the corrupt log may contain the only copy of committed metadata and
-        // must be kept.
+        // The corrupt metadata log is replaced only if the other nodes have an active controller. Otherwise it may
+        // contain the only copy of committed metadata and must be kept.
         if !wait_for_stable_controller(&dir.identity().cluster_id, peers, seeds).await {
             return Err(corruption.into());
         }
@@ -96,8 +97,8 @@ async fn open_log(
     Ok((open(0).await?, true))
 }
 
-/// Waits up to `CONTROLLER_WAIT_TIMEOUT` for the other nodes to keep an active controller without this node, which
-/// proves that they have all committed metadata. Returns whether they did.
+/// Waits up to `CONTROLLER_WAIT_TIMEOUT` for the other nodes to keep an active controller without this node's vote,
+/// which proves that they have all committed metadata. Returns whether they did.
 async fn wait_for_stable_controller(cluster_id: &str, peers: &Peers, seeds: &[HostPort]) -> bool {
     let stable = async {
         let mut since = Instant::now();
@@ -172,15 +173,17 @@ pub(super) async fn open(
         Membership::Member { member_id, known_members } => {
             peers.set_discovery_info(discovery_info);
             if has_lost_log {
-                // The old recovery point is removed because the new log may still end below it at the next start.
+                // The lost metadata log's recovery point is removed from the checkpoint file. Otherwise the next start
+                // would report another loss if the replacement log had not reached that offset yet.
                 checkpoints.remove(META, 0);
                 checkpoints.write().map_err(StartError::Recovery)?;
             }
             let log = opened.run(member_id, known_members, peers.clone()).await?;
             let (controller, _) = run_controller(env, log.clone(), activate, controller_options, forward);
             peers.set_log(log, controller.clone());
-            // Startup waits until the local image lists this node as a member, because only then does it know the other
-            // members. The metadata log owns the sender, so the channel stays open.
+            // Startup waits until the local metadata image lists this node as a quorum member, because only then does
+            // it know the other members. The wait cannot fail, because the metadata log keeps the channel of images
+            // open.
             let mut images = controller.subscribe();
             while timeout(WARNING_INTERVAL, images.wait_for(|image| node.is_member(image))).await.is_err() {
                 warn!(
@@ -189,7 +192,8 @@ pub(super) async fn open(
                     node.address
                 );
             }
-            // A quorum member never accepts a metadata loss, because it fetches missing entries from the other members.
+            // A quorum member never has to start with lost metadata, because it fetches missing metadata log entries
+            // from the other members.
             Ok(StartedMetadata { controller, is_behind: false, node })
         }
     }

@@ -47,7 +47,7 @@ pub enum RecoverError {
     Behind {
         /// Node ID of the member with the newer metadata.
         node_id: BrokerId,
-        /// Address of that member.
+        /// Address of the quorum member with the newer metadata.
         address: String,
     },
 }
@@ -62,7 +62,7 @@ pub struct RecoveryReport {
     /// The last epoch and end offset of this node's metadata log. Recovery should run on the surviving node with the
     /// highest value.
     pub log_position: LogPosition,
-    /// The offset after the last entry that this node knows to be committed.
+    /// The offset after the last metadata log entry that this node knows to be committed.
     pub committed_end: i64,
     /// The other quorum members, which the recovery removes.
     pub removed_members: Vec<RemovedMember>,
@@ -92,7 +92,8 @@ pub struct RemovedMember {
     pub address: String,
     /// Whether the member is a voter rather than an observer.
     pub is_voter: bool,
-    /// Whether the member responds to discovery requests, although it knows of no active controller.
+    /// Whether the quorum member is running, which means that it responds to this node's requests. It knows of no
+    /// active controller, or the recovery would have been refused.
     pub is_running: bool,
 }
 
@@ -248,7 +249,8 @@ mod tests {
         let check = |responses: &[DiscoveryInfo]| check_members(own_position, responses.iter());
         assert!(check(&[]).is_ok());
         assert!(check(&[member(None, 4, 99), member(None, 3, 500)]).is_ok());
-        // A controller that another member reports counts even if this node cannot reach it.
+        // Forced quorum recovery is refused if another member reports an active controller, even one that this node
+        // cannot reach.
         let result = check(&[member(None, 4, 99), member(Some("a"), 4, 99)]);
         assert!(matches!(result, Err(RecoverError::HasController(reporter)) if reporter == "b:9092"));
         for newer in [member(None, 4, 100), member(None, 5, 3)] {

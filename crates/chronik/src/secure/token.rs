@@ -13,10 +13,11 @@ use super::directory::{KEYSTORE, SETTINGS, TRUSTSTORE};
 use super::files;
 use crate::exit::Failure;
 
-/// The prefix of every token. It distinguishes a token from a list of addresses and lets secret scanners detect it.
+/// The prefix of every join token. It distinguishes a token from a list of addresses in `--join` and lets secret
+/// scanners detect it.
 const PREFIX: &str = "chronik-join.";
 const FILES: [&str; 3] = [SETTINGS, KEYSTORE, TRUSTSTORE];
-/// The subdirectory of a node's data directory in which the token's files are stored.
+/// The subdirectory of a node's data directory that stores the settings, keystore and truststore from a `--join` token.
 const SECURE_SUBDIR: &str = "secure";
 
 /// The limit on reading a token from standard input, in bytes. It is larger than any real token.
@@ -27,18 +28,19 @@ pub fn is_token(text: &str) -> bool {
     text == "-" || text.starts_with(PREFIX)
 }
 
-/// Encodes the files in a node's `chronik secure` subdirectory as a token.
+/// Encodes the settings, keystore and truststore that `chronik secure` generated for a node as a token for `--join`.
 pub fn encode(dir: &Path) -> Result<String, Failure> {
     let [settings, keystore, truststore] = FILES.map(|name| files::read(&dir.join(name)));
     let settings = settings?;
-    // Drop the comment lines to keep the token short, because a terminal accepts at most 4096 characters per line.
+    // Drop the comment lines of the settings file to keep the join token short, because a terminal accepts at most 4096
+    // characters per line.
     let settings: String =
         settings.lines().filter(|line| !line.starts_with('#')).flat_map(|line| [line, "\n"]).collect();
     let parts = [settings, keystore?, truststore?].map(|text| URL_SAFE_NO_PAD.encode(text));
     Ok(format!("{PREFIX}{}", parts.join(".")))
 }
 
-/// Returns the path of the settings file installed from a token, or `None` if the data directory has none.
+/// Returns the path of the settings file installed from a `--join` token, or `None` if the data directory has none.
 pub fn installed_settings(data_dir: &Path) -> Option<PathBuf> {
     Some(data_dir.join(SECURE_SUBDIR).join(SETTINGS)).filter(|path| path.exists())
 }

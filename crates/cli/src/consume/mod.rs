@@ -69,7 +69,7 @@ pub enum StartPosition {
     Beginning,
     End,
     Offset(i64),
-    /// This many offsets before the end of the log.
+    /// Start this many offsets before the end of the log.
     Last(i64),
     /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Time(i64),

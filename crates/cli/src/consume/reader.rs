@@ -195,8 +195,9 @@ impl<'a> Reader<'a> {
         self.fetcher.unavailable().iter().filter(|(tp, _)| !self.is_fully_read(tp))
     }
 
-    /// Returns whether to stop waiting for an unavailable partition. An unreachable broker may be restarting, so a
-    /// network error gets the full request timeout. An error reported by the cluster gets only the grace period.
+    /// Returns whether to stop waiting for an unavailable partition. After a network error, the consumer waits for the
+    /// full request timeout, because the broker may be restarting. After an error reported by the cluster, it waits
+    /// only for a short grace period.
     fn has_timed_out(&self, unavailability: &Unavailability) -> bool {
         let is_network_error = unavailability.reason.is(ErrorCode::NetworkException);
         let timeout = if is_network_error { self.client.options().request_timeout } else { UNAVAILABLE_GRACE_PERIOD };

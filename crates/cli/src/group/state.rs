@@ -61,7 +61,7 @@ pub enum ResetTarget {
     Time(i64),
     /// The committed offset plus this amount, which may be negative.
     Shift(i64),
-    /// The committed offset, or the end of the log if there is none.
+    /// Reset to the currently committed offset, or to the end of the log if there is none.
     Current,
 }
 

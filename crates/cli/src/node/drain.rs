@@ -76,7 +76,10 @@ impl Drain {
         let result = if node.is_fenced { "offline" } else { "drained" };
         report.add_row(vec![json!(id), Value::Null, Value::Null, json!(result)]);
         if final_metadata.controller_id == id && final_metadata.brokers.len() > 1 {
-            report.mark_unhealthy("the node is still the active controller: no other voter is online and undrained");
+            report.mark_unhealthy(
+                "the node is still the active controller: no other voter can take over, because each is offline or \
+                 also drained",
+            );
         }
         self.report_remaining_replicas(&mut report, &final_metadata, &moving, &rejected);
         let moving_count = self

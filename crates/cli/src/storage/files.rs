@@ -77,7 +77,7 @@ pub fn read_data_dir(path: &Path) -> Result<DataDir, CliError> {
 fn list_partitions(path: &Path) -> Result<Vec<PartitionDir>, CliError> {
     let mut partitions = Vec::new();
     for entry in RealDisk.list(path).map_err(read_error(path))?.into_iter().filter(|entry| entry.is_dir) {
-        // A directory with any other name is either pending deletion or not a partition.
+        // Skips directories that are not named `TOPIC-PARTITION`: they are pending deletion or are not partitions.
         let Some((topic, partition)) = parse_partition_dir(&entry.name) else { continue };
         let segments = list_segments(&path.join(&entry.name))?;
         partitions.push(PartitionDir { topic, partition, segments });

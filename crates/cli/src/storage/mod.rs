@@ -95,7 +95,7 @@ fn run_info(args: &Info, output: Output) -> Result<(), CliError> {
         ]);
     }
     let bytes: u64 = dir.partitions.iter().map(PartitionDir::bytes).sum();
-    let stopped = if dir.clean { "stopped cleanly" } else { "in use, or not stopped cleanly" };
+    let stopped = if dir.clean { "stopped cleanly" } else { "in use by a running broker, or not stopped cleanly" };
     match output {
         Output::Json => {
             let mut properties = Map::new();

@@ -21,8 +21,9 @@ pub use offsets::query_offsets;
 
 /// The DescribeConfigs source ID of a config that is set on the topic itself.
 pub const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-/// The Chronik-specific CreateTopics config that restores a topic from its stray partitions. The value is the stray
-/// topic's ID, and may be empty if only one stray topic has that name.
+/// The Chronik-specific CreateTopics config that restores a topic missing from the cluster metadata, using its
+/// partition data on disk. The value is the ID of that topic, and may be empty if only one such topic has the requested
+/// name.
 const STRAY_TOPIC_ID: &str = "stray.topic.id";
 
 #[derive(Debug, ClapArgs)]
@@ -37,7 +38,8 @@ pub struct Args {
 enum Command {
     /// Create topics
     Create(Create),
-    /// Restore topics that are missing from the cluster metadata, using their stray partition data
+    /// Restore topics that are missing from the cluster metadata, using the partition data left on disk (stray
+    /// partitions)
     Restore(Restore),
     /// List topics
     List(List),
@@ -81,8 +83,8 @@ struct Restore {
     /// Topics to restore
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// Restore the topic with this ID if several stray topics have the same name. Run `chronik storage info` to list
-    /// the IDs
+    /// Restore the topic with this ID, if the data directory has leftover (stray) partitions of several topics with the
+    /// same name. Run `chronik storage info` to list the IDs
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
     /// Set a topic config. The topic's previous configs are not restored
@@ -158,7 +160,8 @@ pub async fn run(args: Args) -> Result<(), CliError> {
 }
 
 impl From<Restore> for Create {
-    /// Converts a restore into a topic creation whose `stray.topic.id` config selects the stray partitions.
+    /// Converts the arguments of `topic restore` into a topic creation. Its `stray.topic.id` config makes the broker
+    /// reuse the partition data left on disk by a topic that is missing from the metadata.
     fn from(restore: Restore) -> Self {
         let Restore { names, id, mut configs, dry_run } = restore;
         configs.push((STRAY_TOPIC_ID.to_owned(), id));
@@ -227,7 +230,7 @@ async fn run_describe(client: &mut Client, output: Output, args: &Describe) -> R
     let metadata = fetch_metadata(client, &args.names).await?;
     let mut failures = Report::new(&["topic"]);
     let mut documents = Vec::new();
-    // If the cluster cannot list reassignments, the topics are shown without any.
+    // If listing the reassignments fails, the topics are still shown, without reassignment details.
     let reassignments = client.reassignments().await.unwrap_or_default();
     for (name, topic) in &metadata.topics {
         match topic {
@@ -360,8 +363,8 @@ async fn alter_one(
     Ok(())
 }
 
-/// Starts the reassignments that change the replication factor of each topic whose result is still `Ok`, and stores any
-/// errors in `topics`. The new replicas catch up in the background.
+/// Starts the reassignments that change the replication factor of each topic in `topics` that has no error yet, and
+/// stores any new errors there. The new replicas catch up in the background.
 async fn change_replication_factor(
     client: &mut Client,
     topics: &mut [(String, Result<(), ApiError>)],

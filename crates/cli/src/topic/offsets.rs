@@ -113,8 +113,8 @@ impl Trim {
         for ((topic, partition), end) in ends {
             let target = match (self.to, time_offsets.get(&(topic.clone(), partition))) {
                 (Some(offset), _) => Ok(offset),
-                // A negative offset means that all records are older than the timestamp. That case falls through to the
-                // end offset.
+                // A negative offset means that all records are older than the timestamp, so all records up to the end
+                // offset are deleted.
                 (None, Some(Ok(offset))) if *offset >= 0 => Ok(*offset),
                 (None, Some(Err(e))) => Err(e.clone()),
                 (None, _) => end.clone(),

@@ -30,9 +30,9 @@ pub(super) const KEYS: &[Key] = &[
          fetch from a replica in their own rack.").is(Supported),
     broker("broker.replacement.timeout.ms", Long, Some("900000"), AtLeast(-1), Medium, ClusterWide,
         "How long a broker can be offline before the controller reassigns its replicas, provided that enough other \
-         brokers are available. If the broker returns, unfinished reassignments are canceled, but finished ones are \
-         not reverted. Drained brokers are exempt, because their downtime is planned. -1 disables automatic \
-         reassignment.").is(Extension),
+         brokers are available. If the broker comes back, unfinished reassignments are canceled, but finished ones \
+         are not reverted. Brokers marked with `chronik node drain` are exempt, because their downtime is planned. \
+         -1 disables automatic reassignment.").is(Extension),
     broker("broker.session.timeout.ms", Int, Some("9000"), AtLeast(1), Medium, ReadOnly,
         "How long the controller waits for a heartbeat before it fences a broker.").is(Supported),
     broker("controlled.shutdown.enable", Boolean, Some("true"), Any, Medium, ReadOnly,
@@ -102,9 +102,9 @@ pub(super) const KEYS: &[Key] = &[
          replicas listed in the topic setting `leader.replication.throttled.replicas`.").is(Supported),
     broker("metadata.log.accept.end.offset", Long, Some("-1"), AtLeast(-1), Low, ReadOnly,
         "Lets the broker start even though its metadata log has lost records that had been flushed. Set it to the \
-         offset at which the log now ends. The lost metadata changes are discarded, and partitions of topics that \
-         are missing from the remaining metadata are set aside as stray. With -1, the broker does not start from \
-         such a log.").is(Extension),
+         offset at which the log now ends. The lost metadata changes are discarded. If a topic is missing from the \
+         remaining metadata, its partitions are moved aside, and `chronik topic restore` can restore them. With -1, \
+         the broker does not start from such a log.").is(Extension),
     broker("metadata.log.dir", String, None, Any, High, ReadOnly,
         "Directory for the metadata log, if it should be separate from the data directory."),
     broker("metadata.log.max.record.bytes.between.snapshots", Long, Some("20971520"), AtLeast(1), High, ReadOnly,

@@ -24,7 +24,8 @@ pub(super) const KEYS: &[Key] = &[
         "The gzip level for batches that the broker compresses. -1 selects the codec's default level. Topics can \
          override this.").is(Supported),
     broker("compression.lz4.level", Int, Some("9"), Between(1, 17), Medium, ClusterWide,
-        "The LZ4 level for batches that the broker compresses. Chronik has only one LZ4 level."),
+        "The LZ4 level for batches that the broker compresses. Chronik ignores this setting, because it has only one \
+         LZ4 level."),
     broker("compression.type", String, Some("producer"),
         OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), High, ClusterWide,
         "The codec with which the broker stores record batches. `producer` keeps the codec that the producer used, \
@@ -89,9 +90,11 @@ pub(super) const KEYS: &[Key] = &[
          produce requests with a retriable error and `/readyz` returns HTTP 503. Fetches and deletions continue to \
          work. 0 disables the check.").is(Extension),
     broker("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), High, ClusterWide,
-        "Number of appended records that triggers a flush of a log. In Chronik, use `flush.mode` instead."),
+        "Number of appended records that triggers a flush of a log. Chronik ignores this setting; `flush.mode` \
+         controls when it calls fsync."),
     broker("log.flush.interval.ms", Long, None, Any, High, ClusterWide,
-        "Maximum time before appended records are flushed. In Chronik, use `flush.mode` instead.").falls_back_to(&["log.flush.scheduler.interval.ms"]),
+        "Maximum time before appended records are flushed. Chronik ignores this setting; `flush.mode` controls when \
+         it calls fsync.").falls_back_to(&["log.flush.scheduler.interval.ms"]),
     broker("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), AtLeast(0), High, ReadOnly,
         "How often the broker checkpoints the recovery points of its logs. The broker also closes logs that have \
          been unused for this long, and reopens them on demand.").is(Supported),
@@ -163,8 +166,8 @@ pub(super) const KEYS: &[Key] = &[
     broker("log.segment.bytes", Int, Some("1073741824"), AtLeast(1_048_576), High, ClusterWide,
         "Size at which the broker rolls a new segment. Topics can override this with `segment.bytes`.").is(Supported),
     broker("log.segment.delete.delay.ms", Long, Some("60000"), AtLeast(0), High, ClusterWide,
-        "Delay between removing a segment from a log and deleting its files. Chronik deletes the files immediately, \
-         which does not interrupt reads in progress."),
+        "Delay between removing a segment from a log and deleting its files. Chronik ignores this setting and \
+         deletes the files immediately, which does not interrupt reads in progress."),
     broker("message.max.bytes", Int, Some("1048588"), AtLeast(0), High, ClusterWide,
         "Maximum size of a record batch that a producer can send, measured after compression and including the batch \
          header. Topics can override this with `max.message.bytes`.").is(Supported),

@@ -18,7 +18,8 @@ pub(super) const KEYS: &[Key] = &[
     topic("compression.gzip.level", Int, Some("-1"), BetweenOr(1, 9, -1), &["compression.gzip.level"],
         "The gzip level for batches that the broker compresses. -1 selects the codec's default level.").is(Supported),
     topic("compression.lz4.level", Int, Some("9"), Between(1, 17), &["compression.lz4.level"],
-        "The LZ4 level for batches that the broker compresses. Chronik has only one LZ4 level."),
+        "The LZ4 level for batches that the broker compresses. Chronik ignores this setting, because it has only one \
+         LZ4 level."),
     topic("compression.type", String, Some("producer"),
         OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), &["compression.type"],
         "The codec with which the broker stores record batches. `producer` keeps the codec that the producer used, \
@@ -28,17 +29,19 @@ pub(super) const KEYS: &[Key] = &[
     topic("delete.retention.ms", Long, Some("86400000"), AtLeast(0), &["log.cleaner.delete.retention.ms"],
         "How long a compacted topic keeps tombstones (records with a null value).").is(Supported),
     topic("file.delete.delay.ms", Long, Some("60000"), AtLeast(0), &["log.segment.delete.delay.ms"],
-        "Delay between removing a segment from a log and deleting its files. Chronik deletes the files immediately, \
-         which does not interrupt reads in progress."),
+        "Delay between removing a segment from a log and deleting its files. Chronik ignores this setting and \
+         deletes the files immediately, which does not interrupt reads in progress."),
     topic("flush.messages", Long, Some("9223372036854775807"), AtLeast(1), &["log.flush.interval.messages"],
-        "Number of appended records that triggers a flush of the log. In Chronik, use `flush.mode` instead."),
+        "Number of appended records that triggers a flush of the log. Chronik ignores this setting; `flush.mode` \
+         controls when it calls fsync."),
     topic("flush.mode", String, Some("sync"), OneOf(&["sync", "async"]), &["flush.mode"],
         "Whether the broker flushes records to disk before it acknowledges them. With `sync`, a batch is \
          acknowledged after it has been fsynced. With `async`, a batch is acknowledged once it is in the page cache, \
          as in Kafka, so a machine crash or power loss can lose it.").with_importance(High).is(Extension),
     topic("flush.ms", Long, Some("9223372036854775807"),
         AtLeast(0), &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
-        "Maximum time before appended records are flushed. In Chronik, use `flush.mode` instead."),
+        "Maximum time before appended records are flushed. Chronik ignores this setting; `flush.mode` controls when \
+         it calls fsync."),
     topic("follower.replication.throttled.replicas", List, Some(""), ThrottledReplicas, &[],
         "The replicas to which `follower.replication.throttled.rate` applies when they fetch from the leader, as a \
          list of `partition:broker` pairs. `*` selects all replicas of the topic.").is(Supported),

@@ -16,7 +16,7 @@ const STEPS: usize = 6_000;
 pub const ELECTION_TICKS: usize = 10;
 /// The number of tick rounds within which the cluster must converge after faults have stopped.
 const CONVERGENCE_TIMEOUT_ROUNDS: usize = 400;
-/// The first payload byte of a membership change entry.
+/// The first payload byte that marks a simulated log entry as a quorum membership change.
 const MEMBERSHIP_CHANGE_TAG: u8 = 2;
 const MAX_MEMBERS: usize = 6;
 
@@ -112,8 +112,8 @@ impl Disk {
         }
     }
 
-    /// Returns the state after applying the entries below `end` that are known to be committed, and the matching
-    /// initial state for the engine.
+    /// Simulates a node's recovery from this disk: applies the log entries below offset `end` that are known to be
+    /// committed. Returns the resulting state and the state from which the Raft engine restarts.
     fn restore(&self, end: i64) -> (AppliedState, RestoredState) {
         let mut state = self.base.clone();
         for entry in self.entries.iter().take_while(|entry| entry.offset < end.min(self.vote.commit_end)) {
@@ -145,19 +145,19 @@ struct Node {
 }
 
 pub struct Simulation {
-    /// The odds of a crash: a node crashes after one in this many vote writes.
+    /// A node crashes with a probability of 1 in this number each time it writes its Raft vote.
     vote_crash_one_in: usize,
     rng: Cell<Rng>,
     nodes: Vec<Node>,
     messages: Vec<(MemberId, OutgoingMessage)>,
-    /// The members on the other side of a network partition from the remaining members.
+    /// The nodes that a simulated network partition currently separates from the rest of the cluster.
     partitioned: Vec<MemberId>,
     /// The checker's copy of the committed log, indexed by offset. Nodes have no access to it.
     log: Vec<LogEntry>,
-    /// The expected state after each entry of `log`.
+    /// The expected state of a node's state machine after it applies each entry of the committed `log`.
     states: Vec<AppliedState>,
     leaders: BTreeMap<i32, MemberId>,
-    /// Pending reads by ID, with the number of entries that were committed when each was requested.
+    /// Pending linearizable reads by ID, each with the number of log entries that were committed when it was requested.
     reads: BTreeMap<u64, usize>,
     proposed: u64,
     changes: u64,
@@ -273,8 +273,8 @@ impl Simulation {
         self.converge()
     }
 
-    /// Crashes the leader and returns for how many ticks its successor considers it silent immediately after being
-    /// elected.
+    /// Crashes the Raft leader and waits for a new one. Returns the number of ticks since the old leader was last heard
+    /// from, as the new leader reports it right after its election.
     pub fn previous_leader_silent_ticks(&mut self) -> Result<u64, String> {
         self.converge()?;
         let old_leader = self.leader().expect("a converged cluster has a leader");
@@ -319,7 +319,7 @@ impl Simulation {
         let id = node.id;
         node.writes.extend(effects.writes);
         if !engine.leadership().is_active_leader && !is_injected(Fault::OverwrittenProposalSucceeds) {
-            // The next leader may either commit or overwrite these proposals.
+            // The next leader may either commit or overwrite the entries that this node proposed as leader.
             node.proposed.clear();
         }
         for entry in &effects.committed {
@@ -435,7 +435,7 @@ impl Simulation {
         self.process_effects(at)?;
         self.check_vote(at)?;
         if write.vote.is_some() && self.random_below(self.vote_crash_one_in) == 0 {
-            // Crashing right after a vote exposes votes that were not persisted.
+            // Crashing a node right after it votes reveals whether it sent the vote before persisting it.
             self.crash(at);
             self.start(at);
         }
@@ -449,7 +449,8 @@ impl Simulation {
         let (current, persisted) = (engine.vote(), disk.vote);
         let is_persisted = match current.voted_for {
             Some(_) => (current.epoch, current.voted_for) == (persisted.epoch, persisted.voted_for),
-            // The epoch can also be recovered from the last log entry.
+            // If the node has not voted in its current epoch, the epoch need not be in the persisted vote, because it
+            // can also be recovered from the last log entry.
             None => {
                 current.epoch <= disk.entries.last().map_or(disk.base.epoch, |last| last.epoch).max(persisted.epoch)
             }
@@ -594,7 +595,8 @@ impl Simulation {
         if node.engine.is_some() || node.is_removed {
             return;
         }
-        // The node may restart from an old image, in which case the engine returns the committed entries again.
+        // The node may restart from an outdated state machine. The Raft engine then returns the committed entries again
+        // so that they are reapplied.
         let (state, restored) = node.disk.restore(restore_end as i64);
         let options = EngineOptions {
             id: node.id,

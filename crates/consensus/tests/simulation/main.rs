@@ -35,12 +35,14 @@ fn committed_entries_are_identical_and_never_lost() {
         "{committed} entries committed, {elections} leaders elected, {changes} membership changes, {snapshots} \
          snapshots installed"
     );
-    // The simulation can only find bugs if it exercises each of these events often enough.
+    // The simulation can only find bugs if each kind of event that is counted here occurs often enough across the
+    // seeds.
     let seeds = seeds().count();
     assert!(committed > 50 * seeds && elections > seeds && changes > seeds / 2 && snapshots > seeds / 10);
 }
 
-/// This lets the new controller fence the old leader's broker without waiting for the full timeout again.
+/// A new Raft leader must count the time for which the previous leader was already silent before the election. The new
+/// controller can then fence that broker without waiting for another full timeout.
 #[test]
 fn new_leader_counts_silence_of_previous_leader() {
     for seed in 0..20 {
@@ -65,8 +67,8 @@ fn same_seed_produces_same_trace() {
 /// The number of seeds within which each injected fault must be detected.
 const FAULT_INJECTION_SEEDS: u64 = 400;
 
-/// At least one seed must expose each fault. If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test runs that many seeds
-/// and counts how many of them expose it.
+/// For each Raft bug that can be injected, the simulation must detect it with at least one seed. If
+/// `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test runs that many seeds and counts how many of them detect each bug.
 #[test]
 fn each_injected_fault_is_detected() {
     let seed_override = std::env::var("CHRONIK_INJECTED_FAULT_SEEDS")
@@ -77,7 +79,7 @@ fn each_injected_fault_is_detected() {
     std::panic::set_hook(Box::new(|_| {}));
     let detections = Fault::ALL.map(|fault| {
         inject(Some(fault));
-        // A panic in the engine also counts as detection.
+        // A panic in the Raft engine also counts as detecting the injected bug.
         let fails = |seed: &u64| !catch_unwind(|| Simulation::new(*seed).run()).is_ok_and(|result| result.is_ok());
         let detections: Vec<_> =
             (0..seeds).filter(fails).take(if seed_override.is_some() { usize::MAX } else { 1 }).collect();

@@ -6,7 +6,8 @@ pub use chronik_metadata::record::ClassicProtocol as Protocol;
 
 use super::Waiter;
 
-/// How long a new member may wait for its first join to complete. The value is the same as in Kafka.
+/// How long a new member may wait for its first JoinGroup to complete before it is removed. The value is the same as in
+/// Kafka.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 5 * 60 * 1000;
 
 #[derive(Clone, Debug)]

@@ -133,10 +133,10 @@ pub struct ClassicGroup {
 /// When the join phase of a rebalance ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinDeadline {
-    /// At this time, or earlier if all members have rejoined.
+    /// The join phase ends at this time, or earlier if all members have rejoined.
     Rebalance(i64),
-    /// Not before `at_ms`, so that the first members of an empty group can join together. The deadline is extended
-    /// while new members keep arriving, by at most `remaining_ms` in total.
+    /// The join phase of an empty group's first rebalance lasts at least until `at_ms`, so that its first members can
+    /// join together. The deadline is extended while new members keep arriving, by at most `remaining_ms` in total.
     Initial { at_ms: i64, remaining_ms: i64, new_members: bool },
 }
 
@@ -158,7 +158,8 @@ struct Replacement {
     before: Box<ReplacedMember>,
 }
 
-/// The previous ID and state of a static member, kept so that the replacement can be rolled back.
+/// The member ID and state that a static member had before it restarted. They are restored if its new member ID cannot
+/// be stored.
 #[derive(Debug)]
 struct ReplacedMember {
     member_id: String,

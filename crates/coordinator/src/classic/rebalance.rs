@@ -90,7 +90,8 @@ impl ClassicGroup {
         self.join_deadline = None;
         self.remove_absent();
         if !self.members.is_empty() && !self.elect_leader() {
-            // Only static members remain and none has rejoined, so there is no leader yet.
+            // Only static members remain and none has rejoined, so the group has no leader yet and the join phase
+            // cannot complete.
             let timeout_ms = self.rebalance_timeout_ms().max(MIN_JOIN_EXTENSION_MS);
             self.join_deadline = Some(JoinDeadline::Rebalance(now_ms + timeout_ms));
             return;
@@ -177,8 +178,8 @@ impl ClassicGroup {
         for (members_before, member) in self.members.values().enumerate() {
             for protocol in &member.protocols {
                 let count = supporters.entry(&protocol.name).or_default();
-                // This counts a protocol only if all earlier members support it, and only once if a member lists it
-                // twice.
+                // A protocol's count increases only if all earlier members support it too, and only once if a member
+                // lists it twice.
                 if *count == members_before {
                     *count += 1;
                 }

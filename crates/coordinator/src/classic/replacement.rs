@@ -30,8 +30,8 @@ impl ClassicGroup {
         );
         out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(fenced)));
         let before = match self.take_replacement(&former_id) {
-            // An earlier replacement is still pending. Its request is fenced, and the state to roll back to is carried
-            // over.
+            // This static member has restarted again before its previous new member ID became durable. The earlier
+            // JoinGroup request is fenced, and its rollback state is kept in case the write fails.
             Some(previous) => {
                 out.respond(
                     Some(previous.waiter),
@@ -61,7 +61,8 @@ impl ClassicGroup {
         self.start_or_advance_rebalance(now_ms, out);
     }
 
-    /// Updates the instance ID mapping and the leader to a member's new ID.
+    /// Updates the instance ID mapping, and the group's leader ID if necessary, after a static member gets a new member
+    /// ID.
     fn rename(&mut self, former_id: &str, member_id: &str) {
         if let Some(instance_id) = self.members.get(member_id).and_then(|member| member.instance_id.clone()) {
             self.static_members.insert(instance_id, member_id.to_owned());
@@ -76,8 +77,8 @@ impl ClassicGroup {
         Some(self.replacements.remove(index))
     }
 
-    /// Completes the pending replacements whose new member IDs are in `stored`. If the write failed, restores the old
-    /// member IDs.
+    /// Answers the JoinGroup requests of restarted static members whose new member IDs are in the group record
+    /// `stored`. If writing that record failed, restores their old member IDs.
     pub(super) fn complete_replacements(
         &mut self,
         stored: &GroupRecord,
@@ -102,7 +103,8 @@ impl ClassicGroup {
             out.respond(Some(replacement.waiter), ClassicResponse::Join(response));
         }
         if has_failed && !self.replacements.is_empty() {
-            // The record queued for the remaining replacements contains the rolled-back IDs, so it must be rebuilt.
+            // The group record queued for the other restarted static members still contains the member IDs that were
+            // just rolled back, so it must be rebuilt.
             out.store = Some(self.to_record());
         }
     }
@@ -114,8 +116,8 @@ impl ClassicGroup {
                 joined.members = self.joined_members();
                 joined.skip_assignment = true;
             } else {
-                // A client that cannot skip the assignment gets the old leader ID, so that it does not act as the
-                // leader.
+                // A restarted static leader that does not support `skip_assignment` (KIP-814) gets its old member ID as
+                // the leader ID, so that it does not compute an assignment.
                 joined.leader.clone_from(&replacement.before.member_id);
             }
         }

@@ -276,7 +276,7 @@ pub(super) fn to_topic_ids(view: &BrokerView, named: &PartitionsByName) -> Assig
     named.iter().filter_map(resolve).collect()
 }
 
-/// Tags every partition of an assignment with `epoch`.
+/// Returns the assignment with `epoch` recorded as the member epoch in which each partition was assigned.
 pub(super) fn with_assignment_epoch(epoch: i32, assignment: &Assignment) -> AssignmentWithEpochs {
     let with_epoch =
         |partitions: &std::collections::BTreeSet<i32>| partitions.iter().map(|partition| (*partition, epoch)).collect();

@@ -9,10 +9,10 @@ use super::member::Member;
 /// The partitions for which a client may commit offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitScope {
-    /// All partitions.
+    /// The client may commit offsets for all partitions.
     All,
-    /// Only the partitions for which [`ConsumerGroup::is_assigned_since`] is true, because the request has an old
-    /// member epoch. The rest are rejected with this error code.
+    /// The client may commit only the partitions for which [`ConsumerGroup::is_assigned_since`] is true, because its
+    /// request has an old member epoch. Other partitions are rejected with this error code.
     AssignedOnly(ErrorCode),
 }
 

@@ -7,11 +7,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 /// The latest known subscription version. Newer versions are parsed as this one.
 const LAST_VERSION: i16 = 3;
-/// The first subscription version with the owned partitions.
+/// The first version of `ConsumerProtocolSubscription` that includes the owned partitions.
 const FIRST_WITH_OWNED: i16 = 1;
-/// The first subscription version with the generation ID.
+/// The first version of `ConsumerProtocolSubscription` that includes the generation ID.
 const FIRST_WITH_GENERATION: i16 = 2;
-/// The first subscription version with the rack ID.
+/// The first version of `ConsumerProtocolSubscription` that includes the rack ID.
 const FIRST_WITH_RACK: i16 = 3;
 
 /// Partition numbers by topic name.

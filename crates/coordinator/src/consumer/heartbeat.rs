@@ -156,7 +156,8 @@ impl ConsumerGroup {
         }
         let former = before.map(|member| member.subscription.clone()).unwrap_or_default();
         let subscription = updated(former.clone(), &request);
-        // This is the last check that can fail. The group is modified only after it.
+        // This is the last check that can reject the heartbeat. The group is modified only after it, so a rejected
+        // heartbeat changes nothing.
         let new_pattern = match subscription.pattern() {
             Some(pattern) => self.subscriptions.check(pattern)?,
             None => None,
@@ -211,7 +212,8 @@ impl ConsumerGroup {
         };
         let Some(current) = self.members.get(current_id) else { return Err(unknown_member(current_id)) };
         match (*current_id == request.member_id, request.is_join()) {
-            // The same member is sending a regular heartbeat, or retrying its join after a lost response.
+            // The static member that owns this instance ID is sending a regular heartbeat, or retrying its join after a
+            // lost response.
             (true, _) if current.epoch != STATIC_LEAVE_EPOCH && current.classic.is_none() => {
                 check_epoch(current, request).map(|()| None)
             }
@@ -251,8 +253,8 @@ impl ConsumerGroup {
         self.claim_partitions(member_id);
     }
 
-    /// Stores a member's subscription, adding the member if it is new. Returns whether this changes the group's
-    /// assignor.
+    /// Stores a member's subscription, adding the member if it is new. Returns whether this changes which server-side
+    /// assignor the group uses.
     pub(super) fn subscribe(&mut self, view: &BrokerView, member_id: &str, subscription: Subscription) -> bool {
         let former = self.members.get(member_id).and_then(|member| member.instance_id.clone());
         if let Some(former) = former.filter(|former| Some(former) != subscription.instance_id.as_ref()) {

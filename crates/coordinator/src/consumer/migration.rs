@@ -117,8 +117,8 @@ impl ConsumerGroup {
         }
         let members = self.members.iter().map(|(member_id, member)| self.migrating_member(view, member_id, member));
         let members = members.collect::<Option<Vec<_>>>()?;
-        // The target epoch becomes the generation ID, so that members that have reached it can still commit offsets
-        // before they rejoin.
+        // The target assignment epoch becomes the classic group's generation ID, so that members already at that epoch
+        // can still commit offsets before they rejoin.
         let mut group = ClassicGroup::from_downgrade(settings, view.now_ms, self.target_epoch, members, out);
         if member_left || self.state() != ConsumerState::Stable {
             group.start_or_advance_rebalance(view.now_ms, out);

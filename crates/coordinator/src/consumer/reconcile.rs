@@ -125,8 +125,8 @@ impl Member {
         }
     }
 
-    /// Returns `before` if the step changed neither the epoch, the state nor the partitions. This preserves the
-    /// previous epoch and avoids a write.
+    /// Returns `before` if the reconciliation step changed none of the member's epoch, state and partitions, and `self`
+    /// otherwise. This preserves the member's previous epoch and avoids a metadata write.
     fn or_unchanged(self, before: &Member) -> Member {
         let moved = (self.epoch, self.state) != (before.epoch, before.state)
             || self.assigned != before.assigned

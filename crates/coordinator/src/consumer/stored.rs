@@ -25,7 +25,8 @@ impl ConsumerGroup {
         let (present, removed): (Vec<_>, Vec<_>) =
             dirty.members.into_iter().partition(|member_id| self.members.contains_key(member_id));
         let member = |member_id: String| self.members.get(&member_id).map(|state| to_store(group_id, member_id, state));
-        // A member that left and rejoined has no target yet. An empty target is written to overwrite its old one.
+        // A member that left and rejoined has no target assignment yet. An empty one is written to overwrite its old
+        // one.
         let target = |member_id: String| {
             let topics = self.targets.get(&member_id).map(target_to_store).unwrap_or_default();
             let is_member = self.members.contains_key(&member_id);

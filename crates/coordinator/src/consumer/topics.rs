@@ -39,16 +39,17 @@ pub trait Topics {
 
 /// A group's regex subscriptions with their matching topics, and a hash of all subscribed topics.
 ///
-/// As in Kafka, members with the same regex share its result. The result contains only topics that the member whose
-/// heartbeat triggered the last resolution may describe.
+/// As in Kafka, members with the same regex share one list of matching topics. The regexes are evaluated during one
+/// member's heartbeat, so the list contains only topics that this member is authorized to describe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscriptions {
     /// The matching topics of each regex. Regexes are compiled only during resolution, because compiled ones are large
     /// and there may be many groups.
     patterns: BTreeMap<String, MatchedTopics>,
-    /// The time in milliseconds and the topics version of the last resolution of all regexes.
+    /// When all regexes were last matched against the topics: the time in milliseconds, and the value of the cluster's
+    /// topic change counter.
     resolved: Option<(i64, i64)>,
-    /// The topics version for which `digest` was computed.
+    /// The value of the cluster's topic change counter when `digest`, the hash of the subscribed topics, was computed.
     digested: Option<i64>,
     /// A hash of the names, IDs and partition counts of the subscribed topics.
     pub digest: u64,
@@ -89,8 +90,9 @@ impl Subscriptions {
         self.patterns.insert(pattern.text.clone(), MatchedTopics::resolve(pattern, view));
     }
 
-    /// Adds a stored regex. If it no longer compiles, it matches nothing. Until the next heartbeat it is matched only
-    /// against `assigned_topics`, because the member's permissions are unknown until then.
+    /// Adds a subscription regex when a group is loaded from the metadata log. If it no longer compiles, it matches
+    /// nothing. Until the next heartbeat it is matched only against `assigned_topics`, because the member's ACLs are
+    /// unknown until then.
     pub fn restore(&mut self, pattern: &str, assigned_topics: &BTreeSet<&str>) {
         if !self.patterns.contains_key(pattern) {
             let valid = Pattern::new(pattern).ok();
@@ -104,9 +106,9 @@ impl Subscriptions {
         self.patterns.retain(|pattern, _| is_used(pattern));
     }
 
-    /// Resolves the regexes if that is due, updates the digest, and returns whether the subscribed topics have changed.
-    /// `names` are the topics subscribed to by name. `changed` forces an update of the digest after a subscription
-    /// change.
+    /// Matches the regex subscriptions against the topics again if that is due, and updates the hash of the subscribed
+    /// topics. Returns whether those topics have changed. `names` are the topics subscribed to by name. Set `changed`
+    /// after a subscription change, to force the hash to be recomputed.
     pub fn refresh<'a>(&mut self, view: &BrokerView, names: impl Iterator<Item = &'a String>, changed: bool) -> bool {
         let version = view.topics.version();
         let matches_changed = self.resolve_if_due(view, version);
@@ -171,7 +173,8 @@ impl MatchedTopics {
         MatchedTopics(names.into())
     }
 
-    /// Returns the topics that match `pattern` and that the heartbeating member may describe.
+    /// Returns the topics that match `pattern` and that the member whose heartbeat is being handled is authorized to
+    /// describe.
     fn resolve(pattern: &Pattern, view: &BrokerView) -> Self {
         let may_describe = |name: &&str| view.may_describe.is_some_and(|may_describe| may_describe(name));
         // Matching comes first so that only matching topics need an ACL check.

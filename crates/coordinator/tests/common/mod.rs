@@ -50,9 +50,9 @@ pub struct ClassicFixture {
     pub group: ClassicGroup,
     pub now_ms: i64,
     pub responses: BTreeMap<Waiter, ClassicResponse>,
-    /// The record whose write is in progress.
+    /// The group metadata record that is being written to the simulated storage.
     pub storing: Option<GroupRecord>,
-    /// The last durable record, which survives a restart.
+    /// The last group metadata record that became durable. It survives a simulated restart.
     pub disk: Option<GroupRecord>,
     waiters: Waiter,
     ids: u32,

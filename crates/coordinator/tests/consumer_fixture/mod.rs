@@ -122,7 +122,7 @@ impl ConsumerFixture {
         operation(&mut self.group, &BrokerView { now_ms, settings, topics, may_describe })
     }
 
-    /// Runs an operation that no member requested, so no ACLs are available.
+    /// Runs a group operation that is not triggered by a member's heartbeat, and therefore cannot check topic ACLs.
     fn without_member<R>(&mut self, operation: impl FnOnce(&mut ConsumerGroup, &BrokerView) -> R) -> R {
         self.with(|group, view| operation(group, &BrokerView { may_describe: None, ..*view }))
     }
@@ -163,7 +163,7 @@ impl ConsumerFixture {
         group.cloned().unwrap_or_default()
     }
 
-    /// Simulates a coordinator crash and restart.
+    /// Simulates a crash and restart of the group coordinator.
     pub fn restart(&mut self) {
         self.restarts += 1;
         let stored = self.stored();

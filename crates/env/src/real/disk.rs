@@ -177,7 +177,7 @@ struct RealFile(StdFile);
 impl File for RealFile {
     #[cfg(target_os = "linux")]
     fn prefetch(&self, offset: u64, len: usize) {
-        // The error is ignored because the call is only a hint. Without it, the reads are merely slower.
+        // The error is ignored because the read-ahead call is only a hint. Without it, the reads are merely slower.
         _ = rustix::fs::fadvise(&self.0, offset, NonZero::new(len as u64), rustix::fs::Advice::WillNeed);
     }
 

@@ -65,7 +65,8 @@ pub fn env(options: &Options) -> io::Result<(Env, Arc<RealTasks>)> {
 /// Disables transparent huge pages for this process. With huge pages, touching one byte of a large allocation makes 2
 /// MiB resident, which doubles the memory usage of an idle broker.
 pub fn disable_huge_pages() {
-    // The error is ignored because some kernels have no huge pages, and a failure only increases memory usage.
+    // An error from disabling transparent huge pages is ignored, because some kernels do not have them, and a failure
+    // only increases memory usage.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }

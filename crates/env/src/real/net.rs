@@ -100,7 +100,8 @@ impl Stream for TcpStream {
                 Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)) => {
                     return None;
                 }
-                // The readiness was stale. The next `poll_write_ready` call registers the waker.
+                // The socket was reported as writable but no longer is. The next `poll_write_ready` call registers the
+                // waker.
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Ok(0) => return Some(Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()))),

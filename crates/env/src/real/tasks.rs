@@ -164,13 +164,14 @@ fn lower_thread_priority() {
 
 fn join(threads: Vec<JoinHandle<()>>) {
     for thread in threads {
-        // The result is ignored because panics in tasks and jobs are caught and have already been reported.
+        // The result of joining the thread is ignored, because panics in tasks and jobs are caught and have already
+        // been reported.
         let _ = thread.join();
     }
 }
 
-/// A FIFO queue of jobs for a blocking thread pool. The queue itself is unbounded, because each submitter holds a
-/// permit or has only one job in flight.
+/// A FIFO queue of jobs for a blocking thread pool. The queue itself is unbounded, so each submitter must limit the
+/// number of jobs that it has in flight.
 #[derive(Default)]
 struct JobQueue {
     state: Mutex<QueueState>,

@@ -23,19 +23,20 @@ pub enum CrashMode {
     KeepEntries,
     /// File contents survive but unsynced directory changes do not.
     KeepContents,
-    /// The changes before a random point survive.
+    /// The unsynced changes made before a randomly chosen point survive, and later ones are lost.
     KeepPrefix,
-    /// The changes before a random point survive, and the next write is torn: only part of it survives.
+    /// The unsynced changes made before a randomly chosen point survive, and the next write is torn: only part of it
+    /// survives.
     Torn {
         /// The granularity of the tear in bytes. The write is split at file positions that are multiples of this value.
         unit: u64,
     },
-    /// The changes after a random point survive, as if the disk had reordered the writes.
+    /// Only the unsynced changes made after a randomly chosen point survive, as if the disk had reordered the writes.
     KeepSuffix,
     /// A random subset of the changes survives.
     KeepSubset,
-    /// Directory changes and the changes before a random point survive. Later writes only extend their files with
-    /// zeros.
+    /// All directory changes survive, as do the writes made before a randomly chosen point. Later writes lose their
+    /// data and only extend their files with zeros.
     Zeros,
     /// Each change is independently kept, lost, torn or replaced with zeros.
     Mixed,
@@ -83,7 +84,7 @@ impl CrashMode {
 }
 
 fn torn(op: &Op, unit: u64, rng: &mut Rng) -> Keep {
-    // Half of the torn writes keep a prefix, and the other half keep a random subset of the units.
+    // Half of the torn writes keep a prefix of their sectors or pages, and the other half keep a random subset.
     let head = 1 + rng.below(Keep::unit_count(op, unit).clamp(1, 64) - 1);
     let mask = if rng.next_bool() { (1 << head) - 1 } else { rng.next() };
     Keep::units(op, unit, mask)

@@ -181,7 +181,7 @@ impl Inner {
         }
     }
 
-    /// Applies an operation, and appends it to the history if recording is enabled.
+    /// Applies an operation to the simulated disk. If recording is enabled, also records it for later crash replay.
     pub(super) fn execute(&mut self, op: Op) {
         if let Some(freed) = self.state.apply(&op) {
             self.unlinked.insert(freed);

@@ -9,7 +9,7 @@ use super::rng::Rng;
 /// The `errno` value for a device I/O error on Linux and macOS.
 const EIO: i32 = 5;
 
-/// A category of disk call that a fault rule or a gate can target.
+/// A category of disk call that a test can make fail (with a fault rule) or block (with a gate).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskCall {
     /// Opening or creating a file, creating a directory, or taking a lock.

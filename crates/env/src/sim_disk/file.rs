@@ -15,7 +15,7 @@ use crate::fs::{Dir, DirLock, File};
 
 pub(super) struct SimFile {
     disk: SimDisk,
-    /// The path that the file was opened with. It is used only to match fault rules and gates.
+    /// The path that the file was opened with. It is used only to select the calls that a test fails or blocks by path.
     path: PathBuf,
     inode: Inode,
     generation: u64,
@@ -27,8 +27,8 @@ impl SimFile {
         SimFile { disk, path: path.to_owned(), inode, generation, writable }
     }
 
-    /// Waits at any matching gate and then calls `run` with the disk locked. Fails if the file was opened before a
-    /// crash.
+    /// Calls `run` with the disk locked, after waiting for as long as a test blocks this kind of call. Fails if the
+    /// file was opened before a simulated crash.
     fn with<T>(&self, call: DiskCall, run: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
         self.with_inner(self.disk.admit(call, &self.path), run)
     }
@@ -163,7 +163,8 @@ impl File for SimFile {
 /// A directory handle, which is used only for syncing.
 pub(super) struct SimDir {
     disk: SimDisk,
-    /// The path that the directory was opened with. It is used only to match fault rules and gates.
+    /// The path that the directory was opened with. It is used only to select the calls that a test fails or blocks by
+    /// path.
     path: PathBuf,
     inode: Inode,
     generation: u64,

@@ -19,7 +19,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Returns the number of calls that are blocked at this gate.
+    /// Returns the number of disk calls that this guard is currently blocking.
     pub fn blocked_calls(&self) -> usize {
         self.disk.0.lock().gates.iter().find(|gate| gate.id == self.id).map_or(0, |gate| gate.blocked_calls)
     }
@@ -53,8 +53,8 @@ impl SimDisk {
         Gate { disk: self.clone(), id }
     }
 
-    /// Waits until every matching gate that existed when the call arrived has been dropped, and returns the locked
-    /// disk.
+    /// Waits until every matching `Gate` (a test's guard that blocks disk calls) has been dropped, and returns the
+    /// locked disk. Gates created after the call arrived are ignored.
     pub(super) fn admit(&self, call: DiskCall, path: &Path) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();
         let newest = inner.last_gate;

@@ -10,7 +10,8 @@ use super::rng::Rng;
 use super::state::State;
 use super::tree::Tree;
 
-/// The number of consecutive duplicate crash images after which the search for another distinct image stops.
+/// The number of consecutive simulated power failures that may yield an already seen disk state before the search for a
+/// new state stops.
 const RETRIES: usize = 48;
 
 /// The state of a disk when recording started, and the operations performed since.
@@ -21,7 +22,7 @@ pub struct History {
 }
 
 impl History {
-    /// Returns the operations in order. Boundary `n` is the point after the first `n` operations.
+    /// Returns the recorded disk operations in order. A crash "at boundary `n`" happens after the first `n` of them.
     pub fn ops(&self) -> &[Op] {
         &self.ops
     }
@@ -32,7 +33,7 @@ impl History {
     }
 }
 
-/// A cursor that replays a [`History`] one operation at a time.
+/// A cursor that replays the disk operations recorded in a [`History`], one at a time.
 #[derive(Clone)]
 pub struct Replay<'a> {
     ops: &'a [Op],
@@ -46,34 +47,36 @@ impl<'a> Replay<'a> {
         self.boundary
     }
 
-    /// Applies the next operation and returns it. Returns `None` at the end of the history.
+    /// Applies the next recorded disk operation and returns it. Returns `None` if all have been replayed.
     pub fn step(&mut self) -> Option<&'a Op> {
         let op = self.ops.get(self.boundary)?;
-        // The history does not record closes, so an unlinked file might still be open. It is kept until a crash image
-        // is taken.
+        // File closes are not recorded, so an unlinked file might still be open. Its contents are therefore kept until
+        // a crash is simulated.
         self.state.apply(op);
         self.boundary += 1;
         Some(op)
     }
 
-    /// Returns the number of unsynced changes at the current position.
+    /// Returns the number of changes that are still unsynced after the operations replayed so far.
     pub fn pending(&self) -> usize {
         self.state.pending.len()
     }
 
-    /// Returns an independent disk in the state that a crash at the current position would leave.
+    /// Returns an independent disk in the state that a crash would leave after the operations replayed so far.
     pub fn image(&self, mode: CrashMode, seed: u64) -> SimDisk {
         SimDisk::from_state(self.state.after_crash(mode, seed), seed)
     }
 
-    /// Returns up to `count` distinct disks that a power failure at the current position could leave.
+    /// Returns up to `count` distinct disk states that a power failure could leave after the operations replayed so
+    /// far.
     ///
     /// It cycles through [`CrashMode::POWER_LOSS`], with [`CrashMode::Mixed`] after each mode. It yields fewer disks if
     /// it finds no more distinct states, and only one if there are no unsynced changes.
     pub fn images(&self, seed: u64, count: usize) -> impl Iterator<Item = (CrashMode, SimDisk)> + use<'_, 'a> {
         let mut seen = BTreeSet::new();
         let mut rng = Rng::new(seed);
-        // `Mixed` is used for every second attempt because it reaches states that no other mode can.
+        // Every second simulated power failure uses `CrashMode::Mixed`, because it produces disk states that no other
+        // mode can.
         let mut modes = CrashMode::POWER_LOSS.into_iter().flat_map(|mode| [mode, CrashMode::Mixed]).cycle();
         let retries = if self.state.pending.is_empty() { 1 } else { RETRIES };
         std::iter::from_fn(move || {

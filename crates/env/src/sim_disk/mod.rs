@@ -68,7 +68,7 @@ pub struct SimDisk(Arc<Mutex<Inner>>);
 
 struct Inner {
     state: State,
-    /// The number of crashes so far. File handles from an earlier generation are stale.
+    /// The number of simulated crashes so far. A file handle is stale if this number has changed since it was opened.
     generation: u64,
     next_inode: Inode,
     /// The number of open handles for each inode.
@@ -97,7 +97,8 @@ impl SimDisk {
     }
 
     fn from_state(state: State, seed: u64) -> Self {
-        // New inode numbers must not collide with those in either tree or in the pending changes.
+        // New inode numbers must not collide with those in the visible file tree, the durable file tree or the unsynced
+        // changes.
         let next_inode = state.highest_inode() + 1;
         let used = state.visible.bytes();
         SimDisk(Arc::new(Mutex::new(Inner {
@@ -120,7 +121,7 @@ impl SimDisk {
     }
 
     /// Simulates a crash and restart. Open handles become stale, locks are released, and `mode` determines which
-    /// unsynced changes survive. If recording is enabled, the history is reset.
+    /// unsynced changes survive. If operations are being recorded, the recording starts over.
     pub fn crash(&self, mode: CrashMode) {
         let mut inner = self.0.lock();
         let seed = inner.rng.next();
@@ -163,7 +164,7 @@ impl SimDisk {
         self.0.lock().faults.rules.push(rule);
     }
 
-    /// Returns the number of rules that have not yet injected all of their failures.
+    /// Returns the number of fault injection rules that have not yet injected all of their failures.
     pub fn pending_fault_rules(&self) -> usize {
         self.0.lock().faults.rules.iter().filter(|rule| rule.times > 0).count()
     }

@@ -76,7 +76,7 @@ pub enum Op {
     FailedSync {
         /// The file whose sync failed.
         inode: Inode,
-        /// The seed that selects which pending changes became durable.
+        /// The RNG seed that selects which of the file's unsynced changes became durable despite the failed sync.
         seed: u64,
     },
 }

@@ -7,15 +7,15 @@ use super::op::{Inode, Op};
 use super::rng::Rng;
 use super::tree::{Keep, Tree};
 
-/// The maximum number of pending changes. Above this limit the oldest half becomes durable, which mimics kernel
-/// writeback.
+/// The maximum number of unsynced changes on the simulated disk. Above this limit the oldest half becomes durable,
+/// which mimics kernel writeback.
 const MAX_PENDING: usize = 16 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
-    /// The tree that the running system sees.
+    /// The file tree that the running system sees, including unsynced changes.
     pub(super) visible: Tree,
-    /// The tree that is guaranteed to survive a power failure.
+    /// The file tree that is guaranteed to survive a power failure.
     pub(super) durable: Tree,
     /// The changes that are visible but not yet durable, oldest first.
     pub(super) pending: Vec<Op>,
@@ -49,8 +49,8 @@ impl State {
         }
     }
 
-    /// Removes the pending changes of the file or directory `target`. Each becomes durable if `should_persist` returns
-    /// `true`, and is otherwise never persisted.
+    /// Takes the unsynced changes of the file or directory `target` off the pending list. Each becomes durable if
+    /// `should_persist` returns `true`, and is otherwise never persisted.
     ///
     /// A rename between directories is atomic, so flushing it also flushes the earlier changes in both directories.
     /// Flushing a removal also flushes the earlier changes to the removed file or directory.

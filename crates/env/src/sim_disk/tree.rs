@@ -43,7 +43,8 @@ impl Keep {
         }
     }
 
-    /// Returns the part of `op` that survives if only the blocks selected by `mask` reached the disk.
+    /// Returns how much of the write `op` survives a power failure in which only some of its blocks of `unit` bytes
+    /// reach the disk. The bits of `mask` select those blocks.
     pub(super) fn units(op: &Op, unit: u64, mask: u64) -> Keep {
         let count = Keep::unit_count(op, unit);
         let all = if count >= 64 { u64::MAX } else { (1 << count) - 1 };
@@ -120,8 +121,8 @@ impl Tree {
                 if entries.get(from_name) == Some(inode) {
                     entries.remove(from_name);
                 } else {
-                    // An earlier rename of this file may be missing from this tree. The file's older entry is removed
-                    // so that it never has two names.
+                    // An earlier rename of this file may not have become durable, so the file can still have an older
+                    // name in this tree. That directory entry is removed so that the file never has two names.
                     entries.retain(|_, named| named != inode);
                 }
                 let replaced = self.dir_mut(*to_dir)?.insert(Arc::clone(to_name), *inode);
@@ -150,8 +151,8 @@ impl Tree {
                     write_part(contents, *offset, data, keep);
                 }
             }
-            // The directory entry is lost, but the node is still created because a later rename that survived may link
-            // it.
+            // The file's directory entry is lost in the crash, but its inode is still created, because a later rename
+            // that survived may link it.
             (Op::Create { inode, is_dir, .. }, _) => self.create_node(*inode, *is_dir),
             _ => {}
         }

@@ -13,7 +13,8 @@ use crate::request::{AclFilter, CreateAcls, DeleteAcls};
 
 /// The maximum number of ACLs that the filters of one request may match, as in Kafka. The response lists every match.
 const MAX_DELETED: usize = 10_000;
-/// The maximum of filters times existing ACLs for one request. Matching blocks all other controller work.
+/// The maximum number of comparisons (filters multiplied by existing ACLs) for one DeleteAcls request. It is limited
+/// because matching blocks all other controller work.
 const MAX_COMPARISONS: usize = 50_000_000;
 
 impl EntryBuilder<'_> {

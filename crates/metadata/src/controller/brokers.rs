@@ -9,8 +9,8 @@ use crate::image::{Broker, Configs, Image, has_drain};
 use crate::record::{self, Record};
 use crate::request::{ConfigResource, RegisterBroker, RegisteredBroker, UnregisterBroker};
 
-/// Returns whether a different process has registered with this broker ID since the sender last read the metadata. The
-/// sender must then retry with the current broker epoch.
+/// Returns whether a different process has registered with this broker ID since the registering broker last read the
+/// metadata. The registering broker must then retry with the current broker epoch.
 pub(super) fn is_stale_registration(image: &Image, request: &RegisterBroker) -> bool {
     let other = image.broker(request.broker_id).filter(|existing| existing.incarnation_id != request.incarnation_id);
     other.is_some_and(|other| request.previous_epoch.is_some_and(|epoch| epoch != other.epoch))
@@ -37,7 +37,8 @@ impl EntryBuilder<'_> {
             return Err(RegisterBrokerError::Port(endpoint.port));
         }
         if self.image.is_removed_from_quorum(request.directory_id) {
-            // A node joins the quorum before it registers, so this node was removed after it sent the request.
+            // A node always joins the metadata quorum before it registers as a broker. This node is no longer a member,
+            // so it was removed after it sent the registration.
             return Err(RegisterBrokerError::Removed(request.broker_id));
         }
         if is_stale_registration(&self.image, &request) {
@@ -91,8 +92,8 @@ impl EntryBuilder<'_> {
         Ok(self.try_add(member_removal.into_iter().chain(unregistered).collect())?)
     }
 
-    /// Returns the record that updates a broker's `state_change_offset` if `configs` drain or undrain it, because that
-    /// moves group coordinators.
+    /// Returns the record that updates a broker's `state_change_offset` if `configs` turn `broker.drain` on or off for
+    /// it, because that moves group coordinators.
     pub(super) fn drain_change_record(&self, resource: &ConfigResource, configs: &Configs) -> Option<Record> {
         let ConfigResource::Broker(Some(id)) = resource else { return None };
         let broker = self.image.broker(*id).filter(|broker| broker.is_drained != has_drain(configs))?;

@@ -51,8 +51,8 @@ impl EntryBuilder<'_> {
         Ok(token)
     }
 
-    /// Renews a token, or removes it if the request has no period. Returns the new expiry time in milliseconds since
-    /// the Unix epoch.
+    /// Renews a delegation token, or removes it if the request has no renewal period. Returns the new expiry time in
+    /// milliseconds since the Unix epoch.
     pub(super) fn change_delegation_token(
         &mut self,
         request: &ChangeDelegationToken,
@@ -74,8 +74,8 @@ impl EntryBuilder<'_> {
         Ok(expiry_ms)
     }
 
-    /// Returns the records that remove all tokens owned or requested by `user`. They accompany the deletion of the
-    /// user, who could no longer expire the tokens.
+    /// Returns the records that remove all delegation tokens owned or requested by `user`. They are written when the
+    /// user is deleted, because the user could no longer expire the tokens.
     pub(super) fn token_removals_for_user(&self, user: &str) -> Vec<Record> {
         let user = Principal::user(user).to_string();
         let tokens = self.image.delegation_tokens().values();
@@ -85,7 +85,7 @@ impl EntryBuilder<'_> {
             .collect()
     }
 
-    /// Removes as many expired tokens as fit into one entry.
+    /// Removes as many expired delegation tokens as fit into one metadata log entry.
     pub(super) fn remove_expired_delegation_tokens(&mut self) {
         let tokens = self.image.delegation_tokens().clone();
         for token in tokens.values() {

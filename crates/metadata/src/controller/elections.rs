@@ -4,10 +4,10 @@
 //! The leader is always in the ISR, and ISR members are always unfenced. A replica that leaves the ISR joins the ELR if
 //! the remaining ISR is smaller than `min.insync.replicas` (KIP-966): the high watermark cannot advance in that state,
 //! so the replica still has every committed record. If the ISR is empty, the first unfenced ELR member becomes the
-//! leader. No other replica is elected automatically, because that could lose records. A broker that is drained,
-//! shutting down or low on disk space is elected only if there is no other candidate.
+//! leader. No other replica is elected automatically, because that could lose records. A broker that has
+//! `broker.drain=true`, is shutting down or is low on disk space is elected only if there is no other candidate.
 //!
-//! A reassignment completes as part of the ISR change that satisfies it; see [`ReplicaAssignment`].
+//! A reassignment completes in the same record as the ISR change that allows it to complete; see [`ReplicaAssignment`].
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,8 @@ use crate::request::{AlterPartition, ConfigResource};
 /// The value of `min.insync.replicas` assumed if the metadata does not set it. This is safe because a leader's static
 /// config can only be the same or higher.
 const DEFAULT_MIN_ISR: usize = 1;
-/// The maximum size of an entry that changes partitions after brokers are fenced or unfenced, about 10,000 changes.
+/// The maximum size of a metadata log entry that changes partitions after brokers are fenced or unfenced. It fits about
+/// 10,000 partition changes.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
 
 /// Returns `min.insync.replicas` from `configs`, or `None` if it is unset or not a number.
@@ -54,14 +55,14 @@ fn updated_isr(partition: &Partition, unfenced: &BTreeSet<BrokerId>) -> Option<V
 }
 
 impl EntryBuilder<'_> {
-    /// Returns the first candidate that is not drained, shutting down or low on disk space, or else the first
-    /// candidate. Returns -1 if there are no candidates.
+    /// Returns the first candidate that is not shutting down, low on disk space or marked with `broker.drain=true`, or
+    /// else the first candidate. Returns -1 if there are no candidates.
     pub(super) fn elect_leader(&self, mut candidates: impl Iterator<Item = BrokerId> + Clone) -> BrokerId {
         candidates.clone().find(|id| !self.should_avoid_leading(*id)).or_else(|| candidates.next()).unwrap_or(-1)
     }
 
-    /// Returns whether a broker should lead only as a last resort, because it is drained, shutting down or low on disk
-    /// space.
+    /// Returns whether a broker should lead partitions only as a last resort, because it has `broker.drain=true`, is
+    /// shutting down or is low on disk space.
     fn should_avoid_leading(&self, broker: BrokerId) -> bool {
         self.handing_over.contains(&broker) || self.image.is_drained(broker)
     }
@@ -105,8 +106,8 @@ impl EntryBuilder<'_> {
         let in_order = [partition.leader].into_iter().chain(replicas.iter().copied());
         let leader = self.elect_leader(in_order.filter(|id| isr.contains(id)));
         let leader_changed = leader != partition.leader;
-        // A change of the replica set also bumps the leader epoch. A removed replica deletes its log and may later be
-        // added again, and its earlier or in-flight fetches must not count as progress then.
+        // A change of the replica set also bumps the leader epoch. A removed replica deletes its log. If it is added
+        // again later, the leader must not count its fetches from before the removal as progress.
         let before = partition.replicas();
         let replicas_changed =
             before.iter().any(|id| !replicas.contains(id)) || replicas.iter().any(|id| !before.contains(id));
@@ -126,8 +127,9 @@ impl EntryBuilder<'_> {
         })
     }
 
-    /// Returns the next batch of partition changes that remove fenced brokers and `to_fence` from ISRs, elect leaders,
-    /// move leadership off drained or stopping brokers, and complete reassignments.
+    /// Returns the next batch of partition changes. They remove fenced brokers and `to_fence` from ISRs, elect leaders,
+    /// complete reassignments, and move leadership off brokers that are shutting down, low on disk space or marked with
+    /// `broker.drain=true`.
     ///
     /// The batch size is limited so that other requests are not delayed. Call this again until it returns no records.
     pub(super) fn reconcile_partitions(&self, to_fence: &[BrokerId]) -> Vec<Record> {
@@ -162,11 +164,11 @@ impl EntryBuilder<'_> {
         records
     }
 
-    /// Returns the next batch of changes that remove a node that lost its disk from the ISR and ELR of every partition
-    /// that has another replica. Returns no records when the removal is complete.
+    /// Returns the next batch of partition changes for a node that lost its disk. They remove it from the ISR and ELR
+    /// of every partition that has another replica. Returns no records when the removal is complete.
     ///
-    /// If `has_records` is true, the node lost only its metadata. It then stays in the ISR or ELR unless another
-    /// unfenced replica has all committed records.
+    /// If `has_records` is true, the node lost its metadata log but kept its partition data. It then stays in the ISR
+    /// or ELR unless another unfenced replica has all committed records.
     pub(super) fn isr_removal_records(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {

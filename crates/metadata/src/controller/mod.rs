@@ -47,8 +47,9 @@ pub const AUDIT_TOPIC: &str = "__audit";
 /// specify topic IDs.
 pub const AUDIT_TOPIC_ID: TopicId = TopicId::from_u128(0xa0d17);
 
-/// The amount by which leader epochs are increased after metadata was lost. Clients reject epochs below the highest one
-/// they have seen, so the increase must exceed the number of lost leader changes and crash restarts.
+/// The amount by which partition leader epochs are increased after metadata was lost. Clients reject epochs below the
+/// highest one they have seen, so the amount must exceed the number of epoch bumps (from leader changes and crash
+/// restarts) in the lost metadata.
 pub const RECOVERY_EPOCH_BUMP: LeaderEpoch = 1_000;
 
 /// The limits and timeouts that a [`Controller`] applies.
@@ -89,8 +90,8 @@ pub struct Decision {
 pub struct TickResult {
     /// The records of one log entry. Empty if nothing needs to change.
     pub records: Vec<Record>,
-    /// The monotonic time in milliseconds by which the next tick is due. `None` if no tick is needed until the next
-    /// heartbeat.
+    /// The monotonic time in milliseconds by which `Controller::tick` must be called again. `None` if no tick is needed
+    /// until the next broker heartbeat.
     pub next_ms: Option<u64>,
 }
 
@@ -101,18 +102,19 @@ pub struct TickResult {
 pub struct Controller {
     pending_image: Image,
     epoch: LeaderEpoch,
-    /// The request that activated this controller, which identifies the local node.
+    /// The request that made this node the active controller. It identifies the local node.
     activation: Activate,
     topic_ids: TopicIdGenerator,
     config: ControllerConfig,
     sessions: BrokerSessions,
     replacements: Replacements,
-    /// The brokers that were due to be fenced at the last tick.
+    /// The brokers that the last timer tick decided to fence.
     to_fence: Vec<BrokerId>,
-    /// The brokers that had to hand over their partition leaderships at the last tick, because they are shutting down
-    /// or low on disk space.
+    /// The brokers that must hand over their partition leaderships because they are shutting down or low on disk space,
+    /// as of the last timer tick.
     handing_over: Vec<BrokerId>,
-    /// Whether some partition may need an ISR change or a new leader, so that the next tick must scan all partitions.
+    /// Whether some partition may need an ISR change or a new leader. If so, the controller's next timer tick scans all
+    /// partitions.
     needs_partition_scan: bool,
 }
 
@@ -130,12 +132,14 @@ impl Controller {
             replacements: Replacements::default(),
             to_fence: Vec::new(),
             handing_over: Vec::new(),
-            // The previous controller may have stopped in the middle of a change that takes several entries.
+            // The previous controller may have stopped in the middle of a change that spans several metadata log
+            // entries, so the first timer tick scans all partitions.
             needs_partition_scan: true,
         }
     }
 
-    /// Returns the image with all entries produced so far, including those that are not committed yet.
+    /// Returns the metadata image that includes all log entries this controller has produced, even those that are not
+    /// committed yet.
     pub fn pending_image(&self) -> &Image {
         &self.pending_image
     }
@@ -146,7 +150,8 @@ impl Controller {
         self.needs_partition_scan
     }
 
-    /// Replaces the pending image with `image`. Call this when entries that the controller produced failed to commit.
+    /// Replaces the controller's uncommitted metadata image with `image`. Call this when log entries that the
+    /// controller produced failed to commit.
     pub fn reset(&mut self, image: Image) {
         self.pending_image = image;
         self.needs_partition_scan = true;
@@ -180,11 +185,11 @@ impl Controller {
         self.sessions.last_heartbeat(broker_id)
     }
 
-    /// Runs timer-driven work and applies the resulting entry to the pending image. `now_ms` uses the same monotonic
-    /// clock as [`Controller::heartbeat`].
+    /// Runs timer-driven work, such as fencing brokers, and applies the resulting log entry to the controller's
+    /// uncommitted metadata image. `now_ms` uses the same monotonic clock as [`Controller::heartbeat`].
     ///
     /// A broker is removed from all ISRs before it is fenced, and is unfenced before it becomes a leader. This can take
-    /// many entries. The metadata is consistent after each one, so a new controller can resume the work. In a
+    /// many log entries. The metadata is consistent after each one, so a new controller can resume the work. In a
     /// controlled shutdown, leadership moves a short time before the broker is fenced.
     pub fn tick(&mut self, now_ms: u64) -> TickResult {
         let BrokerTransitions { to_unfence, to_fence, handing_over } =
@@ -225,15 +230,15 @@ impl Controller {
         TickResult { records, next_ms }
     }
 
-    /// Returns the milliseconds since a broker's last heartbeat, to explain why it was fenced. `now_ms` is monotonic
-    /// time. Returns `None` if there is another reason: the broker requested fencing or shutdown, its disk is full or
-    /// failed, or a new process has replaced it.
+    /// Returns the milliseconds since a broker's last heartbeat, for reporting why it was fenced. `now_ms` is monotonic
+    /// time. Returns `None` if missed heartbeats are not the reason: the broker requested fencing or shutdown, its disk
+    /// is full or failed, or a new process has replaced it.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         self.sessions.silence_ms(broker_id, now_ms)
     }
 
-    /// Handles one request and applies the resulting records to the pending image. `now_ms` is wall-clock time in
-    /// milliseconds since the Unix epoch.
+    /// Handles one request and applies the resulting records to the controller's uncommitted metadata image. `now_ms`
+    /// is wall-clock time in milliseconds since the Unix epoch.
     pub fn handle(&mut self, now_ms: i64, request: Request) -> Decision {
         let request = match request {
             Request::CoordinatorWrite(write) => {
@@ -262,14 +267,16 @@ impl Controller {
             self.sessions.mark_exited(register.broker_id);
         }
         let image_to_restore = request.is_validate_only().then(|| self.pending_image.clone());
-        // Moving the image instead of cloning it lets unshared parts be modified in place.
+        // Moving the metadata image instead of cloning it avoids copies: its copy-on-write parts can be modified in
+        // place if no other image shares them.
         let image = std::mem::take(&mut self.pending_image);
         self.needs_partition_scan |= match &request {
-            // Offline partitions may be waiting for this broker.
+            // A partition without a leader may be able to elect the newly registered broker.
             Request::RegisterBroker(_) => true,
-            // The set of voters may have to change.
+            // Removing a node may require promoting or demoting a voter of the metadata quorum.
             Request::UnregisterBroker(_) => true,
-            // The change may drain a broker, whose leaderships must then move.
+            // The config change may set `broker.drain=true` on a broker, whose partition leaderships must then move to
+            // other brokers.
             Request::SetConfigs(r) => {
                 r.resources.iter().any(|changes| matches!(changes.resource, ConfigResource::Broker(Some(_))))
             }
@@ -318,8 +325,8 @@ impl Controller {
             Request::CoordinatorWrite(r) => r.not_coordinator_response(),
             Request::JoinQuorum(r) => {
                 let joined = builder.join_quorum(r, &self.activation);
-                // Without this, the old process could be unfenced based on its last heartbeat, because a removed quorum
-                // member is not reported as unreachable.
+                // The node's old process is marked as exited so that its last heartbeat cannot get it unfenced. Raft
+                // would not report it as unreachable once it has been removed from the quorum.
                 if let Err(JoinQuorumError::Replacing(node_id)) = joined {
                     self.sessions.mark_exited(node_id);
                 }
@@ -345,7 +352,7 @@ impl Controller {
     }
 }
 
-/// A metadata log entry under construction: its records so far and the image with those records applied.
+/// A metadata log entry under construction: its records so far and the metadata image with those records applied.
 struct EntryBuilder<'a> {
     image: Image,
     /// The log offset that the entry will have.
@@ -371,7 +378,8 @@ impl<'a> EntryBuilder<'a> {
         EntryBuilder { image, offset, epoch, limits, handing_over, now_ms, records: Vec::new(), bytes: 0 }
     }
 
-    /// Adds and applies all of `records`, or none of them if the entry would exceed [`Limits::max_entry_bytes`].
+    /// Adds all of `records` to the log entry being built and applies them to its image. Adds none of them if the entry
+    /// would exceed [`Limits::max_entry_bytes`].
     fn try_add(&mut self, records: Vec<Record>) -> Result<(), LimitError> {
         let bytes = self.bytes + records.iter().map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
         if bytes > self.limits.max_entry_bytes {
@@ -379,15 +387,16 @@ impl<'a> EntryBuilder<'a> {
         }
         self.bytes = bytes;
         if records.is_empty() {
-            // An empty record list produces no log entry, so the offset of the image must not advance.
+            // An empty record list produces no metadata log entry, so the offset of the metadata image must not
+            // advance.
             return Ok(());
         }
         self.add_unchecked(records);
         Ok(())
     }
 
-    /// Adds and applies `records` without checking the entry size limit. The caller must ensure that their size is
-    /// bounded.
+    /// Adds `records` to the log entry being built and applies them to its image, without checking the entry size
+    /// limit. The caller must ensure that their size is bounded.
     fn add_unchecked(&mut self, records: Vec<Record>) {
         self.image.apply(self.offset, self.epoch, &records);
         self.records.extend(records);

@@ -65,8 +65,8 @@ impl EntryBuilder<'_> {
         Ok(self.try_add(records)?)
     }
 
-    /// Returns the record for a new partition. All unfenced replicas are in the ISR, and the first one that is not
-    /// drained or stopping is the leader.
+    /// Returns the record for a new partition. All unfenced replicas are in the ISR. The leader is preferably the first
+    /// of them that is not shutting down, low on disk space or marked with `broker.drain=true`.
     pub(super) fn new_partition(
         &self,
         topic_id: Id,

@@ -11,8 +11,8 @@ use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{ElectLeaders, ElectedLeader};
 
 impl EntryBuilder<'_> {
-    /// Runs the elections and returns one result per partition. Partitions that do not fit into one entry fail with
-    /// [`ElectLeaderError::TooMany`] and need another request.
+    /// Runs the leader elections and returns one result per partition. Partitions whose changes do not fit into one
+    /// metadata log entry fail with [`ElectLeaderError::TooMany`] and need another request.
     pub(super) fn elect_leaders(&mut self, request: &ElectLeaders) -> Vec<ElectedLeader> {
         let (mut records, mut bytes, mut results) = (Vec::new(), 0, Vec::new());
         let all = self

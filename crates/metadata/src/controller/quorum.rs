@@ -17,8 +17,8 @@ impl Image {
         self.quorum().filter(|member| member.role == QuorumMember::VOTER)
     }
 
-    /// Returns whether the cluster has a quorum and no member has this data directory ID. For a node that had joined
-    /// the quorum, this means that it was removed.
+    /// Returns whether the cluster has a metadata quorum and no member has this data directory ID. For a node that had
+    /// joined the quorum, this means that it was removed.
     pub fn is_removed_from_quorum(&self, directory_id: uuid::Uuid) -> bool {
         let mut members = self.quorum().peekable();
         members.peek().is_some() && !members.any(|member| member.directory_id.uuid() == directory_id)
@@ -26,14 +26,14 @@ impl Image {
 
     /// Returns whether an observer should be promoted to voter.
     ///
-    /// An even number of voters tolerates no more failures than one fewer, so a promotion to an even count requires a
-    /// second unfenced observer that can follow. Drained members are not counted, because they are about to be
-    /// replaced.
+    /// Four voters tolerate no more failures than three, so a promotion to an even count happens only if a second
+    /// unfenced observer can be promoted next. Members with `broker.drain=true` are not counted, because they are about
+    /// to be replaced.
     pub fn needs_voter(&self) -> bool {
         self.needs_voter_among(|member| self.is_up(member.node_id))
     }
 
-    /// Returns whether an observer should be promoted to voter once all members are unfenced.
+    /// Returns whether an observer would need to be promoted to voter if all quorum members were unfenced.
     pub fn needs_voter_when_all_up(&self) -> bool {
         self.needs_voter_among(|_| true)
     }
@@ -43,7 +43,8 @@ impl Image {
         let voters = undrained().filter(|member| member.role == QuorumMember::VOTER).count();
         let observers =
             undrained().filter(|member| member.role == QuorumMember::OBSERVER && is_candidate(member)).count();
-        // The quorum may exceed `MAX_VOTERS` by one until a drained voter has been demoted.
+        // The quorum may exceed `MAX_VOTERS` by one, so that a new voter can be promoted before a voter with
+        // `broker.drain=true` is demoted.
         voters < MAX_VOTERS && self.voters().count() <= MAX_VOTERS && observers > voters % 2
     }
 
@@ -56,13 +57,13 @@ impl Image {
         self.broker(node_id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Returns the voter to demote if the number of voters is even and no observer can make it odd. Prefers a drained
-    /// voter, then a fenced one. Never returns the active controller: if it is the only drained voter, it is demoted
-    /// after another node takes over.
+    /// Returns the voter to demote to observer if the number of voters is even and no promotion can make it odd.
+    /// Prefers a voter with `broker.drain=true`, then a fenced one. Never returns the active controller, which can be
+    /// demoted only after another node has taken over.
     fn voter_to_demote(&self) -> Option<&QuorumMember> {
         let is_member = |id: BrokerId| self.quorum().any(|member| member.node_id == id);
-        // A registered broker that is not a member is about to rejoin, for example with a new disk, and can become a
-        // voter then.
+        // No voter is demoted while a registered broker is missing from the quorum. That broker is about to rejoin, for
+        // example with a new disk, and can then become a voter.
         if self.voters().count() % 2 == 1
             || self.needs_voter_when_all_up()
             || !self.brokers().all(|broker| is_member(broker.id))
@@ -78,12 +79,13 @@ impl Image {
 }
 
 impl EntryBuilder<'_> {
-    /// Adds a node to the quorum as an observer, updates its address, or promotes it to voter once it has caught up and
-    /// a voter is needed.
+    /// Handles a node's request to join the metadata quorum: adds it as an observer, updates its address, or promotes
+    /// it to voter once it has caught up and a voter is needed.
     ///
-    /// A node with a new data directory counts as a new member, and the old member with its node ID is removed first.
-    /// If the controller was standalone, its own node (`local`) is first recorded as the only voter. Both steps return
-    /// an error, after which the node retries.
+    /// Two cases need a preparatory step and return an error, after which the node retries:
+    /// - The controller was standalone. Its own node (`local`) is first recorded as the only voter.
+    /// - The node has a new data directory and counts as a new member. The old member with its node ID is removed
+    ///   first.
     pub(super) fn join_quorum(
         &mut self,
         request: JoinQuorum,
@@ -103,7 +105,8 @@ impl EntryBuilder<'_> {
         }
         let existing = self.image.quorum().find(|member| member.directory_id.uuid() == directory_id).cloned();
         if existing.is_none() && has_log {
-            // Only admitted members set `has_log`, so this node has been removed. It can rejoin only as a new member.
+            // Only a node that was admitted to the quorum sets `has_log` in its join request. This node is no longer a
+            // member, so it was removed. It can rejoin only as a new member.
             return Err(JoinQuorumError::Removed(requested));
         }
         let node_id = match &existing {
@@ -131,8 +134,8 @@ impl EntryBuilder<'_> {
             return Err(self.replace_member(replaced, directory_id, is_empty));
         }
         if existing.is_none() && is_empty {
-            // After a forced quorum recovery, brokers that are not members can still be in ISRs. A node with an empty
-            // disk must be removed from those first.
+            // After a forced recovery of the metadata quorum, brokers that are no longer quorum members can still be in
+            // ISRs. If such a node rejoins with an empty disk, it must first be removed from those ISRs.
             let isr_removals = self.isr_removal_records(node_id, false);
             if !isr_removals.is_empty() {
                 self.add_unchecked(isr_removals);
@@ -159,8 +162,8 @@ impl EntryBuilder<'_> {
         members.chain(self.image.brokers().map(|broker| broker.id)).max().map_or(1, |highest| highest + 1)
     }
 
-    /// Returns the record that removes a decommissioned node from the quorum. Fails if a majority of the remaining
-    /// voters is not unfenced.
+    /// Returns the record that removes a decommissioned node from the metadata quorum. Removing a voter fails unless a
+    /// majority of the remaining voters is unfenced.
     pub(super) fn remove_member(&self, member: &QuorumMember) -> Result<Record, UnregisterBrokerError> {
         let remaining = || self.image.voters().filter(|voter| voter.member_id != member.member_id);
         let (up, voters) = (remaining().filter(|voter| self.image.is_up(voter.node_id)).count(), remaining().count());
@@ -177,9 +180,9 @@ impl EntryBuilder<'_> {
         self.image.voter_to_demote().map(demote).map(Record::QuorumMember).into_iter().collect()
     }
 
-    /// Takes the next step in removing a member whose node has returned without its metadata log, and returns the error
-    /// for the joining node. Removes nothing if the member may still be running, is the only voter, or is the active
-    /// controller.
+    /// Takes the next step in removing the quorum member of a node that has rejoined without its metadata log: first
+    /// from ISRs, then from the quorum. Returns the error to send to that node. Removes nothing if the member may still
+    /// be running, is the only voter, or is the active controller.
     fn replace_member(
         &mut self,
         replaced: QuorumMember,

@@ -38,9 +38,9 @@ impl ReplicaAssignment {
         without(&self.replicas, &self.adding).len()
     }
 
-    /// Returns whether the reassignment can complete. All adding replicas must be in the ISR. The ISR without the
-    /// removing replicas must not be empty, and must be at least as large as the ISR without the adding replicas or as
-    /// the target replica set, whichever is smaller.
+    /// Returns whether the reassignment can complete. All replicas being added must be in the ISR, and the ISR that
+    /// remains after completion must not be empty. That ISR must also either contain all target replicas or be at least
+    /// as large as the current ISR without the replicas being added.
     pub fn can_complete(&self) -> bool {
         let remaining_isr = without(&self.isr, &self.removing).len();
         let required_isr = (self.replicas.len() - self.removing.len()).min(without(&self.isr, &self.adding).len());

@@ -6,8 +6,8 @@ use super::RECOVERY_EPOCH_BUMP;
 use crate::image::Image;
 use crate::record::{PartitionChange, ProducerIds, QuorumMember, Record};
 
-/// The number of producer IDs to skip, because the lost voters may have allocated IDs that the surviving node does not
-/// know about.
+/// The number of producer IDs to skip in a forced recovery of the metadata quorum. The lost voters may have allocated
+/// IDs that the surviving node does not know about.
 const RECOVERY_PRODUCER_ID_GAP: i64 = 1_000_000;
 
 impl Image {
@@ -17,7 +17,7 @@ impl Image {
     /// epochs are increased by [`RECOVERY_EPOCH_BUMP`], because clients may have seen higher epochs than this image has
     /// and would reject lower ones.
     pub fn recover_quorum(&self, survivor: &QuorumMember, offset: Offset) -> Vec<Record> {
-        // Every member ID is the offset of the admitting entry plus one.
+        // A quorum member's ID is always the offset of the metadata log entry that added the member, plus one.
         let member_id = (offset + 1) as u64;
         let member = QuorumMember { member_id, role: QuorumMember::VOTER, ..survivor.clone() };
         let removed = self.quorum().map(|member| QuorumMember { role: QuorumMember::REMOVED, ..member.clone() });

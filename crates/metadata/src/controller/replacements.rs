@@ -2,9 +2,9 @@
 //! are called lost.
 //!
 //! Each replacement is an ordinary reassignment, so the replica on the lost broker stays assigned until a new one is in
-//! sync. Only a few run concurrently, starting with the partitions that have the smallest ISR. If the broker returns,
-//! unfinished replacements are canceled, because it needs less data than a new replica. New replicas that are already
-//! in sync are kept.
+//! sync. Only a few run concurrently, starting with the partitions that have the smallest ISR. If the broker comes
+//! back, unfinished replacements are canceled, because its replicas have less to catch up on than new ones. New
+//! replicas that are already in sync are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,47 +17,54 @@ use crate::image::{Image, Partition};
 use crate::placement::ReplicaPlacer;
 use crate::record::Record;
 
-/// The maximum number of partitions that are copied concurrently to replace lost brokers. It limits the extra load on
-/// brokers that also serve clients.
+/// The maximum number of partitions that are reassigned concurrently away from long-offline brokers. It limits the
+/// extra replication load on brokers that also serve clients.
 const MAX_CONCURRENT_REPLACEMENTS: usize = 50;
-/// The minimum interval between scans for replicas on lost brokers.
+/// The minimum interval between scans for replicas to reassign away from long-offline brokers.
 const SCAN_INTERVAL_MS: u64 = 1_000;
-/// The scan interval while no replacement is possible. It is longer because each scan visits every partition.
+/// The interval between scans for replicas on long-offline brokers while none of them can be reassigned. It is longer
+/// than the normal interval because each scan visits every partition.
 const IDLE_SCAN_INTERVAL_MS: u64 = 60_000;
-/// The time after which a copy is considered stalled and no longer counts against `MAX_CONCURRENT_REPLACEMENTS`.
+/// The time after which a reassignment away from an offline broker is considered stalled and no longer counts against
+/// `MAX_CONCURRENT_REPLACEMENTS`.
 const STALLED_AFTER_MS: u64 = 1_800_000;
 
-/// Returns the effective `broker.replacement.timeout.ms`, or `None` if replacement is disabled.
+/// Returns the effective `broker.replacement.timeout.ms`, or `None` if replicas are never reassigned away from offline
+/// brokers.
 pub(super) fn replacement_timeout_ms(image: &Image, config: &ControllerConfig) -> Option<u64> {
     let dynamic =
         image.broker_configs(None).get("broker.replacement.timeout.ms").and_then(|ms| ms.trim().parse::<i64>().ok());
-    // A negative value disables replacement.
+    // A negative timeout means that replicas are never reassigned away from offline brokers.
     dynamic.map_or(config.broker_replacement_timeout_ms, |ms| ms.try_into().ok())
 }
 
-/// The original and the target replicas of a replacement that this controller started.
+/// The original and the target replicas of a partition that this controller is reassigning away from a long-offline
+/// broker.
 struct Replacement {
     before: Vec<BrokerId>,
     target: Vec<BrokerId>,
 }
 
-/// The in-memory state of broker replacement. It is not replicated, so a replacement that an earlier controller started
-/// is never canceled and runs to completion.
+/// The in-memory state of the automatic reassignments away from long-offline brokers. It is not replicated, so a
+/// reassignment that an earlier controller started runs to completion even if the broker comes back.
 #[derive(Default)]
 pub(super) struct Replacements {
     last_scan_ms: Option<u64>,
-    /// The broker states at the last scan, if that scan found nothing to start and nothing in progress.
+    /// The broker states at the last scan for replicas on long-offline brokers, if that scan found no reassignment to
+    /// start and none in progress. Scans are less frequent while these states are unchanged.
     idle_brokers: Option<BrokerStates>,
     started: BTreeMap<(TopicId, PartitionId), Replacement>,
-    /// For each partition that is being copied off a lost broker, the monotonic time at which the copy was first seen.
+    /// For each partition that is being reassigned away from a long-offline broker, the monotonic time at which this
+    /// controller first saw the reassignment in progress.
     copying_since_ms: BTreeMap<(TopicId, PartitionId), u64>,
 }
 
-/// The broker state that determines the result of a scan.
+/// The broker states that determine which replicas can be reassigned away from long-offline brokers. While they are
+/// unchanged, a scan that found nothing to do is repeated less often.
 #[derive(PartialEq, Eq)]
 struct BrokerStates {
     lost: BTreeSet<BrokerId>,
-    /// The unfenced brokers, each with whether it is drained.
+    /// The unfenced brokers, each with whether it has `broker.drain=true` and therefore accepts no new replicas.
     serving: Vec<(BrokerId, bool)>,
 }
 
@@ -69,7 +76,8 @@ impl BrokerStates {
 }
 
 impl Replacements {
-    /// Returns whether a scan is due and, if so, records `now_ms` as the time of the last scan.
+    /// Returns whether it is time to scan the partitions for reassignments away from long-offline brokers to start or
+    /// cancel. If so, records `now_ms` as the time of the last scan.
     pub fn try_start_scan(&mut self, now_ms: u64, lost: &BTreeSet<BrokerId>, image: &Image) -> bool {
         let has_elapsed =
             |interval_ms| self.last_scan_ms.is_none_or(|last_scan_ms| now_ms >= last_scan_ms + interval_ms);
@@ -85,14 +93,16 @@ impl Replacements {
         true
     }
 
-    /// Records `all` as the partitions that are being copied, and returns how many of them are not stalled.
+    /// Records `all` as the partitions that are being reassigned away from long-offline brokers. Returns how many of
+    /// these reassignments have been running for less than `STALLED_AFTER_MS`.
     fn count_copying(&mut self, now_ms: u64, all: impl Iterator<Item = (TopicId, PartitionId)>) -> usize {
         self.copying_since_ms =
             all.map(|key| (key, self.copying_since_ms.get(&key).copied().unwrap_or(now_ms))).collect();
         self.copying_since_ms.values().filter(|since_ms| now_ms < **since_ms + STALLED_AFTER_MS).count()
     }
 
-    /// Stops tracking replacements that have completed or that another reassignment has superseded.
+    /// Stops tracking reassignments away from offline brokers that have completed or that another reassignment has
+    /// superseded.
     fn retain_current(&mut self, image: &Image) {
         self.started.retain(|(topic_id, index), replacement| {
             let partition = image.partition(*topic_id, *index);
@@ -104,8 +114,9 @@ impl Replacements {
 }
 
 impl EntryBuilder<'_> {
-    /// Returns the partition changes that cancel replacements of returned brokers or, if there are none, start
-    /// replacements of `lost` brokers. Returns no records if there is nothing to do.
+    /// Returns the partition changes that cancel reassignments away from brokers that are back online. If there are
+    /// none, returns the changes that start reassigning replicas away from the long-offline brokers in `lost`. Returns
+    /// no records if there is nothing to do.
     pub(super) fn replacement_records(
         &self,
         now_ms: u64,
@@ -148,8 +159,8 @@ impl EntryBuilder<'_> {
         records
     }
 
-    /// Returns the new target replicas of each partition whose replaced broker has returned before the replacement
-    /// completed.
+    /// Finds the partitions whose offline broker came back before the reassignment away from it completed. Returns each
+    /// with the target replicas that cancel the unfinished part of the reassignment.
     fn cancellations(&self, replacements: &Replacements) -> Vec<((TopicId, PartitionId), Vec<BrokerId>)> {
         let with_returned_replica = |(topic_id, index): (TopicId, PartitionId)| {
             let partition = self.image.partition(topic_id, index);
@@ -170,8 +181,9 @@ impl EntryBuilder<'_> {
         replacements.started.iter().filter_map(cancel).collect()
     }
 
-    /// Returns the target replicas after a replaced broker has returned, with the size and order of `before`. Prefers
-    /// new replicas that are in sync, then returned replicas, then new replicas that are still catching up.
+    /// Returns the target replicas of a partition whose offline broker came back while its replica was being
+    /// reassigned. The result has the size and order of the original replicas, `before`. Prefers new replicas that are
+    /// in sync, then replicas on brokers that came back, then new replicas that are still catching up.
     fn target_after_return(&self, partition: &Partition, before: &[BrokerId]) -> Vec<BrokerId> {
         let (removing, adding) = (partition.removing(), partition.adding());
         let retained = before.iter().filter(|id| !removing.contains(id));
@@ -184,7 +196,8 @@ impl EntryBuilder<'_> {
         before.iter().filter_map(|id| if chosen.contains(id) { Some(*id) } else { new.next() }).collect()
     }
 
-    /// Returns the next partitions to move off `lost` brokers, each with its new target replicas.
+    /// Returns the next partitions to reassign away from the long-offline brokers in `lost`, each with its new target
+    /// replicas.
     fn new_replacements(
         &self,
         now_ms: u64,
@@ -198,7 +211,8 @@ impl EntryBuilder<'_> {
             let topics = self.image.topics();
             topics.flat_map(|topic| (0..).zip(topic.partitions()).map(|(index, p)| ((topic.id, index), p)))
         };
-        // A reassignment in progress takes precedence, unless it is waiting for a lost broker to catch up.
+        // A partition that is already being reassigned is left alone, unless that reassignment is adding a replica on a
+        // long-offline broker and therefore cannot complete.
         let is_replaced = |partition: &Partition, id: BrokerId| {
             lost.contains(&id) && (!partition.is_reassigning() || partition.adding().contains(&id))
         };
@@ -213,7 +227,8 @@ impl EntryBuilder<'_> {
         let mut placement = ReplicaPlacer::from_image(&self.image, false);
         let replace = |(key, partition): ((TopicId, PartitionId), &Partition)| {
             let kept: Vec<_> = partition.target_replicas().filter(|id| !is_replaced(partition, *id)).collect();
-            // If too few brokers are available, the partition is skipped, because the lost brokers may still return.
+            // If too few brokers are available for the new replicas, the partition is left unchanged, because the
+            // offline brokers may still come back.
             Some((key, placement.place(&kept, partition.target_replicas().count()).ok()?))
         };
         let changes: Vec<_> =

@@ -34,8 +34,8 @@ impl EntryBuilder<'_> {
         results
     }
 
-    /// Stores `secret` as the cluster's salt secret unless one exists. Called when a credential or a delegation token
-    /// is created.
+    /// Stores `secret` as the secret from which brokers derive fake SCRAM salts for unknown users, unless the cluster
+    /// already has one. Called when a credential or a delegation token is created.
     pub(super) fn init_salt_secret(&mut self, secret: Vec<u8>) {
         if self.image.salt_secret().is_empty() {
             self.add_unchecked(vec![Record::SaltSecret(SaltSecret { secret })]);

@@ -17,31 +17,32 @@ pub(super) fn is_local_broker(image: &Image, broker_id: BrokerId) -> bool {
     image.controller() == Some(broker_id)
 }
 
-/// The maximum interval between ticks while any session could expire.
+/// The maximum interval between the controller's timer ticks while any broker session could expire.
 const SESSION_CHECK_INTERVAL_MS: u64 = 100;
 /// The delay between moving leadership off a stopping broker and fencing it, during which clients still see the broker
 /// in metadata. Some clients lose a partition for up to a second if one metadata response both names a new leader and
 /// omits the old one.
 const HANDOVER_DELAY_MS: u64 = 500;
-/// The number of offsets for which image fingerprints are kept. Brokers report the same offset within a few heartbeats
-/// of each other.
+/// The number of metadata offsets for which the controller keeps the image hashes that brokers report to detect
+/// diverged metadata. Brokers report the same offset within a few heartbeats of each other.
 const MAX_FINGERPRINTS: usize = 64;
 
 /// The controller's view of one broker's liveness. Times are monotonic milliseconds.
 struct BrokerSession {
     /// The time of the last heartbeat, or the time at which this controller started waiting for one.
     last_contact_ms: u64,
-    /// The last time the broker was unfenced or newly registered, or the time at which this controller started tracking
-    /// it. A registration counts because a broker may need a long log recovery before it can serve.
+    /// The last time the broker was seen unfenced or newly registered, or the time at which this controller started
+    /// tracking it. The broker's offline time is measured from no earlier than this. A registration counts because a
+    /// broker may need a long log recovery before it can serve.
     last_active_ms: u64,
-    /// The broker epoch seen at the last tick, or -1 before the first tick.
+    /// The broker epoch seen at the controller's last timer tick, or -1 before the first tick.
     broker_epoch: i64,
     /// The last heartbeat, or `None` before the first one.
     last_heartbeat: Option<BrokerHeartbeat>,
     /// The time at which the broker first requested a controlled shutdown.
     shutdown_requested_ms: Option<u64>,
-    /// The committed metadata offset at which the stopping broker was first seen fenced. All other serving brokers must
-    /// apply this offset before it may shut down.
+    /// During a controlled shutdown, the committed metadata offset at which the broker was first seen fenced. The
+    /// broker may exit only after all other unfenced brokers have applied this offset.
     shutdown_offset: Option<Offset>,
     /// Whether the broker's process is known to have exited.
     has_exited: bool,
@@ -68,7 +69,8 @@ pub(super) struct BrokerSessions {
     by_broker: BTreeMap<BrokerId, BrokerSession>,
     /// The brokers that the Raft leader currently cannot reach.
     pub unreachable: BTreeSet<BrokerId>,
-    /// Recent metadata image fingerprints, by offset and reporting broker.
+    /// Hashes of the metadata image that brokers recently reported, by offset and broker. They are compared to detect
+    /// diverged metadata.
     fingerprints: BTreeMap<Offset, BTreeMap<BrokerId, Fingerprint>>,
 }
 
@@ -126,8 +128,9 @@ impl BrokerSessions {
         })
     }
 
-    /// Records a broker's image fingerprint. Returns the fingerprint that a majority of quorum members reported for the
-    /// same offset, if it differs.
+    /// Records the hash of the metadata image that a broker reported for one offset. If a majority of quorum members
+    /// reported a different hash for that offset, the broker's metadata has diverged and the majority's hash is
+    /// returned.
     fn check_fingerprint(
         &mut self,
         committed: &Image,
@@ -147,16 +150,16 @@ impl BrokerSessions {
         majority_fingerprint
     }
 
-    /// Returns the brokers whose disk state is `state` or worse, but only if they are outnumbered by live, unfenced
-    /// brokers with a better disk state. If most disks fill up together, all brokers keep serving so that clients can
-    /// still fetch records and delete topics.
+    /// Returns the brokers whose disk state is `state` or worse, for example low on space or full. Returns none unless
+    /// they are outnumbered by live, unfenced brokers with healthier disks: if most disks fill up together, all brokers
+    /// keep serving so that clients can still fetch records and delete topics.
     fn brokers_with_disk_state(&self, image: &Image, state: DiskState) -> Vec<BrokerId> {
         let is_affected = |broker: &&Broker| {
             self.last_heartbeat(broker.id)
                 .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.disk >= state)
         };
-        // A broker that cannot write appears unreachable in the quorum, so only the healthy brokers are checked for
-        // liveness.
+        // Only brokers with healthy disks are checked for liveness, because a broker that cannot write to its disk
+        // appears unreachable to the Raft leader even though it is running.
         let (affected, healthy): (Vec<_>, Vec<_>) = image.brokers().partition(is_affected);
         let serving = healthy.iter().filter(|broker| !broker.fenced && self.is_alive(image, broker.id));
         let are_enough = serving.count() > affected.len();
@@ -181,8 +184,8 @@ impl BrokerSessions {
         is_local_broker(image, broker_id) || has_heartbeat
     }
 
-    /// Returns whether all unfenced remote brokers have applied the metadata up to `offset`, which means that the new
-    /// leaders have taken over.
+    /// Returns whether all unfenced brokers other than the controller's own have applied the metadata up to `offset`.
+    /// In a controlled shutdown, this means that the new partition leaders have taken over.
     fn all_have_applied(&self, committed: &Image, offset: Offset) -> bool {
         let has_applied = |broker: &Broker| {
             let heartbeat = self.by_broker.get(&broker.id).and_then(|session| session.last_heartbeat.as_ref());
@@ -211,8 +214,8 @@ impl BrokerSessions {
     /// Updates the sessions of the brokers registered in `image` and returns the state changes that are due at
     /// `now_ms`.
     pub fn transitions(&mut self, now_ms: u64, image: &Image) -> BrokerTransitions {
-        // After a long gap between ticks, heartbeats may be queued but unread, so the gap must not count against the
-        // brokers.
+        // If the controller stalled between two timer ticks, broker heartbeats may be queued but unread, so the stall
+        // must not count toward session timeouts.
         let was_stalled =
             self.last_tick_ms.is_none_or(|last_tick_ms| now_ms.saturating_sub(last_tick_ms) > self.timeout_ms / 2);
         self.last_tick_ms = Some(now_ms);
@@ -252,9 +255,9 @@ impl BrokerSessions {
                 _ => {}
             }
         }
-        // After a cluster-wide power loss, a restarted broker can appear before this controller knows whether the other
-        // brokers survived. Fencing it early could leave only dead brokers in its ISRs. Early fencing therefore waits
-        // until every other unfenced broker has sent a heartbeat or its session has expired.
+        // Fencing a broker before its session expires is postponed until every other unfenced broker has sent a
+        // heartbeat or has timed out. After a cluster-wide power loss, one broker can restart before this controller
+        // knows whether the others survived. Fencing that broker could leave only dead brokers in its ISRs.
         let is_unknown = |broker: &Broker| {
             !broker.fenced && !transitions.to_fence.contains(&broker.id) && !self.is_alive(image, broker.id)
         };
@@ -264,8 +267,8 @@ impl BrokerSessions {
         transitions
     }
 
-    /// Returns the fenced brokers that this controller has observed to be offline for at least `timeout_ms`. Drained
-    /// brokers are excluded, because they are offline on purpose.
+    /// Returns the fenced brokers that this controller has observed to be offline for at least `timeout_ms`. Brokers
+    /// with `broker.drain=true` are excluded, because they are offline on purpose.
     pub fn lost_brokers(&self, now_ms: u64, image: &Image, timeout_ms: u64) -> BTreeSet<BrokerId> {
         let is_lost = |broker: &&Broker| {
             let session = self.by_broker.get(&broker.id).filter(|_| broker.fenced && !broker.is_drained);
@@ -281,7 +284,8 @@ impl BrokerSessions {
         let at_risk = image.brokers().filter(|broker| !broker.fenced && !is_local_broker(image, broker.id));
         let deadlines =
             at_risk.filter_map(|broker| Some(self.by_broker.get(&broker.id)?.last_contact_ms + self.timeout_ms));
-        // Ticks must be frequent enough to detect both a stall of this controller and an unreachable broker quickly.
+        // The controller's timer ticks must be frequent enough to quickly detect both its own stalls and an unreachable
+        // broker.
         deadlines
             .min()
             .map(|deadline_ms| deadline_ms.min(now_ms + (self.timeout_ms / 4).min(SESSION_CHECK_INTERVAL_MS)))

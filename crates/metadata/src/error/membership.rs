@@ -85,17 +85,19 @@ impl RegisterBrokerError {
 /// An error joining the metadata quorum. The request is safe to retry after any of these errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum JoinQuorumError {
-    /// The standalone controller has just recorded itself as the first voter. The node should retry.
+    /// The controller was running as a single node and has just created the metadata quorum with itself as the first
+    /// voter. The joining node should retry.
     #[error("the controller was running standalone and is initializing the metadata quorum; retry the join request")]
     #[serde(rename = "Beginning")]
     QuorumInitializing,
-    /// Another member has this node ID and cannot be replaced.
+    /// Another quorum member has this node ID and cannot be replaced: it may still be running, is the only voter, or is
+    /// the active controller.
     #[error(
         "node ID {0} is already in use by a quorum member with a different data directory; configure a different \
          node.id for this node"
     )]
     Duplicate(i32),
-    /// The data directory is a member under a different node ID.
+    /// The joining node's data directory already belongs to a quorum member with a different node ID.
     #[error(
         "node ID mismatch: the data directory belongs to node {found}, but the joining node is configured as node \
          {requested}"
@@ -108,7 +110,8 @@ pub enum JoinQuorumError {
         #[serde(rename = "asked")]
         requested: i32,
     },
-    /// The controller is removing the previous state of this node ID. The node should retry.
+    /// The node is rejoining without its previous data, so the controller is first removing its old ISR and quorum
+    /// memberships. The node should retry.
     #[error(
         "node {0} is rejoining without its previous data, so its old ISR and quorum memberships are being removed \
          first; retry the join request"
@@ -185,15 +188,15 @@ pub enum UnregisterBrokerError {
     #[error("broker {0} is still running: stop it first")]
     #[serde(rename = "Lives")]
     NotFenced(i32),
-    /// A majority of the remaining voters is not online.
+    /// Removing this voter would leave the metadata quorum without a majority of its remaining voters online.
     #[error(
         "removing this voter would leave the metadata quorum without a majority: only {up} of the remaining {voters} \
          voters are online; start the offline voters first"
     )]
     NoMajority {
-        /// The number of remaining voters that are unfenced.
+        /// The number of unfenced voters that would remain after the removal.
         up: usize,
-        /// The number of remaining voters.
+        /// The number of voters that would remain after the removal.
         voters: usize,
     },
     /// The change would exceed a metadata limit.

@@ -8,13 +8,13 @@ use super::LimitError;
 /// An error altering a client quota. The validation messages follow those of Kafka's controller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum AlterQuotasError {
-    /// The entity has no components.
+    /// The quota entity is empty: it has no `user`, `client-id` or `ip` component.
     #[error("Invalid empty client quota entity")]
     EmptyEntity,
     /// The entity type is not `user`, `client-id` or `ip`.
     #[error("Unhandled client quota entity type: {0}")]
     UnknownEntityType(String),
-    /// The name for this entity type is empty.
+    /// The quota entity has an empty name for this entity type.
     #[error("Empty {0} not supported")]
     EmptyName(String),
     /// An `ip` entity is combined with a `user` or `client-id` entity.
@@ -72,10 +72,10 @@ pub enum AlterScramError {
     /// The credential to delete does not exist.
     #[error("Attempt to delete a user credential that does not exist")]
     NotFound,
-    /// The iteration count is below 4,096.
+    /// The SCRAM iteration count is below 4,096.
     #[error("Too few iterations")]
     TooFewIterations,
-    /// The iteration count is above 16,384.
+    /// The SCRAM iteration count is above 16,384.
     #[error("Too many iterations")]
     TooManyIterations,
     /// The salt is empty or too long, or a key has the wrong length for the mechanism.
@@ -148,7 +148,7 @@ pub enum AclError {
     Invalid {
         /// The name of the field, such as `resourceType`.
         field: String,
-        /// The name of the invalid value.
+        /// The name of the value that is not allowed in the ACL field, such as `ANY`.
         value: String,
     },
     /// The resource name is empty.
@@ -183,7 +183,8 @@ pub enum AclError {
     #[error("Cannot remove more than {0} acls in a single delete operation.")]
     #[serde(rename = "Deleted")]
     TooManyMatches(usize),
-    /// The request has too many filters for the number of existing ACLs.
+    /// The DeleteAcls request would be too expensive: its number of filters multiplied by the number of existing ACLs
+    /// exceeds the limit.
     #[error("Unable to perform excessively large batch operation.")]
     TooManyFilters,
     /// The change would exceed a metadata limit.

@@ -10,15 +10,17 @@ impl Image {
     /// Returns the coordinator for a group ID, or `None` if all brokers are fenced. The group does not have to exist.
     ///
     /// The coordinator is the unfenced broker with the highest rendezvous hash weight, so adding or removing a broker
-    /// moves only that broker's groups. A drained broker is chosen only if all unfenced brokers are drained.
+    /// moves only that broker's groups. A broker with `broker.drain=true` is chosen only if all unfenced brokers have
+    /// that setting.
     pub fn coordinator_of(&self, group_id: &str) -> Option<BrokerId> {
         let group = hash_of(group_id);
         let unfenced = self.brokers().filter(|broker| !broker.fenced);
         unfenced.max_by_key(|broker| (!broker.is_drained, weight(group, broker.id))).map(|broker| broker.id)
     }
 
-    /// Returns whether a broker is a group's coordinator and no other broker can have been since offset `since`.
-    /// Unregistered brokers are ignored, on the assumption that they were fenced long before their removal.
+    /// Returns whether a broker is a group's coordinator and has certainly been so without interruption since metadata
+    /// offset `since`. Brokers that have been unregistered are ignored, on the assumption that they were fenced long
+    /// before their removal.
     pub fn is_coordinator_since(&self, broker_id: BrokerId, group_id: &str, since: Offset) -> bool {
         let group = hash_of(group_id);
         let (own_weight, is_drained) = (weight(group, broker_id), self.is_drained(broker_id));
@@ -71,7 +73,7 @@ mod tests {
         image
     }
 
-    /// Returns the coordinators of 9,000 groups.
+    /// Returns the coordinator of each of 9,000 sample group IDs, given `brokers` as (broker ID, is fenced) pairs.
     fn coordinators(brokers: &[(BrokerId, bool)]) -> Vec<BrokerId> {
         let image = image(brokers);
         (0..9_000)
@@ -79,7 +81,8 @@ mod tests {
             .collect()
     }
 
-    /// Drains brokers 1 and 2, then undrains broker 2 and drains it again.
+    /// A broker with `broker.drain=true` must coordinate groups only if no other broker can. The test drains both
+    /// brokers, then undrains broker 2 and drains it again.
     #[test]
     fn drained_broker_coordinates_only_as_last_resort() {
         let drain = |broker: BrokerId, value: &str| {
@@ -122,7 +125,8 @@ mod tests {
         assert!(!two.contains(&2), "a fenced broker must not coordinate groups");
     }
 
-    /// Fencing and unfencing a broker must not invalidate the coordinators of groups that cannot have moved.
+    /// After a broker is fenced and unfenced, `is_coordinator_since` must be false only for the groups whose
+    /// coordinator may have changed in between.
     #[test]
     fn coordinator_is_stale_after_its_group_moved_away_and_back() {
         let mut image = image(&[(1, false), (2, false), (3, false)]);

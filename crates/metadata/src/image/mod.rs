@@ -63,7 +63,8 @@ pub const RESOURCE_CLIENT_METRICS: i32 = 16;
 /// Kafka's config resource type ID for groups.
 pub const RESOURCE_GROUP: i32 = 32;
 
-/// The per-broker config key that marks a broker as [drained](Broker::is_drained).
+/// The per-broker config key that marks a broker as [drained](Broker::is_drained): it gets no new replicas and leads
+/// partitions only as a last resort.
 pub const DRAIN_CONFIG: &str = "broker.drain";
 /// The config key for the minimum ISR size, set per topic or cluster-wide. Partition leaders and the controller must
 /// use the same value (KIP-966).
@@ -91,8 +92,8 @@ pub struct Broker {
     pub fenced: bool,
     /// The registration time in milliseconds since the Unix epoch.
     pub registered_ms: i64,
-    /// The offset of the last entry that fenced, unfenced, drained or undrained the broker or registered a new process.
-    /// Each of these events can move group coordinators.
+    /// The offset of the last metadata log entry that fenced or unfenced the broker, turned its `broker.drain` config
+    /// on or off, or registered a new process for it. Each of these events can move group coordinators.
     pub state_change_offset: Offset,
     /// Whether [`DRAIN_CONFIG`] is set. A drained broker receives no new replicas, and leads partitions or coordinates
     /// groups only if no other broker can.
@@ -208,7 +209,8 @@ impl Image {
         self.feature_level
     }
 
-    /// Returns the ID of the most recently activated controller, which is the leader of `__meta-0`.
+    /// Returns the ID of the most recently activated controller, which is the leader of the metadata log's partition,
+    /// `__meta-0`.
     pub fn controller(&self) -> Option<BrokerId> {
         self.controller.map(|(id, _)| id)
     }
@@ -236,7 +238,8 @@ impl Image {
         self.brokers.get(&id).map(|broker| &**broker)
     }
 
-    /// Returns whether a broker is registered and [drained](Broker::is_drained).
+    /// Returns whether a broker is registered and [drained](Broker::is_drained), which means that it has
+    /// `broker.drain=true`.
     pub fn is_drained(&self, id: BrokerId) -> bool {
         self.broker(id).is_some_and(|broker| broker.is_drained)
     }
@@ -256,8 +259,8 @@ impl Image {
         self.topics.by_id(id)
     }
 
-    /// Returns whether a topic is among the most recently deleted ones. An unknown topic was not necessarily deleted,
-    /// because metadata may have been lost.
+    /// Returns whether a topic is among the most recently deleted ones. A topic ID that is missing from the image does
+    /// not prove a deletion, because metadata may have been lost.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.topic_by_id(id).is_none() && self.tombstones.contains(id)
     }
@@ -398,8 +401,8 @@ impl Image {
         self.quotas.all()
     }
 
-    /// Returns the cluster's [`SaltSecret`](crate::record::SaltSecret). It is empty until the first SCRAM credential or
-    /// delegation token is created.
+    /// Returns the cluster's [`SaltSecret`](crate::record::SaltSecret), from which brokers derive fake SCRAM salts for
+    /// unknown users. It is empty until the first SCRAM credential or delegation token is created.
     pub fn salt_secret(&self) -> &[u8] {
         &self.salt_secret
     }
@@ -409,8 +412,8 @@ impl Image {
         &self.scram.credentials
     }
 
-    /// Returns the distinct credential parameters (salt shape and iteration count) in use for a SCRAM mechanism, in the
-    /// same order on every node.
+    /// Returns the distinct combinations of salt format and iteration count among the credentials of a SCRAM mechanism,
+    /// in the same order on every node.
     pub fn scram_kinds(&self, hash: Hash) -> Vec<CredentialKind> {
         self.scram.kinds(hash)
     }
@@ -438,7 +441,7 @@ impl Image {
         hash.finish()
     }
 
-    /// Returns the offset and hash of this image, for comparison with the image of another node.
+    /// Returns the offset and hash of this metadata image, for comparison with the image of another node.
     pub fn fingerprint(&self) -> Fingerprint {
         let hash = self.hash();
         Fingerprint { offset: self.offset, hash: [(hash >> 64) as u64, hash as u64] }

@@ -25,7 +25,7 @@ pub struct CommittedOffset {
     pub(super) metadata: Option<Arc<str>>,
 }
 
-/// The size bound that keeps one million committed offsets within 100 MB.
+/// Checks at compile time that a committed offset is small enough for one million of them to fit in 100 MB of memory.
 const _: () = assert!(size_of::<CommittedOffset>() <= 64);
 
 impl CommittedOffset {
@@ -162,7 +162,8 @@ mod tests {
         check(&offsets, &map);
     }
 
-    /// The bound must hold for ascending, scattered and descending insertion order.
+    /// The limit of 100 bytes of memory per committed offset must hold for ascending, scattered and descending
+    /// insertion order.
     #[test]
     fn an_offset_takes_at_most_100_bytes() {
         const COUNT: i64 = 100_000;

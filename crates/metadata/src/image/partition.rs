@@ -147,8 +147,8 @@ impl Partitions {
 pub(crate) struct Interner(Arc<Vec<Arc<ReplicaLists>>>);
 
 impl Interner {
-    /// The number of entries at which the cache is cleared, so that unused lists do not accumulate and copying the
-    /// cache stays cheap.
+    /// The number of cached replica lists at which the cache is cleared, so that unused lists do not accumulate and
+    /// copying the cache stays cheap.
     const LIMIT: usize = 1024;
 
     /// Returns the shared instance for `lists`, which are in the order of [`ReplicaLists::lists`].

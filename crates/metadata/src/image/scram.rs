@@ -11,8 +11,8 @@ pub type ScramCredentials = OrdMap<(String, Hash), Credential>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scram {
     pub(super) credentials: ScramCredentials,
-    /// The number of credentials per mechanism and parameter set. Unauthenticated clients trigger lookups of these
-    /// parameters, so a lookup must not scan all users.
+    /// The number of credentials for each combination of mechanism, salt format and iteration count. Unauthenticated
+    /// clients trigger lookups of these combinations, so a lookup must not scan all users.
     kinds: OrdMap<(Hash, CredentialKind), usize>,
 }
 

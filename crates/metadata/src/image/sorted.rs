@@ -21,7 +21,7 @@ impl<T> Default for SortedList<T> {
 }
 
 impl<T: Clone> SortedList<T> {
-    /// Returns the item that compares equal, if any.
+    /// Returns the item that matches the search key, if any.
     pub fn find(&self, mut compare: impl FnMut(&T) -> Ordering) -> Option<&T> {
         let chunk = self.chunks.get(self.chunk_of(&mut compare))?;
         chunk.binary_search_by(compare).ok().map(|at| &chunk[at])
@@ -68,7 +68,7 @@ impl<T: Clone> SortedList<T> {
         self.insert(item, compare).err()
     }
 
-    /// Removes and returns the item that compares equal, if any.
+    /// Removes and returns the item that matches the search key, if any.
     pub fn remove(&mut self, mut compare: impl FnMut(&T) -> Ordering) -> Option<T> {
         let at = self.chunk_of(&mut compare);
         let within = self.chunks.get(at)?.binary_search_by(compare).ok()?;
@@ -85,7 +85,7 @@ impl<T: Clone> SortedList<T> {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
-    /// Returns the items starting at the first one that does not compare less.
+    /// Returns the items in order, starting at the first one that is not less than the search key.
     pub fn iter_from(&self, mut compare: impl FnMut(&T) -> Ordering) -> impl Iterator<Item = &T> {
         let at = self.chunk_of(&mut compare);
         let less = |item: &T| compare(item) == Ordering::Less;
@@ -97,14 +97,14 @@ impl<T: Clone> SortedList<T> {
         self.chunks.iter().map(|chunk| 8 + 16 + size_of::<Vec<T>>() + size_of::<T>() * chunk.capacity()).sum()
     }
 
-    /// Returns the index of the last chunk whose first item does not compare greater, or 0 if there is none.
+    /// Returns the index of the last chunk whose first item is not greater than the search key, or 0 if there is none.
     fn chunk_of(&self, compare: &mut impl FnMut(&T) -> Ordering) -> usize {
         self.chunks.partition_point(|chunk| compare(&chunk[0]) != Ordering::Greater).saturating_sub(1)
     }
 }
 
-/// Inserts `item` into a chunk. Grows the capacity by an eighth instead of doubling it, to meet the memory targets of
-/// the metadata image.
+/// Inserts `item` into a chunk. Grows the capacity by an eighth instead of doubling it, so that the metadata image
+/// wastes little memory on unused capacity.
 fn insert_within<T>(chunk: &mut Vec<T>, at: usize, item: T) {
     if chunk.len() == chunk.capacity() {
         chunk.reserve_exact((chunk.len() / 8).max(4));

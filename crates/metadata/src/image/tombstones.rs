@@ -6,8 +6,8 @@
 use chronik_protocol::types::{Offset, TopicId};
 use imbl::Vector;
 
-/// The number of tombstones to keep. If a topic's tombstone is evicted before its directory is deleted, the directory
-/// is set aside as a stray partition.
+/// The number of deleted topic IDs to remember. If a broker still has a directory of a topic whose ID has been
+/// forgotten, it sets the directory aside as a stray partition instead of deleting it.
 const MAX_TOMBSTONES: usize = 10_000;
 
 /// The IDs of deleted topics with the offsets of their deletions, oldest first. Tombstones loaded from a snapshot have

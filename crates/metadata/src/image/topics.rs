@@ -42,9 +42,9 @@ impl Topic {
 pub(super) struct Topics {
     slab: Vector<Option<Topic>>,
     free: Vector<u32>,
-    /// Slab slots sorted by topic name, at four bytes per topic.
+    /// The position of each topic in `slab`, sorted by topic name. This index takes four bytes per topic.
     by_name: SortedList<u32>,
-    /// Slab slots sorted by topic ID.
+    /// The position of each topic in `slab`, sorted by topic ID.
     by_id: SortedList<u32>,
     len: usize,
 }
@@ -104,7 +104,8 @@ impl Topics {
             .insert(slot, |other| compare_id(&self.slab, other, id))
             .map_err(|other| in_use(&self.slab, other))?;
         if let Err(conflicting) = self.by_name.insert(slot, |other| compare_name(&self.slab, other, name)) {
-            // The new topic is not in the slab yet, so its index entry must be matched by slot number.
+            // Undoes the insertion into the ID index. The new topic is not stored in `slab` yet, so its index entry is
+            // matched by slot number instead of by ID.
             self.by_id.remove(|other| if *other == slot { Ordering::Equal } else { compare_id(&self.slab, other, id) });
             return Err(in_use(&self.slab, conflicting));
         }

@@ -8,7 +8,7 @@ use crate::record::{ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupRe
 /// A request to persist a generation of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreGroup {
-    /// The generation. The controller overwrites its `changed_ms`.
+    /// The group generation to store. The controller overwrites its `changed_ms` timestamp.
     pub group: GroupRecord,
 }
 

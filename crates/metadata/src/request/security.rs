@@ -32,7 +32,8 @@ pub struct QuotaChanges {
 pub struct AlterScramCredentials {
     /// The credential changes.
     pub changes: Vec<ScramChange>,
-    /// Random bytes that become the cluster's [`SaltSecret`](crate::record::SaltSecret) if it has none yet.
+    /// Random bytes that become the cluster's [`SaltSecret`](crate::record::SaltSecret), the source of fake SCRAM salts
+    /// for unknown users, if the cluster has none yet.
     pub salt_secret: Vec<u8>,
     /// Whether to ignore the request if the cluster has ever had a credential. Every node of a new cluster submits the
     /// initial users, and only the first such request may take effect.
@@ -95,7 +96,8 @@ pub struct CreateDelegationToken {
     pub hmac_digest: Vec<u8>,
     /// The token's SCRAM credentials, each with Kafka's mechanism ID.
     pub credentials: Vec<(i32, NewCredential)>,
-    /// Random bytes that become the cluster's [`SaltSecret`](crate::record::SaltSecret) if it has none yet.
+    /// Random bytes that become the cluster's [`SaltSecret`](crate::record::SaltSecret), the source of fake SCRAM salts
+    /// for unknown users, if the cluster has none yet.
     pub salt_secret: Vec<u8>,
 }
 
@@ -120,7 +122,7 @@ pub struct CreateAcls {
 /// A request to delete all ACLs that match any of the filters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteAcls {
-    /// The filters.
+    /// The filters that select the ACLs to delete.
     pub filters: Vec<AclFilter>,
 }
 

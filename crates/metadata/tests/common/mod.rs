@@ -55,7 +55,8 @@ pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
     }
 }
 
-/// Sends a heartbeat, treating all earlier entries as committed, and then runs ticks until the controller is idle.
+/// Sends a broker heartbeat, treating all earlier metadata as committed, and then runs the controller's timer-driven
+/// work until none is left.
 pub fn send_heartbeat(
     controller: &mut Controller,
     now_ms: u64,
@@ -67,7 +68,8 @@ pub fn send_heartbeat(
     response
 }
 
-/// Runs ticks until the controller is idle. Returns the entries produced and the time of the next tick.
+/// Runs the controller's timer-driven work until none is left. Returns the metadata log entries produced and the time
+/// at which such work is next due.
 pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>, Option<u64>) {
     let mut entries = Vec::new();
     loop {

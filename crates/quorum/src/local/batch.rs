@@ -15,9 +15,10 @@ use chronik_protocol::records::{self, Limits, RecordsError};
 use chronik_protocol::types::{LeaderEpoch, Offset};
 
 const SYNCED_HEADER_KEY: &str = "synced";
-/// The maximum size in bytes of a batch without its entries: the batch header plus the `synced` record header.
+/// The maximum fixed overhead of a metadata log batch, in bytes: the batch header plus the `synced` record header,
+/// which stores the log's flushed offset.
 pub const BATCH_OVERHEAD: usize = HEADER_LEN + 24;
-/// The maximum size in bytes of an entry's record without its value.
+/// The maximum number of bytes that the Kafka record encoding adds to one metadata entry.
 pub const ENTRY_OVERHEAD: usize = 24;
 
 /// The reason that a record batch in the metadata log cannot be applied.
@@ -119,11 +120,12 @@ pub fn parse_first(bytes: &Bytes) -> Result<VerifiedBatch, BatchError> {
     Ok(VerifiedBatch { header, bytes: bytes.slice(..size) })
 }
 
-/// A decoded metadata entry.
+/// A decoded entry of the metadata log: the metadata records that are stored at one offset and applied atomically.
 pub struct Entry {
     pub offset: Offset,
     pub records: Vec<Record>,
-    /// Whether the entry uses the one-record-per-offset encoding of data directory format 1.
+    /// Whether this log entry uses the encoding of the old data directory format 1, which stores a single metadata
+    /// record at each offset.
     pub is_legacy_format: bool,
 }
 

@@ -52,8 +52,8 @@ pub struct LocalOptions {
     /// `__meta` partition 0 in `recovery-point-offset-checkpoint`. Corruption below this offset is never treated as a
     /// torn tail.
     pub recovery_point: Offset,
-    /// The exact log end offset that the operator has accepted although it is below the recovery point, acknowledging
-    /// that later entries are lost. If `None`, such a log fails to open.
+    /// Set by the operator to accept data loss: the log may open although it ends before the recovery point, but only
+    /// if it ends at exactly this offset. If `None`, such a log fails to open.
     pub accepted_end: Option<Offset>,
     /// The number of entries since the last snapshot that triggers a new snapshot.
     pub snapshot_entries: u64,
@@ -141,8 +141,8 @@ pub enum OpenError {
         /// The offset from which the log could not be read.
         offset: Offset,
     },
-    /// Recovery truncated what looked like a torn tail, but the removed bytes show that the log had been flushed beyond
-    /// that point.
+    /// Recovery truncated what looked like an incomplete final write, but the removed bytes show that the log had been
+    /// flushed beyond that point.
     #[error("{}: the metadata log is corrupt at offset {offset}: recovery truncated the log there as a torn tail, but \
          the removed bytes (saved in this file) show that later data had already been flushed, so acknowledged \
          metadata may be missing from the log; deleting only this file would hide the loss", file.display())]
@@ -184,7 +184,7 @@ pub enum OpenError {
         /// `quorum-state` file.
         recovery_point: Offset,
     },
-    /// No snapshot reaches the log start offset.
+    /// The log does not start at offset 0, and no snapshot covers all offsets before its start.
     #[error(
         "{}: the metadata log starts at offset {log_start_offset}, but the snapshot that covers the earlier offsets \
          is missing", dir.display())]
@@ -306,8 +306,8 @@ impl LocalLog {
 
     /// Reports whether a snapshot message was sent completely to the member `to`.
     pub fn on_snapshot_sent(&self, to: MemberId, is_sent: bool) {
-        // If the queue is full, the report is lost and replication to that follower can stay paused until leadership
-        // changes.
+        // If the queue is full, the Raft engine never learns the result of this snapshot transfer. Replication to that
+        // follower can then stay paused until leadership changes.
         let _ = self.commands.try_send(LogCommand::SnapshotSent { to, is_sent });
     }
 
@@ -365,7 +365,8 @@ impl MetadataLog for LocalLog {
     }
 
     fn mark_failed(&self, reason: String) {
-        // If the queue is full, the command is dropped and the next fingerprint comparison sends it again.
+        // If the queue is full, the command is dropped. It is sent again the next time that this node's metadata hash
+        // is found to differ from the majority's.
         let _ = self.commands.try_send(LogCommand::Fail(reason));
     }
 
@@ -394,7 +395,7 @@ impl MetadataLog for LocalLog {
         Box::pin(async move {
             let (done, closed) = oneshot::channel();
             if commands.send(LogCommand::Close(done)).await.is_ok() {
-                // An error means that the log task has already stopped.
+                // An error is ignored because it means that the metadata log task has already stopped.
                 let _ = closed.await;
             }
         })

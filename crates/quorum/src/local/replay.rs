@@ -22,7 +22,8 @@ use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
 
 /// The maximum size of one log read, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// The maximum size in bytes of a file of truncated data (`*.cut-*`) that is inspected.
+/// The maximum size in bytes of a `*.cut-*` file that startup reads to check for lost entries. Log recovery saves the
+/// bytes that it truncates in such files.
 const MAX_TRUNCATED_FILE_BYTES: u64 = 1 << 30;
 
 /// Opens and replays the log of a standalone node, in which every entry is committed. Blocks on disk I/O.
@@ -35,7 +36,8 @@ pub(super) fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) 
     replay.run(&log.reader(), snapshot_end, end)?;
     let Replay { mut since_snapshot, image, has_legacy_entries, .. } = replay;
     if has_legacy_entries {
-        // Format 1 spreads one atomic change over several offsets. Forcing a snapshot replaces those entries.
+        // The old data directory format 1 spreads one atomic change over several offsets. Forcing a snapshot replaces
+        // those log entries.
         since_snapshot.entries = since_snapshot.entries.max(options.snapshot_entries);
     }
     Ok(RecoveredLog { log, image, since_snapshot, recovery, restored: None })
@@ -60,7 +62,8 @@ pub(crate) fn open_checked(
     Ok((log, recovery))
 }
 
-/// Opens the log. Fails if it ends before the recovery point, unless `accepted_end` is exactly its end offset.
+/// Opens the log. Fails if it ends before the recovery point, unless the operator has accepted the loss by setting
+/// `options.accepted_end` to exactly the log end offset.
 fn open_and_check_end(
     location: &LogLocation,
     options: &LocalOptions,
@@ -84,8 +87,8 @@ fn open_and_check_end(
     open_log(location, options, snapshot_end, log_end_offset, now_ms)
 }
 
-/// Deletes the producer state snapshots, which refer to the previous log end offset. Nothing is lost, because the
-/// metadata log has no producers.
+/// Deletes the producer state snapshots, which become stale when the operator accepts a shorter log. Nothing is lost,
+/// because the metadata log has no producers.
 fn delete_producer_snapshots(location: &LogLocation) -> Result<(), OpenError> {
     let remove = || {
         if !location.disk.exists(&location.dir)? {
@@ -113,8 +116,8 @@ fn open_log(
         retention_bytes: -1,
         ..LogOptions::default()
     };
-    // Every start reads the whole log and fails on corruption. Ranges recorded by an earlier start are discarded
-    // because the files may have been restored since.
+    // The list of corrupt offset ranges that an earlier start recorded is deleted, because the log files may have been
+    // restored since. This is safe because every start reads the whole log and fails on corruption.
     let corrupt_ranges = location.dir.join(CORRUPT_RANGES_FILE);
     match location.disk.remove_file(&corrupt_ranges) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(OpenError::io(&corrupt_ranges)(error)),
@@ -153,8 +156,8 @@ fn check_recovery(
     Ok(())
 }
 
-/// Returns whether the bytes truncated from a log contain an intact batch that proves that the log had been flushed
-/// beyond `log_end_offset`.
+/// Returns whether the bytes that recovery truncated from the log contain an intact batch whose header shows that the
+/// log had been flushed beyond `log_end_offset`. If so, flushed data was lost.
 fn proves_flushed_data_lost(truncated: &Bytes, log_end_offset: Offset) -> bool {
     // Checking the magic byte and the base offset first avoids computing a checksum at most positions.
     let plausible = |at: usize| {
@@ -171,7 +174,8 @@ struct Replay<'a> {
     location: &'a LogLocation,
     image: Image,
     since_snapshot: SinceSnapshot,
-    /// Whether any replayed entry uses the encoding of data directory format 1.
+    /// Whether any replayed log entry uses the encoding of the old data directory format 1, which stores a single
+    /// metadata record at each offset.
     has_legacy_entries: bool,
 }
 

@@ -16,8 +16,8 @@ use super::{LogLocation, OpenError};
 
 const SUFFIX: &str = ".checkpoint";
 const TMP_SUFFIX: &str = ".checkpoint.tmp";
-/// The suffix of a snapshot from another node. Such a snapshot only takes effect once the log has been reset to start
-/// at its end offset.
+/// The file name suffix of a snapshot received from another node. Such a snapshot only takes effect once the log has
+/// been reset to start at the snapshot's end offset.
 const RECEIVED_SUFFIX: &str = ".checkpoint.received";
 /// The maximum size of a snapshot that can be loaded, in bytes.
 const MAX_BYTES: u64 = 16 << 30;
@@ -119,8 +119,8 @@ pub(crate) fn stage_received(location: &LogLocation, id: SnapshotId, bytes: &[u8
     dir.sync()
 }
 
-/// Gives a staged snapshot its final name. The log must already have been reset to start at the snapshot's end offset.
-/// Blocks on disk I/O.
+/// Renames a snapshot received from another node from its temporary name to its final one. The log must already have
+/// been reset to start at the snapshot's end offset. Blocks on disk I/O.
 pub(crate) fn promote_received(location: &LogLocation, id: SnapshotId) -> std::io::Result<()> {
     location.disk.rename(&staged_path(location, id), &location.dir.join(id.file_name()))?;
     location.disk.sync_dir(&location.dir)
@@ -130,8 +130,8 @@ fn staged_path(location: &LogLocation, id: SnapshotId) -> PathBuf {
     location.dir.join(format!("{}{RECEIVED_SUFFIX}", id.file_name().trim_end_matches(SUFFIX)))
 }
 
-/// Resolves a snapshot installation that a crash interrupted. The staged snapshot is promoted if the log was already
-/// reset to its end offset, and is deleted otherwise.
+/// Finishes or undoes the installation of a snapshot received from another node, if a crash interrupted it. The
+/// snapshot gets its final name if the log was already reset to its end offset, and is deleted otherwise.
 fn recover_staged(location: &LogLocation) -> std::io::Result<()> {
     let names = list_files(location)?;
     for name in names.iter().filter(|name| name.ends_with(RECEIVED_SUFFIX)) {

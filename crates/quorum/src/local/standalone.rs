@@ -57,11 +57,11 @@ pub(super) struct StandaloneWriter {
 /// The result of writing a proposal to disk.
 #[derive(Default)]
 struct WriteResult {
-    /// The number of leading entries that are durable.
+    /// The number of the proposal's entries, counted from the first, that were written and flushed.
     committed: usize,
     /// The size of the appended batches, in bytes.
     bytes: u64,
-    /// The error for the remaining entries, if any.
+    /// The error for the proposal's entries that were not made durable, if any.
     error: Option<ProposeError>,
     is_disk_full: bool,
     /// The error message of a permanent disk failure, if one occurred.
@@ -140,22 +140,22 @@ impl StandaloneWriter {
         }
         self.close().await;
         if let Some(done) = done {
-            // The caller may have stopped waiting.
+            // A send error is ignored because the caller may have stopped waiting.
             let _ = done.send(());
         }
         None
     }
 
-    /// Returns whether the proposal would add a second member before this node has written its `quorum-state` file.
-    /// After a restart, the missing file would be treated as a lost vote and prevent startup.
+    /// Returns whether the proposal would add a second quorum member before this node has written its `quorum-state`
+    /// file. If it did, a restart would fail, because a quorum member without that file could vote twice in one epoch.
     fn adds_member_too_early(&self, proposal: &Proposal) -> bool {
         self.published.image().quorum().next().is_some() && proposal.image.quorum().nth(1).is_some()
     }
 
-    /// Writes the `quorum-state` file if the log records a quorum, and returns the initial Raft state.
+    /// Writes the `quorum-state` file once the metadata lists a quorum member, and returns the initial Raft state.
     ///
     /// Returns `None` if there is no quorum yet or the write fails. After a failure the node stays standalone and
-    /// retries after the next proposal, which is safe because no other node has a copy of the log.
+    /// retries after the next metadata write, which is safe because no other node has a copy of the log.
     async fn try_start_quorum(&mut self) -> Option<RestoredState> {
         let WriterState::Open(log) = &self.state else { return None };
         let image = self.published.image();
@@ -202,10 +202,11 @@ impl StandaloneWriter {
             if write_result.is_disk_full {
                 published.record_disk_full(&location);
             }
-            // The receiver is only dropped when the control plane shuts down.
+            // The result is ignored because the receiver is only dropped when the control plane shuts down.
             let _ = sender.send((log, proposal, write_result));
         }));
-        // Dropping the reply tells the proposer that the outcome is unknown.
+        // Returning without a reply drops the reply channel, which tells the caller that the outcome of the write is
+        // unknown.
         let Ok((log, proposal, write_result)) = write_result.await else { return self.fail(IO_JOB_LOST.to_owned()) };
         let WriteResult { committed, bytes, error, failure, .. } = write_result;
         self.restore_log(log, failure);
@@ -214,7 +215,8 @@ impl StandaloneWriter {
         let _ = reply.send(error.map_or(Ok(()), |error| Err(NotCommitted { committed, error })));
     }
 
-    /// Takes the log back from an I/O thread, or marks it as failed if the thread reported a disk failure.
+    /// Stores the log that an I/O thread has handed back, or marks the log as failed if the thread reported a disk
+    /// failure.
     fn restore_log(&mut self, log: Box<Log>, failure: Option<String>) {
         match failure {
             None => self.state = WriterState::Open(log),
@@ -237,7 +239,8 @@ impl StandaloneWriter {
         let image = if committed == proposal.entries.len() {
             proposal.image
         } else {
-            // The proposal's image includes the entries that failed, so a new image is built from the committed ones.
+            // The precomputed metadata image includes the entries that failed, so a new image is built from the
+            // committed ones.
             let mut image = Image::clone(&self.published.image());
             for (offset, records) in (proposal.base_offset()..).zip(&proposal.entries[..committed]) {
                 image.apply(offset, proposal.epoch, records);
@@ -286,7 +289,8 @@ impl StandaloneWriter {
         };
         let (sender, cleanup) = oneshot::channel();
         let (location, now_ms) = (self.location.clone(), self.env.clock.wall_ms());
-        // This job uses the flush threads because commits are blocked until it returns the log.
+        // The deletion runs on the threads used for fsync, because it owns the log and commits are blocked until it
+        // finishes.
         self.env.tasks.run_sync(Box::new(move || {
             let mut log = log;
             let result = snapshots::delete_covered_log(&location, &mut log, id, now_ms);
@@ -393,7 +397,7 @@ fn validate_proposal(log: &Log, epoch: LeaderEpoch, proposal: &Proposal) -> Resu
     Ok(())
 }
 
-/// Returns the number of leading entries that fit in one batch, which is at least 1.
+/// Returns how many of `entries`, counted from the first, fit in one record batch. The result is at least 1.
 fn batch_len(log: &Log, entries: &[Vec<Record>]) -> usize {
     let limit = MAX_BATCH_BYTES.min(log.options().segment_bytes as usize);
     let mut bytes = batch::BATCH_OVERHEAD;

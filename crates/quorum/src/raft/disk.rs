@@ -124,8 +124,8 @@ pub(crate) fn open(
             recovery_point: vote.commit_end,
         });
     }
-    // The batch checksum does not cover the leader epoch, and an epoch that corruption has increased would let this
-    // node win elections.
+    // An entry with a higher epoch than the `quorum-state` file is corrupt, and would let this node win elections. The
+    // batch checksum cannot detect this because it does not cover the leader epoch.
     if let Some(entry) = entries.iter().find(|entry| entry.epoch > vote.epoch) {
         return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: entry.epoch });
     }
@@ -136,7 +136,7 @@ pub(crate) fn open(
     Ok(RecoveredLog { log, image, since_snapshot, recovery, restored })
 }
 
-/// Applies entries that directly follow the last entry in `image`.
+/// Applies metadata log entries to `image`. They must start at the offset after the last one that `image` contains.
 pub(super) fn apply<'a>(
     location: &LogLocation,
     image: &mut Image,
@@ -157,7 +157,8 @@ pub(crate) fn write_vote(location: &LogLocation, vote: &Vote) -> io::Result<()> 
     quorum_state::write(&*location.disk, &location.dir, vote)
 }
 
-/// Converts a stored value to the engine's representation, in which the no-op entry at the start of an epoch is empty.
+/// Converts a stored log entry to the Raft engine's representation. The two differ only for an entry without records,
+/// such as a new leader's no-op, which the engine represents as empty bytes.
 fn to_engine_value(value: Bytes) -> Bytes {
     if value[..] == [entry::FORMAT] { Bytes::new() } else { value }
 }
@@ -195,8 +196,9 @@ pub(super) fn store(
     }
 }
 
-/// Persists a new epoch before any of its entries are written, so that recovery can treat an entry with a higher epoch
-/// as corrupt. The commit offset is only updated after the entries are durable.
+/// Writes a new leader epoch to the `quorum-state` file before any log entry of that epoch, so that recovery can treat
+/// an entry with a higher epoch as corrupt. The file's commit offset is left unchanged, because the new entries are not
+/// durable yet.
 fn persist_epoch(location: &LogLocation, vote: Vote) -> Result<(), StoreError> {
     let persisted = quorum_state::read(&*location.disk, &location.dir).map_err(|error| match error {
         QuorumStateError::Io { error, .. } => error.into(),
@@ -313,7 +315,8 @@ mod tests {
         assert_eq!((restored.vote.epoch, image.offset(), image.next_producer_id()), (2, 6, 7));
     }
 
-    /// The epoch of the last entry decides elections, and after a crash that entry is rarely known to be committed.
+    /// A corrupt, too high epoch in the last log entry would let a node win elections. Recovery must check it even if
+    /// the entry is not known to be committed, as is usual after a crash.
     #[test]
     fn epoch_above_vote_is_corruption_and_never_caused_by_crash() {
         let disk = new_disk();

@@ -30,11 +30,12 @@ use crate::published::PublishedState;
 /// The interval between Raft ticks, in milliseconds.
 pub(super) const TICK_MS: u64 = 50;
 /// The number of heartbeat intervals without a response after which a member that refuses connections is considered
-/// down. A refused connection is not sufficient, because it may be from an old attempt.
+/// down. A refused connection alone is not sufficient, because the refusal may be outdated.
 const MISSED_HEARTBEATS_UNTIL_DOWN: u64 = 4;
-/// The approximate maximum number of queued commands handled before the engine's effects are processed.
+/// The approximate maximum number of queued commands that are handled before the Raft engine's output (messages, writes
+/// and commits) is processed.
 const MAX_COMMANDS_PER_ROUND: usize = 256;
-/// The number of ticks after which a pending read barrier is retried, or fails if no leader is known.
+/// The number of Raft ticks after which a pending ReadIndex request is retried, or fails if no leader is known.
 const READ_RETRY_TICKS: u64 = 20;
 /// The number of ticks to wait before retrying writes that failed for lack of disk space or file descriptors.
 const WRITE_RETRY_TICKS: u64 = 10;
@@ -53,19 +54,20 @@ struct PendingRead {
     requested_tick: u64,
 }
 
-/// The result of a flush job, which also hands the log back to the driver.
+/// The result of writing and flushing the log on a background thread. It also returns ownership of the log to the Raft
+/// task.
 struct FlushResult {
     log: Box<Log>,
     writes: Vec<WriteBatch>,
     result: Result<(), StoreError>,
-    /// A snapshot whose covered log segments could not be deleted, for example because the disk is full.
+    /// The snapshot, if any, whose redundant log segments could not be deleted, for example because the disk is full.
     failed_cleanup: Option<SnapshotId>,
 }
 
 /// This node's identity in the quorum and its means of reaching the other members.
 pub(crate) struct Membership {
     pub member_id: MemberId,
-    /// Members that may not appear in the local metadata image yet.
+    /// Quorum members that this node knows of but that may not appear in its metadata image yet.
     pub known_members: Vec<QuorumMember>,
     pub peers: Arc<dyn Peers>,
 }
@@ -93,18 +95,18 @@ pub(crate) struct Driver {
     membership: Membership,
     published: Arc<PublishedState>,
     engine: Engine,
-    /// The log, or `None` while a flush job owns it.
+    /// The metadata log, or `None` while a background thread is writing and flushing it.
     log: Option<Box<Log>>,
     flush_job: Option<oneshot::Receiver<FlushResult>>,
     /// Write batches that are waiting to be flushed, in order.
     writes: VecDeque<WriteBatch>,
-    /// The tick before which no write is attempted, after disk space or file descriptors ran out.
+    /// The Raft tick until which writes are paused because disk space or file descriptors ran out.
     paused_until: u64,
     tick: u64,
     /// Proposals that are waiting to commit, in log order.
     pending_proposals: VecDeque<PendingProposal>,
-    /// Committed entries that have not been applied yet. The entries of a local proposal wait here until all of them
-    /// are committed, because the proposal's image contains them all.
+    /// Committed log entries that have not been applied yet. Entries that this node proposed together wait here until
+    /// all of them are committed, because one precomputed metadata image covers them all.
     committed: VecDeque<LogEntry>,
     reads: BTreeMap<u64, PendingRead>,
     last_read: u64,
@@ -113,7 +115,7 @@ pub(crate) struct Driver {
     /// The amount of log written since the latest snapshot.
     since_snapshot: SinceSnapshot,
     snapshot: Option<oneshot::Receiver<std::io::Result<SnapshotId>>>,
-    /// A durable snapshot whose covered log segments the next flush job deletes.
+    /// A snapshot that is already on disk. The next flush deletes the log segments that it makes redundant.
     pending_cleanup: Option<SnapshotId>,
     retry_cleanup: Option<SnapshotId>,
     /// The result channel of a snapshot that is being serialized for a lagging follower.
@@ -139,7 +141,8 @@ impl Driver {
         };
         let engine = Engine::new(engine_options, restored, env.random.next_u64());
         let fingerprints = Fingerprints::new(&published.image());
-        // Read IDs start at a random value because responses to reads from before a restart may still arrive.
+        // ReadIndex request IDs start at a random value, because responses to requests from before a restart may still
+        // arrive.
         let last_read = env.random.next_u64();
         Driver {
             env,
@@ -181,8 +184,8 @@ impl Driver {
                     self.catch_panic(|driver| driver.on_flush_complete(flushed));
                     continue;
                 }
-                // The only member of a quorum needs no heartbeat or election timer, so it ticks only while a read or
-                // write may need a retry.
+                // The only member of a quorum needs no heartbeat or election timer, so Raft ticks run only while a
+                // ReadIndex request or a log write may need a retry.
                 _ = ticks.tick(), if !self.is_sole_member() || self.has_pending_retry() => {
                     self.catch_panic(Self::on_tick);
                     continue;
@@ -221,13 +224,13 @@ impl Driver {
         inbox.close();
         self.close().await;
         if let Some(done) = done {
-            // The caller may have stopped waiting.
+            // A send error is ignored because the caller may have stopped waiting.
             let _ = done.send(());
         }
     }
 
-    /// Runs `work` and marks the log as failed if it panics. The engine panics if another member contradicts entries
-    /// committed on this node, for example after a disk has lost flushed data.
+    /// Runs `work` and marks the log as failed if it panics. The Raft engine panics if another member contradicts
+    /// entries committed on this node, for example after a disk has lost flushed data.
     fn catch_panic(&mut self, work: impl FnOnce(&mut Self)) {
         if catch_unwind(AssertUnwindSafe(|| work(self))).is_err() {
             self.fail(
@@ -241,7 +244,7 @@ impl Driver {
         self.published.image().quorum().all(|member| member.member_id == self.membership.member_id)
     }
 
-    /// Returns whether a read or write may need to be retried on a later tick.
+    /// Returns whether a ReadIndex request or a log write may need to be retried on a later Raft tick.
     fn has_pending_retry(&self) -> bool {
         !self.reads.is_empty() || (self.flush_job.is_none() && !self.writes.is_empty())
     }
@@ -249,7 +252,8 @@ impl Driver {
     fn handle_command(&mut self, command: LogCommand) {
         match command {
             LogCommand::Propose { proposal, reply } => self.propose(proposal, reply),
-            // Dropping the command's reply channel tells the caller that no leader is available on this node.
+            // The log has failed, so the command is dropped. The closed reply channel tells the caller that this node
+            // has no usable leader.
             _ if self.published.has_failed() => {}
             LogCommand::Receive(message) => match self.engine.receive(&message) {
                 Ok(()) => {}
@@ -335,7 +339,8 @@ impl Driver {
         self.published
             .set_progress(self.env.clock.wall_ms(), self.engine.progress().into_iter().map(to_member_progress));
         self.fingerprints.tick(self.tick, &*self.env.tasks, &self.published);
-        // Abandoned reads would otherwise accumulate while the metadata image is not advancing.
+        // Drops the ReadIndex requests whose callers have stopped waiting. They would otherwise accumulate while the
+        // metadata image is not advancing.
         self.reads.retain(|_, read| !read.reply.is_closed());
         self.confirmed_reads.retain(|(_, reply)| !reply.is_closed());
         let overdue: Vec<_> = self
@@ -356,7 +361,8 @@ impl Driver {
         }
     }
 
-    /// Processes the engine's pending effects and starts any flush or snapshot that is due.
+    /// Processes the Raft engine's pending output (messages, writes and commits), and starts any flush or snapshot that
+    /// is due.
     fn process_effects(&mut self) {
         if self.published.has_failed() {
             return;
@@ -401,8 +407,8 @@ impl Driver {
         }
     }
 
-    /// Applies and publishes committed entries. For a local proposal, the proposal's own image is published once all of
-    /// its entries are committed.
+    /// Applies committed log entries and publishes the resulting metadata image. For entries that this node proposed
+    /// together, it publishes their precomputed image once all of them are committed.
     fn publish(&mut self) {
         let mut image = self.published.image();
         let previous_offset = image.offset();
@@ -460,8 +466,8 @@ impl Driver {
     fn publish_leader(&self, leader: Option<MemberId>, epoch: LeaderEpoch, is_active_leader: bool) {
         let image = self.published.image();
         let controller = leader.and_then(|id| self.membership.find(&image, id)).map(|member| member.node_id);
-        // A controller must not start until the image contains all previously committed entries. Committed entries of a
-        // pending local proposal do not count as a backlog.
+        // A controller must not start until the metadata image contains all previously committed entries. Entries that
+        // this node itself proposed are exempt, because they are applied only when their whole proposal has committed.
         let first_proposed = self.pending_proposals.front().map(|first| first.proposal.base_offset());
         let is_caught_up =
             self.committed.front().is_none_or(|entry| first_proposed.is_some_and(|first| first <= entry.offset));
@@ -475,7 +481,8 @@ impl Driver {
         }
     }
 
-    /// Starts a flush job for all queued writes, unless one is already running or writes are paused.
+    /// Starts writing and flushing all queued Raft writes on a background thread, unless a flush is already running or
+    /// writes are paused for lack of disk space or file descriptors.
     fn start_flush(&mut self) {
         if (self.writes.is_empty() && self.pending_cleanup.is_none()) || self.paused_until > self.tick {
             return;
@@ -512,7 +519,7 @@ impl Driver {
             return self.fail("the flush thread panicked or was shut down");
         };
         self.log = Some(log);
-        // A failed cleanup is retried with the next write.
+        // If deleting the segments that a snapshot covers failed, it is retried with the next write.
         self.retry_cleanup = failed_cleanup;
         match result {
             Ok(()) => {
@@ -534,8 +541,8 @@ impl Driver {
             }
             Err(StoreError::OutOfResources { is_full }) => {
                 if is_full {
-                    // The successor is chosen from Raft's progress, because the metadata image cannot advance on a full
-                    // disk and may be outdated.
+                    // Leadership moves to a voter chosen by its Raft replication progress. The metadata image is not
+                    // consulted, because it cannot advance on a full disk and may be outdated.
                     self.engine.transfer_to_voter_ahead();
                 }
                 self.paused_until = self.tick + WRITE_RETRY_TICKS;
@@ -605,8 +612,9 @@ impl Driver {
             self.catch_panic(|driver| driver.on_flush_complete(flushed));
         }
         let Some(mut log) = self.log.take().filter(|_| !self.published.has_failed()) else { return };
-        // Only the entries in the image are certain to be durable. The engine's commit offset may cover unflushed
-        // entries, whose offsets on disk can still contain the entries that they replace.
+        // The saved commit offset is taken from the metadata image, because only applied entries are certain to be
+        // flushed. The Raft engine's commit offset may cover unflushed entries, and the disk may still hold older,
+        // conflicting entries at those offsets.
         let vote = Vote { commit_end: self.published.image().offset() + 1, ..self.engine.vote() };
         let location = self.location.clone();
         let (sender, closed) = oneshot::channel();

@@ -8,7 +8,8 @@ use chronik_protocol::types::BrokerId;
 use super::driver::TICK_MS;
 use crate::metrics::ElectionCounts;
 
-/// Logs `cause` and increments its counter. `node` maps a member ID to its node ID.
+/// Logs the `cause` of a metadata quorum election and increments its counter. `node` maps a Raft member ID to its node
+/// ID.
 pub(super) fn report(cause: ElectionCause, elections: &ElectionCounts, node: impl Fn(MemberId) -> Option<BrokerId>) {
     let name = |member| node(member).map_or_else(|| format!("member {member}"), |id| format!("node {id}"));
     let count = match cause {

@@ -12,19 +12,20 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 
 use crate::published::PublishedState;
 
-/// The minimum number of entries between periodic fingerprints.
+/// The minimum number of log entries between two periodic hashes of the metadata image.
 const MIN_INTERVAL: u64 = 1024;
-/// The number of log entries between fingerprints for each item in the image. The interval scales this way because a
-/// fingerprint hashes the whole image.
+/// The number of log entries between two hashes of the metadata image, per partition, group and committed offset in the
+/// image. Larger images are hashed less often because hashing reads the whole image.
 const ENTRIES_PER_ITEM: u64 = 4;
-/// The number of driver ticks without a new entry after which the latest image is fingerprinted.
+/// The number of Raft ticks without a new log entry after which the latest metadata image is hashed.
 const IDLE_TICKS: u64 = 20;
 
 pub(super) struct Fingerprints {
-    /// The number of entries between fingerprints. It is a power of two, so that nodes with different intervals still
-    /// have offsets in common.
+    /// The number of log entries between two hashes of the metadata image. It is a power of two, so that nodes with
+    /// different intervals still hash at some of the same offsets.
     interval: u64,
-    /// The latest image offset, and the tick at which it was first seen.
+    /// The offset of the latest metadata image, and the Raft tick at which that offset was first seen. Used to detect
+    /// that the log is idle.
     last_change: (Offset, u64),
 }
 
@@ -33,21 +34,22 @@ impl Fingerprints {
         Fingerprints { interval: interval(image), last_change: (image.offset(), 0) }
     }
 
-    /// Returns the first offset greater than `after` at which a fingerprint is due.
+    /// Returns the first log offset greater than `after` at which the metadata image is due to be hashed.
     fn next_offset(&self, after: Offset) -> Offset {
         let interval = self.interval as Offset;
         (after / interval + 1) * interval
     }
 
-    /// Computes a fingerprint if one is due after a single entry has been applied to `image`.
+    /// Hashes `image` for comparison with other nodes, if a hash is due at the offset of the log entry that was just
+    /// applied.
     pub fn on_entry_applied(&mut self, image: &Image, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
         if image.offset() == self.next_offset(image.offset() - 1) {
             self.compute(image.clone(), tasks, published);
         }
     }
 
-    /// Computes a fingerprint if one is due within a committed local proposal. `before` is the image that precedes
-    /// `entries`.
+    /// Hashes the metadata image if a hash is due at an offset within `entries`, which this node proposed and which are
+    /// now committed. `before` is the image that precedes `entries`.
     pub fn on_proposal_committed(
         &mut self,
         before: &Image,
@@ -67,7 +69,7 @@ impl Fingerprints {
         self.compute(image, tasks, published);
     }
 
-    /// Computes a fingerprint of the latest image once it has been unchanged for `IDLE_TICKS`.
+    /// Hashes the latest metadata image for comparison with other nodes, once it has been unchanged for `IDLE_TICKS`.
     pub fn tick(&mut self, tick: u64, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
         let image = published.image();
         if image.offset() != self.last_change.0 {

@@ -15,8 +15,8 @@ use crate::local::{OpenError, OpenedLog};
 /// ID that the lost voters assigned without the survivor's knowledge.
 const RECOVERY_OFFSET_GAP: Offset = 1_000_000;
 
-/// The end position of one copy of the metadata log. Among the surviving copies, the one with the greatest position
-/// contains every committed entry that any of them has.
+/// The end position of one copy of the metadata log. After a majority of voters is lost, the surviving copy with the
+/// greatest position contains every committed entry that any survivor has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
     /// The leader epoch of the last entry.
@@ -57,8 +57,8 @@ impl SurvivingLog {
         LogPosition { epoch: self.image.epoch(), log_end: self.image.offset() + 1 }
     }
 
-    /// Returns the image of only the entries that are known to be committed. Its quorum membership is the one that
-    /// applies to elections.
+    /// Returns the metadata image built only from the log entries that are known to be committed. Raft elections use
+    /// the quorum membership in this image.
     pub fn committed_image(&self) -> &Image {
         self.opened.image()
     }

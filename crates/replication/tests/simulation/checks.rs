@@ -12,7 +12,8 @@ impl Simulation {
         }
         let node = &self.nodes[id];
         let end = node.high_watermark;
-        // A log that was reset may restart within the deleted range, where no replica has readable records.
+        // The high watermark may decrease among offsets that were already deleted. A log that was wiped may restart
+        // there, and no replica has readable records in that range.
         if end < self.last_high_watermarks[id] && self.last_high_watermarks[id] > self.deleted_below {
             return Err(format!(
                 "the high watermark of broker {id} decreased from {} to {end}",

@@ -19,7 +19,7 @@ impl Simulation {
             _ => {
                 self.reassign(id);
                 if self.rng.one_in(2) {
-                    // The change is reverted as soon as the broker has applied it.
+                    // The reassignment is reverted as soon as the broker has applied it.
                     self.catch_up(id, true);
                     self.reassign(id);
                 }
@@ -60,8 +60,8 @@ impl Simulation {
         self.last_high_watermarks[id] = self.nodes[id].high_watermark;
     }
 
-    /// Starts a new broker process. It registers, and uses an old metadata image until it has applied that
-    /// registration.
+    /// Restarts a crashed broker. It registers with the controller, and uses an old metadata image until it has applied
+    /// that registration.
     pub(super) fn restart(&mut self, id: usize) {
         if self.nodes[id].up {
             return;
@@ -121,7 +121,8 @@ impl Simulation {
             return;
         }
         let to = node.log.start + self.rng.below((node.high_watermark - node.log.start).max(0) as u64 + 1) as Offset;
-        // After an unclean election, a deposed leader must not delete records of the new leader that it never had.
+        // After an unclean leader election, the controller ignores DeleteRecords from the former leader, because those
+        // offsets may hold different records on the new leader.
         let is_accepted =
             self.fault != Some(Fault::UncleanElections) || self.controller.image().leader == Some(node.id);
         if self.rng.one_in(2) {

@@ -25,41 +25,44 @@ use node::{MAX_LAG_MS, Node, Role};
 /// A deliberate protocol bug that the checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The high watermark waits only for the committed ISR, not for proposed members.
+    /// Injected bug: the high watermark waits only for the committed ISR, not for proposed members.
     IgnoresProposedIsr,
-    /// The leader applies a proposed ISR before the controller has committed it.
+    /// Injected bug: the leader applies a proposed ISR before the controller has committed it.
     AppliesUncommittedIsr,
-    /// An AlterPartition request that gets no response is treated as rejected.
+    /// Injected bug: an AlterPartition request that gets no response is treated as rejected.
     TreatsTimeoutAsRejection,
-    /// An AlterPartition request from a closed connection is processed after requests from the next connection.
+    /// Injected bug: an AlterPartition request from a closed connection is processed after requests from the next
+    /// connection.
     AlterPartitionOutOfOrder,
-    /// The controller does not check the partition epoch of an AlterPartition request (KIP-497), so it accepts outdated
-    /// ISR changes.
+    /// Injected bug: the controller does not check the partition epoch of an AlterPartition request (KIP-497), so it
+    /// accepts outdated ISR changes.
     IsrChangeWithoutPartitionEpoch,
-    /// A broker stays in the ISR when it is fenced or registers again after a restart.
+    /// Injected bug: a broker stays in the ISR when it is fenced or registers again after a restart.
     FencedStaysInSync,
-    /// A new follower truncates to its high watermark and fetches from there, as before KIP-101.
+    /// Injected bug: a new follower truncates to its high watermark and fetches from there, as before KIP-101.
     TruncatesToTheHighWatermark,
-    /// A follower truncates to the leader's end offset for an epoch without considering where that epoch ends in its
-    /// own log, as before KIP-279.
+    /// Injected bug: a follower truncates to the leader's end offset for an epoch without considering where that epoch
+    /// ends in its own log, as before KIP-279.
     IgnoresLocalEpochEnd,
-    /// A follower omits the last fetched epoch, so the leader cannot detect that their logs diverge.
+    /// Injected bug: a follower omits the last fetched epoch, so the leader cannot detect that their logs diverge.
     PositionWithoutEpoch,
-    /// The leader validates only the last fetched epoch, so it counts fetches from followers in an earlier leader
-    /// epoch. This was the first published design of KIP-320 (Kip320FirstTry).
+    /// Injected bug: the leader validates only the last fetched epoch, so it counts fetches from followers in an
+    /// earlier leader epoch. This was the first published design of KIP-320 (Kip320FirstTry).
     FetchWithoutLeaderEpoch,
     FetchesBeforeFlush,
     LeaderCountsUnflushed,
-    /// Fetches that a broker sent before losing its disk count toward its new registration, as before KIP-903.
+    /// Injected bug: fetches that a broker sent before losing its disk count toward its new registration, as before
+    /// KIP-903.
     IgnoresBrokerEpochs,
     JoinsBelowTheEpochStart,
     RestartedLeaderKeepsEpoch,
-    /// The leader epoch is not bumped when a reassignment adds or removes replicas.
+    /// Injected bug: the leader epoch is not bumped when a reassignment adds or removes replicas.
     ReassignmentKeepsTheEpoch,
-    /// The leader epoch is not bumped when replicas are added. A replica that is removed and added back is then
-    /// credited with the log that it is about to delete.
+    /// Injected bug: the leader epoch is not bumped when replicas are added. If a replica is removed and added back,
+    /// the leader then assumes that it still has the log that it is about to delete.
     AddingReplicaKeepsEpoch,
-    /// A broker serves its log from its local log start offset, ignoring records deleted under another leader.
+    /// Injected bug: a broker uses only its local log start offset, and so serves records that were deleted under
+    /// another leader.
     LogStartRegresses,
     /// Leaders can be elected from outside the ISR. This is not a bug: records may be lost, but the replicas must still
     /// converge.

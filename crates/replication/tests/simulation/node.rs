@@ -29,10 +29,10 @@ pub struct Node {
     /// The number of restarts. Messages addressed to an earlier process are dropped.
     pub process: u32,
     pub broker_epoch: i64,
-    /// The index of the first image that contains this process's registration. Until it has applied that image, the
-    /// broker neither leads nor deletes its replica.
+    /// The position, in the controller's list of metadata images, of the first one that contains this broker process's
+    /// registration. Until it has applied that image, the broker neither leads nor deletes its replica.
     pub registered_at: usize,
-    /// The index of the latest image that the broker has applied.
+    /// The position, in the controller's list of metadata images, of the latest one that the broker has applied.
     pub image_index: usize,
     pub log: Log,
     pub high_watermark: Offset,

@@ -47,8 +47,8 @@ impl Simulation {
         let Some(leader) = image.leader.map(|id| &self.nodes[id as usize]) else { return false };
         let matches_leader = |id: &BrokerId| {
             let node = &self.nodes[*id as usize];
-            // A leader that was elected before it learned of a retention deletion has a lower log start offset than its
-            // followers.
+            // Only offsets that both logs retain are compared. The leader's log can start earlier than a follower's, if
+            // it was elected before it learned that the previous leader had deleted old records.
             let (start, end) = (leader.log.start.max(node.log.start), leader.log.end());
             let is_same = node.log.end() == end && node.log.between(start, end) == leader.log.between(start, end);
             is_same && node.log.start >= image.log_start && node.high_watermark == end

@@ -1,5 +1,6 @@
-//! Reconstructs a cluster's committed metadata log, taking each entry from the first node that publishes it, and checks
-//! invariants M3, M11 and G4 against it.
+//! Reconstructs a cluster's committed metadata log, taking each entry from the first node that publishes it. Uses it to
+//! check that a leader has all committed entries (invariant M3), that voter changes are safe (M11), and that a consumer
+//! group has one coordinator at a time (G4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +54,8 @@ impl CommittedLog {
         self.0.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
-    /// Continues the replay from `image`, because the entries that led to it are no longer available.
+    /// Continues the reconstruction of the metadata log from `image`, skipping earlier entries that are no longer
+    /// available.
     pub fn skip_to(&mut self, image: &Image) {
         self.0.insert(image.offset(), image.clone());
     }
@@ -62,7 +64,8 @@ impl CommittedLog {
         self.0.get(&offset)
     }
 
-    /// Appends the next committed entry and returns any violations of M11.
+    /// Appends the next committed metadata log entry. Returns a violation if it changes the voter set unsafely
+    /// (invariant M11).
     pub fn append(&mut self, entry: &Entry) -> Vec<String> {
         let before = self.0.last_key_value().map(|(_, image)| image.clone()).unwrap_or_default();
         let mut image = before.clone();
@@ -89,9 +92,9 @@ impl CommittedLog {
         missing.into_iter().chain(early).collect()
     }
 
-    /// Checks that a broker that accepted a request for `group_id` was the group's coordinator at some point since
-    /// `request_offset`, the highest metadata offset published when the request was sent (G4). Returns the violation,
-    /// if any.
+    /// Checks that a broker that accepted a request for `group_id` was the group's coordinator at some point after the
+    /// request was sent (invariant G4). `request_offset` is the highest metadata offset published at the time of
+    /// sending. Returns the violation, if any.
     pub fn check_coordinator(&self, broker_id: BrokerId, group_id: &str, request_offset: Offset) -> Option<String> {
         let mut coordinators =
             self.0.range(request_offset..).map(|(_, image)| image.coordinator_of(group_id)).peekable();
@@ -106,7 +109,8 @@ impl CommittedLog {
     }
 }
 
-/// Checks the change of the voter set between two consecutive images (M11) and returns the violations.
+/// Checks that the voter set changed safely between two consecutive metadata images (invariant M11), and returns the
+/// violations.
 fn check_voter_change(before: &Image, after: &Image) -> Vec<String> {
     let voters = |image: &Image| -> BTreeSet<_> {
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);

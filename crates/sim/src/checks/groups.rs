@@ -1,5 +1,5 @@
-//! Checks the consumer group invariants G1 to G3 by tracking the partition assignments and offset commits of one
-//! group's members.
+//! Checks the consumer group invariants by tracking one group's partition assignments and offset commits: no
+//! acknowledged commit is lost (G1), stale generations have no effect (G2), and a partition has at most one owner (G3).
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ struct Owner {
 }
 
 impl GroupHistory {
-    /// Returns the register that tracks the committed offset of `partition`.
+    /// Returns the model that tracks which committed offsets a read of `partition` may return.
     pub fn committed(&mut self, partition: PartitionId) -> &mut Register {
         let name = || format!("G1: the committed offset of partition {partition}");
         self.committed.entry(partition).or_insert_with(|| Register::new(name(), NO_OFFSET))
@@ -58,7 +58,8 @@ impl GroupHistory {
         }
         let previous = self.owners.get(&partition);
         if previous.is_some_and(|previous| previous.generation > generation) {
-            // The assignment is already outdated. The member finds out when its next commit is rejected.
+            // The partition has already been assigned in a later generation, so this assignment is ignored. The member
+            // finds out when its next commit is rejected.
             return Ok(());
         }
         let still_owns = |previous: &&Owner| {
@@ -98,7 +99,7 @@ impl GroupHistory {
 ///
 /// # Errors
 ///
-/// Returns a G2 violation if the commit was accepted.
+/// Returns a violation of invariant G2 if the commit was accepted.
 pub fn check_stale_commit(generation: i32, error: i16) -> Result<(), String> {
     if error == 0 {
         Err(format!("G2: an offset commit with stale generation {generation} was accepted"))

@@ -10,7 +10,8 @@ use chronik_quorum::MetadataLog;
 
 use super::committed::{CommittedLog, Entry, read_entries};
 
-/// A metadata write that was acknowledged to a client. Each variant identifies a number that must never decrease.
+/// A metadata write that was acknowledged to a client. Each variant identifies a partition count, config value or
+/// committed offset, which the workloads only ever increase.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AckedWrite {
     /// The partition count of the topic with this name.
@@ -26,7 +27,8 @@ impl AckedWrite {
         if matches!(self, AckedWrite::Committed { .. }) { "G1" } else { "M4" }
     }
 
-    /// Returns the number's value in `image`, or `None` if the image does not contain it.
+    /// Returns the partition count, config value or committed offset that this write set, as found in `image`. Returns
+    /// `None` if the image does not contain it.
     fn value_in(&self, image: &Image) -> Option<i64> {
         match self {
             AckedWrite::Topic(name) => Some(image.topic(name)?.partitions().len() as i64),
@@ -48,7 +50,7 @@ pub struct MetadataChecker {
 }
 
 struct NodeState {
-    /// The incarnation of the node that published `image`, identified by the node's start count.
+    /// The node's start count when it published `image`, which distinguishes its processes across restarts.
     incarnation: u64,
     cluster_id: String,
     image: Arc<Image>,
@@ -59,25 +61,27 @@ struct NodeState {
 #[derive(Default)]
 struct ClusterHistory {
     committed: CommittedLog,
-    /// The epoch and image hash at each offset.
+    /// The controller epoch and the hash of the metadata image seen at each metadata log offset.
     seen: BTreeMap<Offset, (LeaderEpoch, u128)>,
     controllers: BTreeMap<LeaderEpoch, EpochControllers>,
     leaders: BTreeMap<(TopicId, PartitionId, LeaderEpoch), BrokerId>,
     /// The IDs of all topics that have ever existed.
     topics: BTreeSet<TopicId>,
     newest: Option<Arc<Image>>,
-    /// The highest acknowledged value of each write, and the metadata offset from which images must contain it.
+    /// The highest acknowledged value of each partition count, topic config and committed offset, and the metadata
+    /// offset from which all images must contain it.
     acked: BTreeMap<AckedWrite, (i64, Offset)>,
 }
 
 impl MetadataChecker {
-    /// Records the partition count that a client is about to request for a new topic, for checking M12.
+    /// Records the partition count that a client is about to request for a new topic, to check later that all its
+    /// partitions appear atomically (invariant M12).
     pub fn expect_topic(&mut self, topic: &str, partitions: usize) {
         self.requested_partitions.insert(topic.to_owned(), partitions);
     }
 
-    /// Records that `node` acknowledged a write of `value`. Returns a violation if the cluster's newest image does not
-    /// contain the write.
+    /// Records that `node` acknowledged a metadata write of `value`. Returns a violation if the cluster's newest
+    /// metadata image does not contain the write.
     pub fn record_ack(&mut self, node: &str, write: AckedWrite, value: i64) -> Vec<String> {
         let cluster = self.nodes.get(node).and_then(|node| self.clusters.get_mut(&node.cluster_id));
         let Some((cluster, newest)) =
@@ -96,8 +100,8 @@ impl MetadataChecker {
         violation.into_iter().collect()
     }
 
-    /// Reads the committed entries in a node's metadata log that no node of its cluster has supplied yet. Returns any
-    /// violations.
+    /// Extends the checker's copy of the cluster's committed metadata log with any newer committed entries in `log`.
+    /// Returns any violations.
     pub fn read_log(&mut self, log: &dyn MetadataLog) -> Vec<String> {
         let image = log.image();
         let Some(cluster_id) = image.cluster_id() else { return Vec::new() };
@@ -120,8 +124,8 @@ impl MetadataChecker {
         entries.iter().flat_map(|entry| committed.append(entry)).collect()
     }
 
-    /// Records that `node` is the active leader of the metadata log in `epoch`, and checks M3 against the node's last
-    /// observed image.
+    /// Records that `node` is the active leader of the metadata log in `epoch`, and checks that its last observed
+    /// metadata image contains all committed entries (invariant M3).
     pub fn observe_leader(&mut self, node: &str, epoch: LeaderEpoch) -> Vec<String> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.has_led = true;
@@ -137,7 +141,8 @@ impl MetadataChecker {
         cluster.and_then(|cluster| cluster.newest.as_ref()).map_or(-1, |newest| newest.offset())
     }
 
-    /// Checks G4 in the cluster of `node`. See [`CommittedLog::check_coordinator`].
+    /// Checks, in the cluster of `node`, that the broker that accepted a group request was that group's coordinator
+    /// (invariant G4). See [`CommittedLog::check_coordinator`].
     pub fn check_coordinator(
         &self,
         node: &str,

@@ -26,7 +26,8 @@ pub fn check_stale_response(response: &Response) -> Result<(), String> {
     }
 }
 
-/// Returns the M10 violation to report when the controller accepts a heartbeat from a broker's previous incarnation.
+/// Returns the violation message for a controller that accepted a heartbeat from a broker's previous incarnation
+/// (invariant M10).
 pub fn stale_heartbeat_violation(response: &HeartbeatResponse) -> String {
     format!("M10: the controller accepted a heartbeat from a broker's previous incarnation: {response:?}")
 }

@@ -1,5 +1,5 @@
-//! Checks the data invariants of one topic by comparing acknowledged writes and earlier reads with a final read of the
-//! whole topic.
+//! Checks that no record of one topic is lost, changed, duplicated or reordered, by comparing acknowledged writes and
+//! earlier reads with a final read of the whole topic.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl RecordChecker {
         acked.max(seen).unwrap_or(0)
     }
 
-    /// Returns the [`Register`] that tracks the log start offset of `partition`.
+    /// Returns the [`Register`] that models which log start offsets a read of `partition` may return.
     pub fn log_start(&mut self, partition: i32) -> &mut Register {
         let new = || Register::new(format!("D8: the log start offset of partition {partition}"), 0);
         self.starts.entry(partition).or_insert_with(new)

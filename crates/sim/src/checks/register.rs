@@ -8,7 +8,7 @@ pub struct Register {
     name: String,
     /// The highest value that any client has tried to write.
     upper_bound: i64,
-    /// The highest value that has been acknowledged or read.
+    /// The highest value whose write was acknowledged or that a read returned. No later read may return less.
     lower_bound: i64,
 }
 
@@ -29,7 +29,8 @@ impl Register {
         self.lower_bound = self.lower_bound.max(value);
     }
 
-    /// Returns the highest value that the register can currently have.
+    /// Returns the highest value that a read may currently return, which is the highest value that any client has tried
+    /// to write.
     pub fn upper_bound(&self) -> i64 {
         self.upper_bound
     }

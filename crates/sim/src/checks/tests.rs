@@ -1,4 +1,4 @@
-//! Tests that each checker detects violations of its invariants and accepts valid histories.
+//! Tests that each invariant checker detects deliberate violations and accepts valid sequences of events.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -102,8 +102,8 @@ fn images(log: &[(i32, Vec<Record>)]) -> Vec<Arc<Image>> {
     log.iter().enumerate().map(after).collect()
 }
 
-/// Returns the violations found when two nodes publish the images `one` and `two`. The first node acknowledges an
-/// offset commit and a config change at offset 3.
+/// Returns the violations found when two nodes publish the sequences of metadata images `one` and `two`. The first node
+/// acknowledges an offset commit and a config change at metadata offset 3.
 fn check_images(one: &[Arc<Image>], two: &[Arc<Image>]) -> Vec<String> {
     let mut checker = MetadataChecker::default();
     checker.expect_topic("t", 2);
@@ -153,8 +153,8 @@ fn entries(log: &[(i32, Vec<Record>)]) -> Vec<Entry> {
     (0..).zip(log).map(entry).collect()
 }
 
-/// Returns the violations found when all of `log` is committed, and a node that has only the first `applied` entries
-/// leads in `epoch`.
+/// Returns the violations found when all of `log` is committed, but the leader of `epoch` has applied only the first
+/// `applied` entries.
 fn check_leader_with_prefix(log: &[(i32, Vec<Record>)], applied: usize, epoch: LeaderEpoch) -> Vec<String> {
     let mut checker = checker_with_log(log);
     let mut violations: Vec<_> =
@@ -231,7 +231,8 @@ fn check_group(inject: impl Fn(&mut GroupHistory) -> Result<(), String>) -> Vec<
     inject(&mut group).err().into_iter().collect()
 }
 
-/// Returns pairs of an invariant ID and the violations reported for a history that breaks that invariant.
+/// Breaks each invariant deliberately, and returns pairs of the invariant's ID and the violations that the checkers
+/// reported.
 #[rustfmt::skip]
 fn injected_violations() -> Vec<(&'static str, Vec<String>)> {
     let good = [(0, 0), (1, 1)];

@@ -18,8 +18,8 @@ const KEY: &str = "retention.ms";
 const DEFAULT: i64 = 7 * 24 * 3600 * 1000;
 const TOPIC_RESOURCE: i8 = 2;
 
-/// Increases a topic's config in a loop. If the result of a request is unknown, moves on to a new topic, because the
-/// delayed request could otherwise overwrite a later value.
+/// Increases a topic's `retention.ms` in a loop. If the result of a request is unknown, moves on to a new topic,
+/// because the delayed request could otherwise overwrite a later value.
 pub async fn increment(run: RunContext) {
     let mut client = Client::new(&run, "configurer");
     for number in 0.. {
@@ -47,7 +47,8 @@ pub async fn increment(run: RunContext) {
     }
 }
 
-/// Reads the config of the last topic, in name order, in a loop until the run ends.
+/// Repeatedly reads `retention.ms` until the run ends. Among the topics whose config the workload changes, it reads the
+/// one whose name sorts last.
 pub async fn watch(run: RunContext) {
     let mut client = Client::new(&run, "watcher");
     while !run.is_over() {

@@ -1,5 +1,5 @@
-//! A classic consumer group workload. The members share the audited topic, and each commits increasing offsets for its
-//! assigned partitions.
+//! A classic consumer group workload. The members consume the simulation's test topic, and each commits increasing
+//! offsets for its assigned partitions.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::checks::metadata::AckedWrite;
 use crate::sim_env::elapsed_ms;
 
 const GROUP: &str = "readers";
-/// A serialized consumer protocol subscription to the audited topic.
+/// A serialized consumer protocol subscription to the simulation's test topic.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x07audited\xff\xff\xff\xff";
 /// The JoinGroup request timeout. It is long because the coordinator responds only after all other members have
 /// rejoined or timed out.

@@ -1,5 +1,5 @@
-//! Simulated client workloads. Each runs in a loop while faults are injected, and most verify the final state in an
-//! audit afterward.
+//! Simulated client workloads. Each runs in a loop while faults are injected, and most verify the final state afterward
+//! (the audit).
 
 pub mod cluster_wide;
 pub mod configs;
@@ -30,7 +30,7 @@ use crate::history::History;
 use crate::sim_env::{SimNet, elapsed_ms};
 use crate::trace::Trace;
 
-/// The audited topic, which every run creates.
+/// The name of the test topic, which every simulation creates and whose records it verifies.
 pub(crate) const TOPIC: &str = "audited";
 pub const PARTITIONS: i32 = 2;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -92,7 +92,8 @@ impl RunContext {
         self.checker.lock().newest_offset(&self.broker)
     }
 
-    /// Records that the broker acknowledged a metadata write, and reports a violation if the write is not published.
+    /// Records that the broker acknowledged a metadata write, and reports a violation if the cluster's newest metadata
+    /// image does not contain it.
     fn record_ack(&self, write: AckedWrite, value: i64) {
         let violations = self.checker.lock().record_ack(&self.broker, write, value);
         violations.into_iter().for_each(|violation| self.trace.report_violation(violation));
@@ -109,7 +110,7 @@ struct Client {
     run: RunContext,
     name: String,
     connection: Option<Connection>,
-    /// The partition of the run's topic that the current broker is believed to lead.
+    /// The partition of the test topic that this client believes its current broker to lead.
     led_partition: Option<i32>,
     /// The broker ID from the last successful FindCoordinator response.
     coordinator: Option<BrokerId>,

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 use super::{Client, PARTITIONS, RETRY_BACKOFF, RunContext, topics};
 use crate::cluster;
 
-/// The delay between the end of faults and the final reassignment. By then, every earlier request has either arrived or
-/// been lost.
+/// The delay between the end of fault injection and the workload's last partition reassignment. By then, every earlier
+/// request has either arrived or been lost.
 const FINAL_REASSIGNMENT_DELAY: Duration = Duration::from_secs(3);
 
 /// The target replica list of a partition, with the preferred leader first.
@@ -101,7 +101,8 @@ async fn delete_records(client: &mut Client, partition: i32) {
     }
 }
 
-/// Checks, well after all faults have ended, that each partition has its target replicas, a full ISR and a leader (L1).
+/// Checks, well after all faults have ended, that each partition has its target replicas, a full ISR and a leader
+/// (liveness invariant L1).
 pub async fn audit(run: &RunContext, targets: &[Target]) {
     let mut client = Client::new(run, "mover");
     for (partition, target) in (0..).zip(targets) {

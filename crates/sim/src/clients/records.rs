@@ -1,4 +1,5 @@
-//! Producer and consumer workloads that write numbered records to the run's topic and check what is read back.
+//! Producer and consumer workloads that write numbered records to the simulation's test topic and check what is read
+//! back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

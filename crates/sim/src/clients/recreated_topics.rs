@@ -14,12 +14,12 @@ use crate::sim_env::elapsed_ms;
 
 const NAME: &str = "namesake";
 const UNKNOWN_TOPIC_ID: i16 = 100;
-/// The first producer number. Each incarnation of the topic has its own producer, so that its records can be
-/// identified.
+/// The number that identifies this workload's first producer. Each time the topic is recreated it gets a new producer,
+/// so that records of a deleted topic can be recognized.
 const FIRST_PRODUCER: u32 = 100;
 
-/// Creates, uses and deletes the topic in a loop until the run ends. Returns the context of the last incarnation, which
-/// is not deleted.
+/// Creates, uses and deletes the topic in a loop until the run ends. The last topic is not deleted, and the returned
+/// context refers to it.
 pub async fn recreate_in_loop(run: RunContext, replicas: i16) -> RunContext {
     let mut client = Client::new(&RunContext { topic: NAME, ..run.clone() }, "namesakes");
     let mut deleted_ids = BTreeSet::new();

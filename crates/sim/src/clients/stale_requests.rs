@@ -1,5 +1,5 @@
-//! A workload that sends the controller requests from previous broker incarnations, as if they had been delayed in the
-//! network (M10).
+//! A workload that sends requests to the controller on behalf of a broker's previous incarnation, as if they had been
+//! delayed in the network. They must have no effect (invariant M10).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,8 @@ pub async fn send_after_restarts(run: RunContext, controllers: impl Fn() -> Vec<
             if previous.0.epoch != broker.epoch {
                 send_stale_requests(&run, &controller, previous, &image).await;
             }
-            // A replaced incarnation is kept three times out of four, so that its requests are sent again later.
+            // After a broker restarts, its old registration is kept three times out of four, so that stale requests are
+            // sent on its behalf again later.
             if previous.0.epoch == broker.epoch || run.random.next_u64().is_multiple_of(4) {
                 *previous = (broker.clone(), image.offset());
             }

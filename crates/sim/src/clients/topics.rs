@@ -13,7 +13,8 @@ use crate::checks::metadata::AckedWrite;
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
-/// Creates the audited topic, then creates more topics at random intervals until the run ends.
+/// Creates the test topic, whose records the simulation verifies, then creates more topics at random intervals until
+/// the run ends.
 pub async fn run_admin(run: RunContext) {
     let mut client = Client::new(&run, "admin");
     create(&mut client, run.topic, PARTITIONS).await;
@@ -31,7 +32,7 @@ pub async fn run_admin(run: RunContext) {
     }
 }
 
-/// Creates the audited topic with replication factor `replicas`.
+/// Creates the test topic, whose records the simulation verifies, with replication factor `replicas`.
 pub async fn create_replicated(run: RunContext, replicas: i16) {
     create_with(&mut Client::new(&run, "creator-of-replicas"), run.topic, PARTITIONS, replicas).await;
 }
@@ -81,7 +82,7 @@ pub(super) async fn try_create(client: &mut Client, name: &str, partitions: i32,
     result.is_some_and(|topic| matches!(topic.error_code, 0 | TOPIC_ALREADY_EXISTS))
 }
 
-/// Waits until the run's topic exists.
+/// Waits until the simulation's test topic exists.
 pub async fn wait_for_topic(run: &RunContext) {
     let mut client = Client::new(run, "waiter");
     loop {
@@ -111,7 +112,8 @@ pub async fn audit(run: &RunContext) {
     }
 }
 
-/// Checks that a new client can create a topic. This is the only audit for a broker whose disk was replaced.
+/// Checks that a new client can create a topic. This is the only final check for a broker whose disk was replaced,
+/// because its earlier data is lost.
 pub async fn audit_availability(run: &RunContext) {
     let mut client = Client::new(run, "newcomer");
     create(&mut client, "new", 1).await;

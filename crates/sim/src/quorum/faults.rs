@@ -22,7 +22,8 @@ enum Fault {
     Crash {
         mode: CrashMode,
     },
-    /// The process crashes, and one bit near the end of each audited partition's log is flipped before it restarts.
+    /// The process crashes. Before it restarts, one bit is flipped near the end of each partition log of the test
+    /// topic.
     Corrupt,
     /// The disk capacity drops to `capacity` bytes, so that free space is below the configured minimum or zero.
     Shrink {
@@ -39,10 +40,11 @@ enum Fault {
     },
     /// The broker restarts with an empty disk.
     Wipe,
-    /// The disk reports successful fsyncs of the audited logs without flushing them. The fault ends with a power loss.
+    /// The disk reports success for fsyncs of the test topic's logs without flushing them. The fault ends with a power
+    /// loss.
     FakeFsync,
-    /// Reads of the audited partitions fail. If an append needs such a read, the broker exits and is restarted after
-    /// the fault ends.
+    /// Disk reads of the test topic's partitions fail. If an append needs such a read, the broker exits and is
+    /// restarted after the fault ends.
     Unreadable,
     /// Every blocking disk job takes an extra `delay_ms` milliseconds.
     Slow {
@@ -115,8 +117,8 @@ pub(super) fn schedule_corruption(brokers: usize, random: &Random) -> Vec<Schedu
         .collect()
 }
 
-/// Returns the base schedule with every second fault replaced by a low-space, full or failing disk that lasts long
-/// enough for a failover.
+/// Returns a random schedule of crashes, shutdowns, pauses and network partitions in which every second fault is
+/// replaced by a nearly full, full or failing disk. Each disk fault lasts long enough for a failover.
 pub(super) fn schedule_bad_disks(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
     let bad = [
         Fault::Shrink { capacity: 100 << 20 },
@@ -132,8 +134,8 @@ pub(super) fn schedule_bad_disks(brokers: usize, random: &Random) -> Vec<Schedul
     faults
 }
 
-/// Returns the base schedule with every second fault replaced by a clock jump, a slow disk or read errors. None of
-/// these loses data.
+/// Returns a random schedule of crashes, shutdowns, pauses and network partitions in which every second fault is
+/// replaced by a clock jump, a slow disk or read errors. None of these loses data.
 pub(super) fn schedule_degraded(brokers: usize, random: &Random) -> Vec<ScheduledFault> {
     /// The maximum clock jump. It is below one hour, the default `log.message.timestamp.after.max.ms`, beyond which
     /// records are rejected.
@@ -271,8 +273,8 @@ fn can_lose_a_broker(cluster: &Cluster, brokers: usize) -> bool {
         && all_in_sync(cluster)
 }
 
-/// Returns whether every running broker's metadata shows all audited partitions with more than one replica and a full
-/// ISR.
+/// Returns whether, according to every running broker's metadata, each partition of the test topic has more than one
+/// replica and a full ISR.
 fn all_in_sync(cluster: &Cluster) -> bool {
     let images = cluster.controllers()().into_iter().map(|controller| controller.image());
     let is_replicated = |image: Arc<Image>| {
@@ -287,7 +289,7 @@ fn all_in_sync(cluster: &Cluster) -> bool {
     images.map(is_replicated).all(|is_replicated| is_replicated == Some(true))
 }
 
-/// Flips one checksummed bit in one of the last batches of each audited partition.
+/// Flips one bit that the batch CRC covers in one of the last batches of each partition of the test topic.
 fn corrupt_logs(disk: &SimDisk) {
     for partition in 0..PARTITIONS {
         let dir = format!("/data/{}-{partition}", clients::TOPIC);
@@ -298,7 +300,8 @@ fn corrupt_logs(disk: &SimDisk) {
         while let Some(size) = BatchHeader::parse(&contents[ends[ends.len() - 1]..]).and_then(|header| header.size()) {
             ends.push(ends[ends.len() - 1] + size);
         }
-        // The bit is in the last byte of a batch that is followed by up to three intact batches.
+        // Flip a bit in the last byte of a batch near the end of the segment, leaving up to three intact batches after
+        // it.
         if let Some(at) = ends[ends.len().saturating_sub(4)..].iter().find_map(|end| end.checked_sub(1)) {
             disk.corrupt(&Path::new(&dir).join(name), |contents| contents[at] ^= 1)
                 .expect("the segment should exist because it was just read");

@@ -79,7 +79,8 @@ fn clients_cannot_create_coordinator_topics() {
     });
 }
 
-/// `kafka-topics.sh --create --if-not-exists` ignores only `TOPIC_ALREADY_EXISTS`.
+/// `TOPIC_ALREADY_EXISTS` must take precedence over other errors, because it is the only one that `kafka-topics.sh
+/// --create --if-not-exists` ignores.
 #[test]
 fn topic_already_exists_takes_precedence_over_other_errors() {
     simulate(&disk(), &[], async |broker| {
@@ -197,7 +198,7 @@ fn describe_log_dirs_reports_open_evicted_and_empty_partitions() {
         client.create("t", &[]).await;
         client.produce("t", -1, "value").await;
         let open = sizes(&mut client).await;
-        // This is long enough for the idle log to be evicted.
+        // This is long enough for the broker to close the idle partition's log.
         sleep(Duration::from_secs(1)).await;
         assert_eq!(sizes(&mut client).await, open);
         client.produce("t", -1, "value").await;
@@ -221,7 +222,8 @@ fn delete_records_works_with_empty_cleanup_policy() {
     });
 }
 
-/// The broker listens on all interfaces and has no `advertised.listeners`.
+/// A broker that listens on all interfaces and has no `advertised.listeners` advertises the address that the client
+/// connected to.
 #[test]
 fn metadata_advertises_the_address_the_client_connected_to() {
     simulate(&disk(), &[], async |broker| {

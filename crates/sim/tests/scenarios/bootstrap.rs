@@ -39,8 +39,8 @@ fn assert_all_start(settings: &[(&str, &str)], fault: impl AsyncFnOnce(&Brokers)
     }
 }
 
-/// Free space must be polled during startup. Otherwise startup would wait for disk space while heartbeats report a
-/// healthy disk.
+/// The broker must check free disk space during startup too. Otherwise startup would wait on a full disk while the
+/// broker's heartbeats report the disk as healthy.
 #[test]
 fn disk_that_fills_up_during_bootstrap_is_detected() {
     for node in 0..2 {
@@ -54,7 +54,8 @@ fn disk_that_fills_up_during_bootstrap_is_detected() {
     }
 }
 
-/// The remaining nodes must not treat the loss of the controller as a configuration error and exit.
+/// If the controller crashes while a new cluster creates its initial SCRAM user, the other nodes must not treat that as
+/// a configuration error and exit.
 #[test]
 fn initial_user_is_created_despite_controller_crash() {
     let login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"b\";";

@@ -12,7 +12,8 @@ use chronik_sim::threads::on_threads;
 const GROUP: &str = "readers";
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const STALE_MEMBER_EPOCH: i16 = 113;
-/// A setting that removes the minimum interval between assignments, so that tests do not have to wait for one.
+/// A broker setting that removes the minimum interval between a consumer group's partition assignments, so that tests
+/// do not have to wait.
 const NO_ASSIGNMENT_DELAY: (&str, &str) = ("group.consumer.assignment.interval.ms", "0");
 
 /// An assignment of partition 0 of topic `t`, serialized in the classic consumer protocol.

@@ -13,7 +13,7 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 const LOG_OF_T: &str = "/data/t-0/";
 /// The position of the magic byte in a record batch header.
 const MAGIC_POSITION: usize = 16;
-/// A time long enough for any idle partition to be evicted.
+/// A wait long enough for the broker to close (evict) the log of any idle partition.
 const EVICTION_WAIT: Duration = Duration::from_secs(180);
 
 fn fail(call: DiskCall, failure: Failure) -> FaultRule {
@@ -146,7 +146,8 @@ fn io_error_during_retention_fails_all_later_produces() {
 
 #[test]
 fn eviction_that_hits_enospc_is_retried_later() {
-    // Eviction writes the producer snapshot, the offset index and the list of unclean partitions.
+    // Closing an idle log (eviction) writes three files: the producer snapshot, the offset index and the list of
+    // partitions that need recovery after a crash.
     for (call, path) in
         [(DiskCall::Open, ".snapshot"), (DiskCall::Write, ".index"), (DiskCall::Open, "unclean-partitions")]
     {
@@ -213,8 +214,9 @@ fn corrupt_batch_returns_error_and_other_batches_are_served() {
     }
 }
 
-/// Deletes a checkpointed topic while `call` on `path` fails `times` times with ENOSPC. Returns the topic's directories
-/// that remain after `seconds` seconds. The retention check runs every 10 seconds.
+/// Deletes a topic whose offsets are already in the checkpoint files, while the disk operation `call` on `path` fails
+/// `times` times with ENOSPC. Returns the topic's directories that remain after `seconds` seconds. The retention check
+/// runs every 10 seconds.
 fn dirs_left_after_deletion(call: DiskCall, path: &'static str, times: u64, seconds: u64) -> Vec<String> {
     let disk = disk();
     let disk_handle = disk.clone();
@@ -290,7 +292,8 @@ fn metadata_write_is_rejected_on_full_disk_and_succeeds_later() {
         for topic in ["t", "u"] {
             client.produce_all(topic, &numbered(topic, 0..3)).await;
         }
-        // This waits for the periodic check that would fail the data directory if the metadata log had failed.
+        // Wait for the broker's periodic check, which would take the data directory offline if the full disk had
+        // permanently failed the metadata log.
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(client.produce("u", -1, "value").await, (0, 3));
     });

@@ -14,7 +14,7 @@ use chronik_protocol::messages::{
 use chronik_protocol::request::Request;
 use chronik_sim::standalone::simulate;
 
-/// The number of times that each entry is repeated.
+/// The number of times that the tests repeat the same entry within one request.
 const REPETITIONS: usize = 1_000;
 
 /// Sends `request` to a new broker and returns the response.

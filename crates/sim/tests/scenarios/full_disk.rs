@@ -1,5 +1,5 @@
-//! Tests of how a broker reports a full disk and its recovery, and of how clients are treated when a broker is fenced
-//! for disk.
+//! Tests of how a broker reports that its disk is full or has space again, and of how it treats clients while it is
+//! fenced because of a full disk.
 
 use std::path::Path;
 
@@ -122,8 +122,8 @@ fn low_free_space_fails_readiness_probe_with_reason() {
     });
 }
 
-/// InitProducerId and CreateTopics both wait for the local metadata to include the controller's change, which a full
-/// disk prevents. The broker must disconnect these clients instead of leaving them to time out.
+/// InitProducerId and CreateTopics both wait until the broker has written the controller's change to its own metadata
+/// log, which a full disk prevents. The broker must disconnect these clients instead of leaving them to time out.
 #[test]
 fn fencing_for_disk_disconnects_clients_with_in_flight_requests() {
     run_cluster(async |brokers, [controller, full, _]| {
@@ -171,8 +171,9 @@ fn broker_fenced_for_disk_logs_each_warning_once() {
     assert_eq!(counts, [1, 1], "{}", trace.join("\n"));
 }
 
-/// A controller with a full disk cannot commit the restarted broker's registration, so its metadata shows too few
-/// unfenced brokers for it to be fenced for disk. It must resign anyway, or no metadata change could be committed.
+/// A broker is normally fenced when its disk is full, but only if enough other brokers are unfenced. Here the
+/// controller's own disk is full, so it cannot commit a restarted broker's registration and sees too few. It must
+/// resign anyway, or no metadata change could be committed.
 #[test]
 fn controller_with_full_disk_resigns_despite_stale_metadata() {
     run_cluster(async |brokers, [full, restarted, other]| {

@@ -215,7 +215,8 @@ fn last_leave_group_completes_only_when_empty_group_is_durable() {
         tokio::time::timeout(Duration::from_secs(30), flush_started)
             .await
             .expect("the broker should start flushing the empty group");
-        // During the flush, DeleteGroups must return a retriable error rather than NON_EMPTY_GROUP.
+        // While the group's change to empty is being flushed to the metadata log, DeleteGroups must return a retriable
+        // error rather than NON_EMPTY_GROUP.
         let mut other = Member::new(connect().await, GROUP);
         assert_eq!(other.delete_group().await, chronik_protocol::error::ErrorCode::CoordinatorLoadInProgress.code());
         assert!(!left.is_finished());
@@ -318,7 +319,8 @@ fn offset_retention_starts_when_last_member_leaves() {
     });
 }
 
-/// The new commits arrive just before, during and just after the expiration of the old offsets.
+/// A new offset commit must be kept whether it arrives just before, during or just after the expiration of the group's
+/// old offsets.
 #[test]
 fn commit_concurrent_with_offset_expiration_is_kept() {
     const GROUPS: usize = 60;
@@ -336,8 +338,8 @@ fn commit_concurrent_with_offset_expiration_is_kept() {
                 assert_eq!(committer.commit("t", 7, "").await, 0);
                 committed.push(tokio::time::Instant::now());
             }
-            // Each iteration takes longer than the group's first commit did, so each commit arrives slightly later
-            // relative to its expiration than the previous one.
+            // This loop takes longer per group than the first round of commits did. Each group's second commit
+            // therefore arrives slightly later, relative to the expiration of its first, than the previous group's.
             for (n, committed) in committed.iter().enumerate().take(GROUPS) {
                 committer.switch_group(group(n));
                 tokio::time::sleep_until(*committed + RETENTION - EARLY + Duration::from_millis(shift_ms)).await;
@@ -355,7 +357,8 @@ fn commit_concurrent_with_offset_expiration_is_kept() {
     }
 }
 
-/// Joining subscribes the member to the topic, and OffsetDelete must not remove any offset that it commits afterward.
+/// An OffsetDelete request races with a member joining the group. The member subscribes to the topic by joining, so the
+/// request must not remove any offset that the member commits afterward.
 #[test]
 fn offset_delete_concurrent_with_join_keeps_new_commits() {
     const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;

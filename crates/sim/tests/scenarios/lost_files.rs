@@ -39,7 +39,8 @@ fn end_offset_from_start_error(disk: &SimDisk) -> String {
     end.chars().take_while(char::is_ascii_digit).collect()
 }
 
-/// Restores a topic from its stray partitions and returns all of its values.
+/// Recreates a topic from partition directories that are on disk but missing from the metadata (stray partitions), and
+/// returns all of its record values.
 async fn restore_and_read(broker: &Standalone, topic: &str) -> Vec<String> {
     let mut client = Client::connect(broker).await;
     client.create(topic, &[("stray.topic.id", "")]).await;
@@ -57,7 +58,8 @@ fn losing_metadata_does_not_delete_partition_data() {
     simulate(&disk, &[(ACCEPT_END_OFFSET, "0")], async |broker| {
         let mut client = Client::connect(&broker).await;
         assert_eq!(client.try_create("other", &[("stray.topic.id", "")]).await, INVALID_CONFIG);
-        // A new topic with the same name is unrelated to the stray partition.
+        // The old topic's partition is still on disk but missing from the metadata. Creating and deleting a new topic
+        // with the same name must not affect it.
         client.create("t", &[]).await;
         client.produce_all("t", &numbered("new", 0..1)).await;
         client.delete("t").await;
@@ -65,7 +67,8 @@ fn losing_metadata_does_not_delete_partition_data() {
         client.produce_all("t", &numbered("later", 0..1)).await;
         broker.stop().await;
     });
-    // Once the loss has been accepted, the broker starts with or without the setting.
+    // After one start with `metadata.log.accept.end.offset` has accepted the loss of metadata, the broker starts with
+    // or without that setting.
     for settings in [&[][..], &[(ACCEPT_END_OFFSET, "0")]] {
         let values = simulate(&disk, settings, async |broker| Client::connect(&broker).await.read_all("t").await);
         assert_eq!(values, [numbered("t", 0..5), numbered("later", 0..1)].concat());
@@ -114,8 +117,8 @@ fn strays_from_old_metadata_are_restored_with_newer_metadata() {
     assert_eq!(disk.names(Path::new("/data/stray")).unwrap(), [""; 0]);
 }
 
-/// No checkpoint is written between the backup and the crash, so the broker cannot detect that the restored metadata is
-/// outdated.
+/// The metadata log is restored from an old backup. No checkpoint file was written between the backup and the crash, so
+/// the broker cannot detect that the metadata is outdated. It must still keep the data of newer topics.
 #[test]
 fn data_is_kept_when_outdated_metadata_is_undetectable() {
     for mode in [CrashMode::Process, CrashMode::KeepNone, CrashMode::KeepAll] {
@@ -135,7 +138,8 @@ fn data_is_kept_when_outdated_metadata_is_undetectable() {
     }
 }
 
-/// The restored metadata has a lower leader epoch than the partition log, which rejects batches with an older epoch.
+/// Metadata restored from an old backup has a lower leader epoch than the partition's log. The broker must bump the
+/// epoch, because the log rejects batches with an older one.
 #[test]
 fn leader_epoch_is_bumped_when_log_is_ahead_of_metadata() {
     let disk = disk();
@@ -152,7 +156,8 @@ fn leader_epoch_is_bumped_when_log_is_ahead_of_metadata() {
     let end = end_offset_from_start_error(&disk);
     simulate(&disk, &[(ACCEPT_END_OFFSET, end.leak())], async |broker| {
         let mut client = Client::connect(&broker).await;
-        // Until the epoch has been bumped, the broker returns a retriable error as if it were not yet the leader.
+        // Until the partition's leader epoch has been bumped, the broker returns a retriable error as if it were not
+        // yet the leader.
         while client.produce("t", -1, "last").await.0 != 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -169,7 +174,8 @@ fn deleted_topic_directory_is_removed_after_crash() {
     copy(&disk, "/data/t-0", "/copy");
     simulate(&disk, &[], async |broker| Client::connect(&broker).await.delete("t").await);
     disk.crash(CrashMode::Process);
-    // This recreates the state of a crash before the directory was removed.
+    // This recreates the disk as a crash would leave it after the topic was deleted from the metadata but before its
+    // directory was removed.
     for name in disk.names(Path::new("/data")).unwrap().into_iter().filter(|name| name.ends_with("-delete")) {
         disk.remove_dir_all(&Path::new("/data").join(name)).unwrap();
     }
@@ -234,8 +240,8 @@ fn nothing_is_written_to_empty_mount_point() {
     assert!(!disk.exists(Path::new("/unmounted/.kafka_cleanshutdown")).unwrap());
 }
 
-/// After a power loss at any point during the restoration of a stray partition, the next start must serve the complete
-/// partition.
+/// The broker loses power at any point while it restores a partition that was on disk but missing from the metadata (a
+/// stray partition). The next start must serve the complete partition.
 #[test]
 fn crash_while_restoring_stray_partition_loses_nothing() {
     let disk = disk();
@@ -292,8 +298,8 @@ fn strays_block_auto_creation_and_are_deleted_with_their_topic() {
     });
 }
 
-/// Clients have already seen the leader epoch from the lost metadata entry, and they ignore metadata with a lower
-/// epoch.
+/// After a metadata log entry is lost, the new leader epoch must exceed the one in that entry. Clients have already
+/// seen that epoch, and they ignore metadata with a lower one.
 #[test]
 fn leader_epoch_exceeds_all_seen_epochs_after_losing_an_entry() {
     let disk = disk();

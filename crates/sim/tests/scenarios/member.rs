@@ -47,7 +47,7 @@ impl Member {
         Member { connection: Some(connection), group, member_id: StrBytes::default(), generation: -1 }
     }
 
-    /// Connects and joins as the group's only member, with the assignment `all`.
+    /// Connects and joins as the group's only member, using the placeholder string `all` as its assignment.
     pub async fn join_as_sole_member(broker: &Standalone, group: &'static str) -> Self {
         Member::connect(broker, group).await.into_sole_member("all").await
     }

@@ -43,7 +43,7 @@ fn fetch_does_not_wait_if_next_batch_would_not_fit() {
         let mut client = Client::connect(&broker).await;
         client.create("t", &[]).await;
         client.produce_all("t", &numbered("value", 0..3)).await;
-        // The limit fits one batch of about 75 bytes, but not two.
+        // The fetch's 100-byte limit fits one batch of about 75 bytes, but not two.
         client.begin_fetch_with_limits("t", 0, 300_000, 100, 100).await;
         assert_eq!(client.end_fetch().await, (0, numbered("value", 0..1)));
     });
@@ -54,7 +54,8 @@ fn large_batches_are_fetched_intact() {
     simulate(&disk(), &[], async |broker| {
         let (mut writer, mut reader) = (Client::connect(&broker).await, Client::connect(&broker).await);
         let large = |number: usize| format!("{number}-").repeat(10_000);
-        // The small batches break up the ranges that the broker can send directly from the file.
+        // The broker sends runs of large batches directly from the segment file (zero-copy). Every seventh batch is
+        // small, to interrupt those runs.
         let values: Vec<_> = (0..40).map(|n| if n % 7 == 6 { format!("small-{n}") } else { large(n) }).collect();
         writer.create("t", &[]).await;
         writer.produce_all("t", &values[..30]).await;

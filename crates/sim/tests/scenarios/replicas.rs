@@ -24,8 +24,8 @@ async fn until_sole_isr_member(brokers: &Brokers, observer: usize, leader: usize
     until(brokers, observer, "the ISR shrinks to the expected leader", condition).await;
 }
 
-/// The broker's metadata is stalled, so the first producer waits for a block of producer IDs. Later producers must get
-/// a retriable error instead of each waiting another 20 seconds.
+/// A slow disk stalls the broker's metadata updates, so the first InitProducerId request waits for a block of producer
+/// IDs. Later requests must get a retriable error instead of each waiting another 20 seconds.
 #[test]
 fn producers_do_not_queue_behind_stalled_producer_id_allocation() {
     run_cluster(async |brokers, [_, slow, _]| {
@@ -40,8 +40,8 @@ fn producers_do_not_queue_behind_stalled_producer_id_allocation() {
     });
 }
 
-/// The 20-second metadata timeout must apply once per request, not once for each topic to create or partition to delete
-/// records from.
+/// A request waits at most 20 seconds for the broker's metadata to catch up. That timeout must apply once per request,
+/// not once for each topic or partition in it.
 #[test]
 fn request_waits_only_once_for_stalled_metadata() {
     run_cluster(async |brokers, [_, slow, _]| {
@@ -59,7 +59,7 @@ fn request_waits_only_once_for_stalled_metadata() {
     });
 }
 
-/// A throttled follower would delay every `acks=all` producer.
+/// Client quotas must not throttle a follower's fetches, because that would delay every `acks=all` producer.
 #[test]
 fn default_consumer_quota_does_not_throttle_followers() {
     run_cluster(async |brokers, nodes| {
@@ -99,7 +99,8 @@ fn former_leader_does_not_ack_after_min_isr_is_lowered() {
     });
 }
 
-/// OFFSET_OUT_OF_RANGE would make the consumer reset its position, and either skip records or reread the partition.
+/// The broker must not wrongly return OFFSET_OUT_OF_RANGE, which would make the consumer reset its position and either
+/// skip records or reread the partition.
 #[test]
 fn former_leader_does_not_report_valid_offset_out_of_range() {
     run_cluster(async |brokers, [controller, leader, follower]| {

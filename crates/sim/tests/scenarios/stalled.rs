@@ -17,10 +17,10 @@ use chronik_sim::standalone::{simulate, simulate_slow};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-/// A request memory limit so low that half of a large frame exhausts it.
+/// A request memory limit so low that half of one large test request exhausts it.
 const LOW_REQUEST_MEMORY: (&str, &str) = ("queued.max.request.bytes", "100000");
 const IDLE_AFTER_30_S: (&str, &str) = ("connections.max.idle.ms", "30000");
-/// A number of requests whose responses exceed the network and broker buffers.
+/// A request count high enough that the unread responses fill the network and broker buffers.
 const FLOOD_REQUESTS: usize = 8_000;
 /// A timeout longer than any expected wait in these tests.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(100);
@@ -103,7 +103,8 @@ fn frames_behind_unread_responses_are_closed_under_memory_pressure() {
 
 #[test]
 fn throttled_connections_are_closed_under_memory_pressure() {
-    // Both quotas mute the connection for longer than the broker tolerates a stalled connection.
+    // At either byte rate, throttling mutes the connection for longer than the broker waits before closing a stalled
+    // connection.
     for bytes_per_second in [1.0, 20.0] {
         assert_stalled_clients_are_closed(3, move || {
             let over_quota = produce_frame("none", &"x".repeat(1_000));
@@ -233,7 +234,8 @@ fn non_reading_client_is_closed_but_slow_reader_is_served() {
 
 #[test]
 fn waiting_fetch_holds_no_memory_for_pipelined_requests() {
-    /// A limit below the size of six large frames, but above one read from each connection.
+    /// A request memory limit that is too small for six large requests, but large enough for one socket read from each
+    /// of the six connections.
     const MEMORY: (&str, &str) = ("queued.max.request.bytes", "1000000");
     simulate(&disk(), &[MEMORY], async |broker| {
         let mut other = Client::connect(&broker).await;
@@ -407,7 +409,8 @@ fn per_listener_connection_creation_rate_is_enforced() {
             }
             served
         };
-        // The rate is averaged over `quota.window.num` one-second windows, of which the last has only just started.
+        // The connection rate is averaged over `quota.window.num` one-second windows, of which the last has only just
+        // started.
         assert_eq!((count_served(9094).await, count_served(9092).await), (10, 40));
         sleep(seconds(20)).await;
         assert_eq!(count_served(9094).await, 10);

@@ -90,7 +90,8 @@ fn recreated_topic_survives_delayed_removal_of_old_topic() {
         }
         client.produce_all("t", &numbered("new", 0..5)).await;
         drop(guards);
-        // This deletion is queued behind the removal of the old topic, so that removal is complete when it returns.
+        // Deleting topic `other` is queued behind removing the old directory of `t`, so that removal is complete once
+        // the deletion returns.
         client.create("other", &[]).await;
         client.delete("other").await;
         assert!(exists(&disk_handle, "/data/t-0"));
@@ -111,7 +112,8 @@ fn shutdown_is_clean_only_if_log_being_evicted_can_be_written() {
             let mut client = client(&threaded).await;
             client.create("t", &[]).await;
             let closing = disk_handle.block_calls(DiskCall::Write, "/data/t-0/00000000000000000000.index");
-            // A single large record is used, because the log may be evicted as soon as it has enough data for an index.
+            // The test writes one large record instead of several, because the broker may close the idle log as soon as
+            // it is large enough to need an index file.
             client.produce("t", -1, &record_value).await;
             until("the broker evicts the idle partition", || closing.blocked_calls() > 0).await;
             disk_handle.inject_fault(FaultRule {
@@ -143,7 +145,7 @@ fn log_stays_marked_unclean_until_eviction_completes() {
         client.create("t", &[("retention.ms", "-1")]).await;
         client.produce_all("t", &large(5)).await;
         until("the broker evicts the idle partition", || unclean_count(&disk_handle) == 0).await;
-        // Retention opens the log, deletes its segments, and closes it again.
+        // To apply retention, the broker reopens the idle log, deletes its expired segments, and closes it again.
         let retention = disk_handle.block_calls(DiskCall::Entry, LOG_OF_T);
         client.alter_config("t", "retention.ms", "1000").await;
         until("retention starts deleting the expired records", || retention.blocked_calls() > 0).await;
@@ -151,7 +153,7 @@ fn log_stays_marked_unclean_until_eviction_completes() {
             !happens(QUIET_PERIOD, || unclean_count(&disk_handle) == 0).await,
             "the log should stay marked unclean while retention modifies it"
         );
-        // Closing the log fails once, so it stays open and marked unclean.
+        // Closing the log fails once, so it stays open and is still listed as needing recovery after a crash.
         disk_handle.inject_fault(FaultRule {
             call: DiskCall::Open,
             path_contains: ".snapshot".into(),
@@ -178,7 +180,8 @@ fn log_stays_marked_unclean_until_eviction_completes() {
 
 #[test]
 fn log_can_be_opened_while_another_is_being_evicted() {
-    // The eviction is blocked first while it writes the index, and then while it clears the unclean mark.
+    // The test blocks the closing of an idle log (eviction) at two points: while it writes the index, and while it
+    // removes the partition from the list of those that need crash recovery.
     for path in ["/data/t-0/00000000000000000000.index", "unclean-partitions.tmp"] {
         let disk = disk();
         let disk_handle = disk.clone();
@@ -223,8 +226,8 @@ fn maintenance_leaves_a_blocking_thread_for_requests() {
     });
 }
 
-/// Runs `change` on topic `t` so that it is applied while a blocked produce holds the topic's log lock. Asserts that
-/// requests for other topics are served in the meantime.
+/// Runs `change` on topic `t` while a Produce request, blocked in a disk call, holds the lock on that topic's log.
+/// Asserts that requests for other topics are served in the meantime.
 fn assert_other_topics_served_during<F>(change: impl FnOnce(Client) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
@@ -267,8 +270,8 @@ fn other_topics_are_served_while_delete_records_waits_for_log() {
     assert_other_topics_served_during(async |mut client| client.delete_records("t", 3).await);
 }
 
-/// Produces the first of `values` to `t` and starts a fetch whose `min_bytes` requires all of them. Returns the gate
-/// that blocks the fetch's first log read.
+/// Produces the first of `values` to topic `t` and starts a fetch whose `min_bytes` requires all of them. The fetch's
+/// first log read stays blocked until the returned `Gate` is dropped.
 async fn begin_blocked_fetch(disk: &SimDisk, reading: &mut Client, writing: &mut Client, values: &[String]) -> Gate {
     const BYTES_PER_VALUE: usize = 1_000;
     writing.create("t", &[]).await;
@@ -336,8 +339,8 @@ async fn client_per_worker(threaded: &Threaded) -> Vec<Client> {
     clients
 }
 
-/// Opens `gate`, which lets a fetch proceed to its next blocked read. Asserts that all `clients` are served in between,
-/// including the one on the fetch's thread.
+/// Unblocks the disk read that `gate` holds, so that a fetch proceeds to its next blocked read. Asserts that all
+/// `clients` are served between the two reads, including the client that shares the fetch's broker thread.
 async fn release_and_assert_served(gate: Gate, clients: &mut [Client]) {
     for client in &mut *clients {
         client.begin_fetch("other", 0, 0).await;
@@ -350,7 +353,8 @@ async fn release_and_assert_served(gate: Gate, clients: &mut [Client]) {
 
 #[test]
 fn long_fetch_yields_to_other_connections_between_partitions() {
-    /// A duration longer than a connection's time slice.
+    /// A duration longer than the time that one connection may run before it must yield its thread to other
+    /// connections.
     const OVER_TIME_SLICE: Duration = Duration::from_millis(20);
     let disk = disk();
     let disk_handle = disk.clone();

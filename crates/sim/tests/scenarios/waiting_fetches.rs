@@ -84,7 +84,7 @@ fn waiting_fetch_rechecks_only_partitions_with_new_records() {
         let (mut reading, mut writing) = (Client::connect(&broker).await, Client::connect(&broker).await);
         let request = create_wide(&mut writing).await.with_min_bytes(2_000).with_max_wait_ms(LONG_WAIT_MS);
         let written = async {
-            // The fetch is waiting after this delay.
+            // This delay gives the Fetch request time to reach the broker and start waiting for records.
             sleep(Duration::from_secs(1)).await;
             let before = partition_checks(&broker).await;
             writing.produce_all("t", &numbered("little", 0..5)).await;
@@ -170,7 +170,8 @@ fn fetch_notices_topic_recreated_before_it_starts_waiting() {
         // The maximum wait is far longer than the test client's request timeout.
         let mut request = fetch_request("t", 2, 300_000).with_min_bytes(10_000);
         request.topics.extend(fetch_request("u", 0, 0).topics);
-        // When the read of `u` blocks, the fetch has already checked `t` but has not started waiting.
+        // The test blocks the read of topic `u`. At that point the fetch has already checked topic `t` but has not
+        // started waiting for new records.
         let gate = disk_handle.block_calls(DiskCall::Read, "/data/u-0/");
         let fetched = tokio::spawn(async move { reading.call(&request, FETCH_VERSION).await });
         let blocked = async {

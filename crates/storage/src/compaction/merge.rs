@@ -23,7 +23,8 @@ impl Compaction {
         let is_small = |(segment, _): &ClosedSegment| segment.size() < self.segment_limit / SMALL_SEGMENT_DIVISOR;
         for small in segments.chunk_by(|a, b| is_small(a) && is_small(b)) {
             for group in self.group_by_size(small).filter(|group| group.len() > 1) {
-                // An empty offset map with an end offset of 0 retains every record.
+                // Merging reuses the compaction code. With an empty offset map and an end offset of 0, that code
+                // retains every record.
                 let offset_map = OffsetMap::new(&self.options);
                 let mut state = CompactionState { offset_map, end: 0, has_transactions: false };
                 self.compact_group(group, &mut state, should_continue, replace)?;

@@ -37,7 +37,8 @@ impl SegmentWriter {
         let position = self.written + self.buffer.len() as u64;
         let size = batch.len() as u64;
         if position + size > i32::MAX as u64 {
-            // Setting a delete horizon can make a batch slightly larger than the original.
+            // The compacted segment can exceed the size limit, because setting a batch's delete horizon (KIP-534) can
+            // make it slightly larger than the original.
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         self.indexes.add(header, position, size, self.index_interval);

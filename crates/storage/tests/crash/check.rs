@@ -37,7 +37,7 @@ fn spans(headers: impl Iterator<Item = BatchHeader>) -> String {
     headers.map(span).collect::<Vec<_>>().join(" ")
 }
 
-/// The parameters for opening the disk images of one run.
+/// The parameters for opening the log on each post-crash disk image of one workload run.
 pub struct Opener {
     pub options: LogOptions,
     pub now_ms: i64,
@@ -95,7 +95,8 @@ fn read_all(log: &Log) -> Vec<Vec<u8>> {
     batches
 }
 
-/// Asserts that a recovered log matches the expected state. Returns the matching model contents, starting at offset 0.
+/// Asserts that a recovered log matches the expected state. Returns the expected batches that it matched, from offset
+/// 0, including those below the log start offset.
 pub fn check_contents<'a>(observed: &ObservedLog, expected: &'a Expected) -> &'a [Arc<Batch>] {
     assert!(
         observed.log_end >= expected.required_end,
@@ -114,8 +115,8 @@ pub fn check_contents<'a>(observed: &ObservedLog, expected: &'a Expected) -> &'a
         observed.log_start,
         expected.max_log_start
     );
-    // The latest candidate is tried first, because candidates may differ only below the log start offset, which cannot
-    // be observed.
+    // The most recent of the log's possible contents is tried first. Several may match, because they may differ only
+    // below the log start offset, which cannot be read.
     let version = expected.candidates.iter().rev().find_map(|candidate| matching(observed, candidate));
     let version = version.unwrap_or_else(|| {
         panic!(
@@ -134,7 +135,8 @@ pub fn check_contents<'a>(observed: &ObservedLog, expected: &'a Expected) -> &'a
     version
 }
 
-/// Returns the prefix of `candidate` that ends at the observed log end offset, if its tail equals the observed batches.
+/// Returns the batches of `candidate` up to the recovered log's end offset, if the last of them equal the recovered
+/// batches.
 fn matching<'a>(observed: &ObservedLog, candidate: &'a [Arc<Batch>]) -> Option<&'a [Arc<Batch>]> {
     let count = candidate.partition_point(|batch| batch.header.next_offset() <= observed.log_end);
     let version = &candidate[..count];

@@ -24,16 +24,17 @@ use chronik_env::sim_disk::{CrashMode, Replay, SimDisk};
 use chronik_storage::LastShutdown;
 use model::{Expected, Fact, end_of};
 
-/// The maximum number of disk images per boundary.
+/// The maximum number of post-crash disk images to check for each point between two disk operations.
 const IMAGES_PER_BOUNDARY: usize = 24;
-/// The interval, in images, at which a crash during recovery is also tested.
+/// One in this many post-crash disk images is also tested with a second crash during its recovery.
 const CRASH_RECOVERY_EVERY: usize = 16;
-/// The maximum number of disk images per boundary within a recovery.
+/// The maximum number of post-crash disk images to check for each point between two disk operations of a log recovery.
 const IMAGES_PER_RECOVERY_BOUNDARY: usize = 3;
 /// A leader epoch higher than any that the workload uses.
 const LATER_EPOCH: i32 = 1000;
 
-/// Returns the minimum number of images to check. Debug builds check fewer, because they are about ten times slower.
+/// Returns the minimum number of post-crash disk images to check. Debug builds check fewer, because they are about ten
+/// times slower.
 fn target_images() -> usize {
     let default = if cfg!(debug_assertions) { 5_000 } else { 50_000 };
     match std::env::var("CHRONIK_CRASH_IMAGES") {
@@ -54,7 +55,7 @@ struct Counts {
     in_recovery: usize,
 }
 
-/// A guard that prints the current seed, boundary and image if a check panics.
+/// A guard that prints the current seed, crash point and disk image number if a check panics.
 struct FailureContext {
     seed: u64,
     boundary: usize,
@@ -101,8 +102,8 @@ fn check_run(seed: u64, counts: &mut Counts) {
     let mut replay = run.history.replay();
     loop {
         let facts = run.facts.get(&replay.boundary()).map_or(&[][..], Vec::as_slice);
-        // Facts after the last idle point belong to a call that has not yet touched the disk, so they are applied after
-        // this boundary is checked.
+        // Expectations recorded after the last completed log call belong to the next call, which has not touched the
+        // disk yet. They take effect only after this crash point is checked.
         let (now, ahead) =
             facts.split_at(facts.iter().rposition(Fact::is_idle).map_or(facts.len(), |last_idle| last_idle + 1));
         now.iter().for_each(|fact| expected.apply(fact));
@@ -117,7 +118,7 @@ fn check_run(seed: u64, counts: &mut Counts) {
     }
 }
 
-/// Checks the disk images that a power loss at the current boundary could leave.
+/// Checks the disk images that a power loss could leave after the disk operations replayed so far.
 fn check_boundary(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Expected, counts: &mut Counts) {
     let image_seed = seed << 20 | replay.boundary() as u64;
     for (image, (mode, disk)) in replay.images(image_seed, IMAGES_PER_BOUNDARY).enumerate() {
@@ -171,8 +172,8 @@ fn check_crashes_in_recovery(replay: &Replay<'_>, opener: &Opener, observed: &Ob
     }
 }
 
-/// Kills the process at the current boundary, recovers the log, and checks that the recovered state survives a power
-/// loss.
+/// Simulates a process kill after the disk operations replayed so far, recovers the log, and checks that the recovered
+/// state survives a power loss.
 fn check_kill(seed: u64, replay: &Replay<'_>, opener: &Opener, expected: &Expected, counts: &mut Counts) {
     if expected.sync_failed {
         return;

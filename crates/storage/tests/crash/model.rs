@@ -15,7 +15,8 @@ pub struct Batch {
 /// The contents of a log starting at offset 0, including batches that have since been deleted from the front.
 pub type Version = Vec<Arc<Batch>>;
 
-/// A fact about the log that applies from a given boundary in the disk's history.
+/// A statement about the log's expected state. It applies from a given point in the recorded sequence of disk
+/// operations.
 #[derive(Debug)]
 pub enum Fact {
     /// The log has these contents, or is being changed to have them.
@@ -26,25 +27,25 @@ pub enum Fact {
     Truncating(i64),
     /// The log start offset may have advanced up to this offset.
     LogStart(i64),
-    /// A truncation or reset is durable, so earlier contents cannot reappear. The log start offset is at most this
-    /// offset.
+    /// A truncation or reset has become durable, so the log's earlier contents cannot reappear after a crash. The value
+    /// is an upper bound on the log start offset.
     Truncated(i64),
     /// The log was closed cleanly.
     Closed,
-    /// No call is in progress.
+    /// No operation on the log is in progress.
     Idle,
     /// An fsync failed, so the page cache may no longer match the disk.
     SyncFailed,
 }
 
 impl Fact {
-    /// Returns whether this fact marks a point with no call in progress.
+    /// Returns whether no operation on the log is in progress at this point of the workload.
     pub fn is_idle(&self) -> bool {
         matches!(self, Fact::Closed | Fact::Idle)
     }
 }
 
-/// The expected state of the log at one boundary.
+/// The state that the log must have if it crashes at one point between two disk operations.
 #[derive(Clone, Debug)]
 pub struct Expected {
     /// The most recently recorded contents of the log.
@@ -95,7 +96,7 @@ impl Expected {
         }
     }
 
-    /// Clears the closed and idle flags after a disk operation.
+    /// Records that a disk operation happened, so the log no longer counts as cleanly closed or idle.
     pub fn on_disk_op(&mut self) {
         self.closed = false;
         self.idle = false;
@@ -112,8 +113,8 @@ pub fn end_of(version: &[Arc<Batch>]) -> i64 {
     version.last().map_or(0, |batch| batch.header.next_offset())
 }
 
-/// Returns whether the offset gap before `next` is too large for one segment. A crash may leave the new segment created
-/// but empty.
+/// Returns whether the offset gap before `next` exceeds the 32-bit offset range of a segment, which forces a new
+/// segment. A crash may leave that segment created but empty.
 pub fn follows_large_gap(before: &[Arc<Batch>], next: &Batch) -> bool {
     next.header.last_offset() - end_of(before) > i64::from(i32::MAX)
 }

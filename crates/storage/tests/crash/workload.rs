@@ -21,7 +21,7 @@ const DATA_DIR: &str = "/data";
 /// The checkpoint directory. It is separate from the data directory, so that flushing it cannot mask a missing
 /// directory fsync in the log.
 const CHECKPOINT_DIR: &str = "/checkpoints";
-/// The number of calls in one run.
+/// The number of random log operations in one run of the workload.
 const CALLS: usize = 45;
 
 pub fn log_dir() -> PathBuf {
@@ -69,7 +69,7 @@ fn partition() -> (String, i32) {
 /// The result of a completed workload run.
 pub struct Run {
     pub history: History,
-    /// The recorded facts, keyed by the boundary from which they apply.
+    /// The statements about the log's expected state, keyed by the number of disk operations after which they apply.
     pub facts: BTreeMap<usize, Vec<Fact>>,
     /// The simulated time at the end of the run, in milliseconds.
     pub now_ms: i64,
@@ -232,7 +232,8 @@ impl Driver {
         }
     }
 
-    /// Appends more batches between creating a ticket and running it, as happens when the flush runs on another thread.
+    /// Appends more batches between creating a flush job and running it, as happens when the flush runs on another
+    /// thread.
     fn sync_late(&mut self) {
         let ticket = self.log.sync_ticket();
         for _ in 0..self.below(4) {
@@ -348,13 +349,13 @@ impl Driver {
         self.record_truncation(before, at);
     }
 
-    /// Records the facts for a truncation or reset that started at boundary `before`.
+    /// Records the log's expected state for a truncation or reset that started after `before` disk operations.
     fn record_truncation(&mut self, before: usize, end: i64) {
         self.record_fact(before, Fact::Truncating(end));
         self.record_fact(before, Fact::Contents(self.version.clone()));
         self.record_fact(self.disk.boundary(), Fact::Truncated(self.log.log_start_offset()));
         self.rebuild_sequences();
-        // The replacement records come from a new leader.
+        // Records appended after a truncation come from a new leader, so the leader epoch increases.
         self.change_leader();
     }
 

@@ -49,7 +49,7 @@ pub enum WireError {
     Malformed,
     /// The broker returned this error code.
     Code(i16),
-    /// The stored batches, which do not have the expected codec or size.
+    /// The fetched batches do not have the expected codec or record count. Contains those batches.
     UnexpectedBatches(Vec<Batch>),
 }
 

@@ -12,12 +12,12 @@ const PASSED: &str = "passed";
 const SKIPPED: &str = "skipped";
 const NOT_RUN: &str = "not run";
 
-/// The outcome in each column, by suite and test name.
+/// Each test's outcome on each broker setup, keyed by suite and test name.
 type Outcomes = BTreeMap<(String, String), [String; 3]>;
 
-/// Records new outcomes for one column of a suite and regenerates the page.
+/// Records new outcomes of a test suite for one broker setup (`column`), and regenerates the compatibility page.
 ///
-/// If `is_whole_suite` is set, the column's outcomes for all other tests of the suite are removed.
+/// If `is_whole_suite` is set, that setup's outcomes for all other tests of the suite are removed.
 pub fn record_outcomes(
     suite: &str,
     column: &str,

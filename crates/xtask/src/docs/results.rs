@@ -12,12 +12,14 @@ use crate::run::{Failed, read, root};
 const SUBJECTS: [&str; 3] = ["chronik-sync", "chronik-async", "kafka"];
 const SUBJECT_LABELS: [&str; 3] = ["Chronik (fsync)", "Chronik (flush.mode=async)", "Apache Kafka (no fsync)"];
 
-/// One line of a table or chart: its label on the page, then its row and metric in the data file.
+/// One line of a table or chart: its label on the page, then the benchmark name and metric to look up in the results
+/// file.
 type Line = (&'static str, &'static str, &'static str);
 
-/// The part of the page that presents one data file.
+/// The part of the benchmark results page that presents one file of measurements.
 struct Section {
-    /// The stem of the data file and the chart, and the name of the page's block.
+    /// The base name of the section's measurement file and chart file. It also names the generated block in the results
+    /// page.
     name: &'static str,
     chart_title: &'static str,
     chart: &'static [Line],
@@ -92,7 +94,7 @@ const SECTIONS: [Section; 3] = [
     },
 ];
 
-/// One line of a data file. The `data` module of `chronik-bench` defines the format.
+/// One JSON line of a benchmark results file. The `data` module of `chronik-bench` defines the format.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Entry {
@@ -102,16 +104,16 @@ enum Entry {
     Failure { message: String },
 }
 
-/// The contents of one data file.
+/// The results of one benchmark run, parsed from its data file.
 #[derive(Default)]
 struct Run {
     /// A Markdown list that states the command, commit, date and machine.
     provenance: String,
-    /// Medians by row, metric and subject.
+    /// The median of each measurement, keyed by benchmark name, metric and broker under test.
     medians: BTreeMap<[String; 3], f64>,
     goals: u32,
     missed_goals: u32,
-    /// The reasons why measurements have no result, or fewer rounds than the run.
+    /// Error messages for the measurements that have no result or completed only some of the benchmark's rounds.
     failures: Vec<String>,
 }
 
@@ -139,7 +141,7 @@ impl Run {
         Ok(run)
     }
 
-    /// Returns the median and its caption for each of [`SUBJECTS`].
+    /// Returns one measurement's median, as a number and as text, for each of the compared brokers in [`SUBJECTS`].
     fn group(&self, (label, row, metric): Line) -> Result<Group<'static>, Failed> {
         let bar = |subject: &&str| {
             let median = self.medians.get(&[row, metric, subject].map(str::to_owned));

@@ -111,7 +111,7 @@ fn corrupt_ranges_file(disk: &SimDisk) -> Vec<u8> {
     replace_file(&disk, &first, &contents).expect("disk I/O succeeds");
     let checkpointed = CheckpointedOffsets { log_start_offset: 0, recovery_point: 36 };
     let ranges_path = log_dir().join(CORRUPT_RANGES_FILE);
-    // An unreadable `damaged-ranges` file forces recovery to scan the whole log.
+    // An invalid list of corrupt ranges (`damaged-ranges`) forces recovery to scan the whole log.
     replace_file(&disk, &ranges_path, b"?").expect("disk I/O succeeds");
     open(&disk, checkpointed, LastShutdown::Unclean).close().expect("disk I/O succeeds");
     read_file(&disk, &ranges_path, 1 << 20).expect("disk I/O succeeds").expect("recovery records the corrupt range")

@@ -120,7 +120,7 @@ fn unread_responses(broker: &Broker) -> Result<(), Mismatch> {
         let body = writer.call(PRODUCE, 9, &produce_one(9, Topic::named(name), 0, &Batch::one(b"v").encode()))?;
         expect_eq("error", responses::produce(9, &body)?.first().map(|p| p.error), Some(NONE))?;
     }
-    // The first response must still arrive first and be complete.
+    // When a stalled client finally reads, it must receive the complete response to its first fetch.
     let response = responses::fetch(12, &readers[0].recv_response(FETCH, 12, 0)?)?;
     expect_eq(
         "a complete first response",

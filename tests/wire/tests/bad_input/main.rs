@@ -26,14 +26,15 @@ use chronik_wire_tests::requests::{NewTopic, PRODUCE, Topic, produce_one};
 /// responses, one more response (9 MB here) per worker, and a 24 MiB frame plus the buffer that it outgrew. With the
 /// memory retained by pools and the allocator, about 95 MiB has been observed.
 const GROWTH_LIMIT_KIB: u64 = 128 << 10;
-/// If the RSS already exceeds the limit, a test case fails only if it adds more than this, in KiB.
+/// If the broker's RSS already exceeds the memory limit before a test case, the case fails only if it raises the RSS by
+/// more than this many KiB.
 const GROWTH_TOLERANCE_KIB: u64 = 4 << 10;
 /// A low decompression limit (32 MiB), so that test cases can exceed it without decompressing hundreds of MiB.
 const DECOMPRESSION_LIMIT: &str = "batch.max.decompressed.bytes=33554432";
 /// Lower bound on the number of test cases, which guards against dropping them by accident.
 const MIN_CASES: usize = 90;
 
-/// The topics that all test cases share. `plain` contains [`PLAIN_RECORDS`] records.
+/// The topics that all test cases share. The topic in the `plain` field contains [`PLAIN_RECORDS`] records.
 pub(crate) struct Fixture {
     pub(crate) plain: &'static str,
     pub(crate) plain_id: [u8; 16],
@@ -122,7 +123,8 @@ fn broker_rejects_bad_input_and_stays_healthy() {
             break;
         }
         if over_limit {
-            // The peak may include memory left over from the previous test case, so the test case is measured again.
+            // The broker's peak RSS may include memory left over from the previous test case, so this test case is run
+            // and measured again.
             (_, growth, over_limit) = run_and_measure(&broker, case, initial_rss);
         }
         if over_limit {

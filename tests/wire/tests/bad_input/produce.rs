@@ -18,7 +18,7 @@ pub fn sink_topic() -> Topic<'static> {
     Topic::named("wire.sink")
 }
 
-/// Creates a test case that produces one batch to the sink topic.
+/// Creates a test case that produces one batch to the shared topic `wire.sink`.
 pub fn produce_case(name: impl Into<String>, batch: &Batch, expected: Expected) -> Case {
     call(name, PRODUCE, 9, &produce_one(9, sink_topic(), 0, &batch.encode()), expected)
 }

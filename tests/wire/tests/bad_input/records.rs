@@ -34,7 +34,8 @@ pub fn cases(_: &Fixture) -> Vec<Case> {
     cases
 }
 
-/// Reads the whole sink topic and checks that its batches are contiguous up to the high watermark and have valid CRCs.
+/// Reads the whole topic that test cases produce to, and checks that its batches are contiguous up to the high
+/// watermark and have valid CRCs.
 fn sink_is_intact(broker: &Broker) -> Result<(), Mismatch> {
     let mut conn = connect(broker)?;
     let mut next = 0;

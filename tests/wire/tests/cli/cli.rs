@@ -62,7 +62,7 @@ impl Cli {
         cli
     }
 
-    /// Creates a context for the given bootstrap address without starting a broker.
+    /// Creates a test harness that runs commands against the given bootstrap address, without starting a broker.
     pub fn for_address(bootstrap: String) -> Cli {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let prefix = format!("cli-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -71,7 +71,7 @@ impl Cli {
         Cli { broker: None, bootstrap, temp_dir, prefix, binary: find_binary().expect("chronik binary should exist") }
     }
 
-    /// Creates a context whose bootstrap address is a port with no listener.
+    /// Creates a test harness whose commands use a bootstrap address on which nothing listens.
     pub fn without_broker() -> Cli {
         Cli::for_address(free_address().expect("a port should be free").to_string())
     }

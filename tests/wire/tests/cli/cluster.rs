@@ -30,7 +30,7 @@ fn low_disk_space_fails_status_and_doctor() {
     const HUGE_BYTES: &str = "9000000000000000000";
     let cli = Cli::start();
     let min_free = format!("log.dirs.min.free.bytes={HUGE_BYTES}");
-    // Apache Kafka has no such setting.
+    // The test is skipped on Apache Kafka, which has no `log.dirs.min.free.bytes` setting.
     if cli.broker.is_none() {
         return;
     }

@@ -59,7 +59,7 @@ fn broker_config_overrides_cluster_default() {
     cli.run(0, &["config", "unset", "message.max.bytes", "--all-brokers"]);
 }
 
-/// Kafka's controller also stores this cluster-wide default when it bootstraps a cluster.
+/// A new cluster stores `min.insync.replicas=1` as a cluster-wide dynamic default, as Kafka's controller does.
 #[test]
 fn min_insync_replicas_has_cluster_default_at_bootstrap() {
     let cli = Cli::start();

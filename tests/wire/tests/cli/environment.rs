@@ -12,7 +12,8 @@ use crate::cli::Cli;
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
-/// The flag overrides the environment variable, which overrides the config file. An empty variable is ignored.
+/// For the bootstrap address, the command-line flag overrides the environment variable, which overrides the config
+/// file. An empty variable is ignored.
 #[test]
 fn bootstrap_precedence_is_flag_then_env_then_file() {
     let cli = Cli::start();
@@ -79,8 +80,8 @@ fn broker_works_with_logging_reduced_or_off() {
     }
 }
 
-/// Uses a cluster ID that is common in Compose files, although its last character has bits that no UUID encodes, and
-/// the `KAFKA_CFG_` variables of another Kafka image.
+/// Uses settings that are common in Docker Compose files: the `KAFKA_CFG_` variables of another Kafka image, and a
+/// cluster ID that is not the canonical base64 encoding of a UUID.
 #[test]
 fn image_accepts_common_compose_settings() {
     let address = free_address().expect("a port should be free");
@@ -141,7 +142,7 @@ fn listeners_are_derived_from_advertised_listeners() {
     assert!(Cli::for_address(inside.to_string()).run(0, &["cluster", "status"]).out.contains("any text, ünï"));
 }
 
-/// The image supplies its defaults as environment variables, which must not override a mounted config file.
+/// The container image supplies its defaults as environment variables, which must not override a mounted config file.
 #[test]
 fn image_uses_a_mounted_config_file() {
     let address = free_address().expect("a port should be free");
@@ -162,7 +163,8 @@ fn empty_advertised_host_defaults_to_the_host_name() {
     assert_eq!(advertised_address(address), (String::from_utf8_lossy(&name).trim().to_owned(), 9092));
 }
 
-/// This also applies to the image, which otherwise allows unauthenticated listeners.
+/// An unsupported security setting must abort startup. This also applies to the container image, although it allows
+/// unauthenticated listeners.
 #[test]
 fn unsupported_security_settings_abort_startup() {
     let builder = ("KAFKA_PRINCIPAL_BUILDER_CLASS", "com.example.Builder");
@@ -193,7 +195,8 @@ fn advertised_address(address: SocketAddr) -> (String, i32) {
     (broker.1, broker.2)
 }
 
-/// The variable's name contains the hyphens of the SASL mechanism, and some shells drop such variables.
+/// Passwords in the JAAS setting can come from config providers. The container entrypoint must pass on that setting's
+/// environment variable, although its name contains hyphens (`SCRAM-SHA-256`) and some shells drop such variables.
 #[test]
 fn image_resolves_passwords_from_config_providers() {
     let address = free_address().expect("a port should be free");

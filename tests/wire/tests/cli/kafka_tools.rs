@@ -40,7 +40,7 @@ fn kafka_topics_manages_topics() {
     cli.tool(0, TOPICS, &["--help"], "");
 }
 
-/// Many Compose files use this tool as their health check.
+/// Many Docker Compose files use `kafka-broker-api-versions.sh` as their health check.
 #[test]
 fn kafka_broker_api_versions_lists_supported_apis() {
     let cli = Cli::start();

@@ -75,7 +75,7 @@ fn secure_init_configures_a_secured_broker() {
     fs::set_permissions(&other, Permissions::from_mode(0o600)).expect("file should be accessible");
     assert!(run(1, &other, &["topic", "list"]).err.contains("SASL_AUTHENTICATION_FAILED"));
 
-    // A profile that is readable by other users is rejected.
+    // A client profile (connection settings and credentials) is rejected if its file is readable by other users.
     fs::set_permissions(&other, Permissions::from_mode(0o640)).expect("file should be accessible");
     assert!(run(2, &other, &["topic", "list"]).err.contains(&format!("chmod 600 {other}")));
 
@@ -115,7 +115,8 @@ fn profile_is_selected_by_name() {
     );
 }
 
-/// The joining node needs only the token, and only on its first start. The existing node needs no reconfiguration.
+/// A node joins a secured cluster with only a join token, which it needs only on its first start. The existing node
+/// needs no reconfiguration.
 #[test]
 fn node_joins_with_only_a_token() {
     let (cli, [first, second]) = (Cli::without_broker(), [free_port(), free_port()]);
@@ -137,7 +138,7 @@ fn node_joins_with_only_a_token() {
         assert_eq!(joined.stop("-TERM"), 0);
     }
     assert_eq!(mode(&Path::new(&data).join("secure/keystore.pem")), 0o600);
-    // Restarting with the original token must not overwrite a renewed certificate.
+    // Restarting with the original join token must not overwrite a renewed certificate.
     secure(&cli, 0, &["renew"]);
     let renewed =
         fs::read(directory(&cli).join(format!("localhost-{second}/keystore.pem"))).expect("file should be accessible");
@@ -154,7 +155,7 @@ fn node_joins_with_only_a_token() {
     assert!(secure(&cli, 2, &["init", "--host", &adjacent]).contains("choose ports at least two apart"));
     let other_cluster = Cli::without_broker();
     fs::create_dir(directory(&other_cluster)).expect("directory should be accessible");
-    // Shell completion adds a trailing slash.
+    // `--dir` must accept a trailing slash, which shell completion adds.
     let dir = format!("{}/", directory(&other_cluster).display());
     other_cluster.run_plain(0, &["secure", "init", "--dir", &dir]);
     assert!(

@@ -11,7 +11,8 @@ fn cli_for(broker: &BackgroundProcess) -> Cli {
     Cli::for_address(broker.banner_value("bootstrap.servers"))
 }
 
-/// A directory from a Git checkout contains `.gitkeep`, and the root of a file system contains `lost+found`.
+/// A data directory counts as empty if it contains only `.gitkeep` (from a Git checkout) or `lost+found` (at the root
+/// of a file system).
 #[test]
 fn directory_with_only_placeholder_files_counts_as_empty() {
     let cli = Cli::without_broker();
@@ -59,7 +60,8 @@ fn banner_shows_the_os_assigned_http_port() {
     assert!(std::net::TcpStream::connect(&address).is_ok(), "{value}");
 }
 
-/// The next broker deletes the directory of a killed broker, but not the directory of a running one.
+/// A starting `--ephemeral` broker deletes the temporary data directory left by a killed broker, but not that of a
+/// running one.
 #[test]
 fn stale_ephemeral_directories_are_removed() {
     let cli = Cli::without_broker();

@@ -47,7 +47,7 @@ fn records_go_through_tls() {
     assert!(list_topics(&cli, 1, "security.protocol=SSL\n").contains("UnknownIssuer"));
 }
 
-/// Both the client and the broker report the mismatch instead of hanging.
+/// If only one side uses TLS, both the client and the broker report the mismatch instead of hanging.
 #[test]
 fn tls_and_plaintext_mismatch_is_reported() {
     let secured = broker(&keystore("broker.p12"));

@@ -151,8 +151,8 @@ fn local_cluster_can_be_stopped_and_grown() {
     assert!(Path::new(&cli.temp_dir).join("cluster/node-4/.kafka_cleanshutdown").exists());
 }
 
-/// The printed command authenticates successfully, and plaintext clients are rejected. The cluster stays secured when
-/// it is restarted without `--secure`.
+/// The client command that `chronik up --secure` prints must authenticate successfully, and plaintext clients are
+/// rejected. The cluster stays secured when it is restarted without `--secure`.
 #[test]
 fn secured_cluster_prints_a_working_client_command() {
     let (cli, (port, _guard)) = (Cli::without_broker(), free_ports());

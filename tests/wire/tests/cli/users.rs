@@ -82,13 +82,15 @@ fn fetch_salt(broker: &Broker, user: &str) -> Vec<u8> {
         .expect("salt should be Base64")
 }
 
-/// A salt with constant bits, such as the six of a UUID, would distinguish real users from unknown ones.
+/// The SCRAM salt must not reveal whether a user exists. If the salts of only real or only unknown users had constant
+/// bits, such as the six fixed bits of a UUID, a client could tell them apart.
 #[test]
 fn salt_does_not_reveal_whether_a_user_exists() {
     let broker = Broker::start_with(&SASL).expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
     let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
-    // With 32 random salts per kind, the chance that some bit is constant is about one in eight million.
+    // With 32 random salts each for existing and unknown users, the chance that some bit is constant by accident is
+    // about one in eight million.
     let names = |kind: &str| Vec::from_iter((0..32).map(|number| format!("{kind}-{number}")));
     for name in names("user") {
         cli.run_with_input(0, &["user", "add", &name, "--command-config", &admin], "secret\n");
@@ -102,7 +104,7 @@ fn salt_does_not_reveal_whether_a_user_exists() {
     }
 }
 
-/// Provisioning scripts for Kafka create users this way.
+/// Provisioning scripts for Kafka create SCRAM users with `kafka-configs.sh`.
 #[test]
 fn kafka_configs_sets_passwords() {
     let broker = Broker::start_with(&SASL).expect("broker should start");

@@ -109,8 +109,8 @@ fn other_partitions_stay_usable_while_a_leader_is_down() {
     );
 }
 
-/// Each node is killed in turn, so both the partition leader and the controller are. The client's only bootstrap
-/// address is the killed node.
+/// Each node is killed in turn, which covers the loss of both the partition leader and the controller. The client's
+/// only bootstrap address is the killed node.
 #[test]
 fn perf_e2e_survives_the_loss_of_any_node() {
     let mut nodes = Nodes::start(3, &[]);

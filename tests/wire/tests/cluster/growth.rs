@@ -83,7 +83,7 @@ fn clients_are_not_interrupted_when_nodes_join() {
     std::thread::scope(|scope| {
         scope.spawn(|| produce_until(&should_stop, producer, &progress));
         scope.spawn(|| consume_all(consumer, &progress));
-        // The guard stops the threads even if a wait below times out and panics.
+        // Dropping the guard stops the producer and consumer threads, even if a wait below times out and panics.
         let _stop_guard = SetOnDrop(&should_stop);
         let wait_for_progress = || {
             let before = progress.acknowledged.load(Ordering::Relaxed);

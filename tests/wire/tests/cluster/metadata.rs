@@ -64,7 +64,8 @@ fn node_with_diverged_metadata_stops_and_can_refetch() {
     });
 }
 
-/// Two of three nodes are lost. One of them later returns with its old metadata.
+/// Two of three nodes are lost, and the survivor is forced to form a new metadata quorum. One lost node later returns
+/// with its old metadata.
 #[test]
 fn sole_survivor_recovers_quorum_and_other_nodes_rejoin() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
@@ -104,7 +105,7 @@ fn sole_survivor_recovers_quorum_and_other_nodes_rejoin() {
     for id in nodes.ids() {
         create(nodes.address(id), &NewTopic::new(&format!("later-{id}"), 1));
     }
-    // The rejoined nodes are voters, so the cluster survives the loss of the recovered node.
+    // The rejoined nodes are voters, so the cluster survives the loss of the node from which the quorum was recovered.
     nodes.kill(survivor);
     create(nodes.address(lost), &NewTopic::new("without", 1));
 }

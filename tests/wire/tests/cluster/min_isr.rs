@@ -68,6 +68,7 @@ fn create_partition(nodes: &Nodes) -> (i32, i32) {
     (leader, isr.into_iter().find(|id| *id != leader).expect("partition should have a follower"))
 }
 
+/// With too few in-sync replicas, `acks=all` writes fail and an eligible leader replica (ELR) can become the leader.
 /// `min.insync.replicas` comes from the nodes' static configuration.
 #[test]
 fn below_min_isr_acks_all_fails_and_elr_can_lead() {

@@ -71,7 +71,7 @@ impl Nodes {
         self.start_all();
     }
 
-    /// Clears the flags of all nodes for their next start.
+    /// Clears the command-line flags, such as `--join`, that each node gets on its next start.
     pub fn clear_flags(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.flags.clear());
     }

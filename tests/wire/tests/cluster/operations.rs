@@ -80,8 +80,8 @@ fn node_is_drained_removed_and_cannot_rejoin() {
     assert!(!succeeded && output.contains("this node was removed from the"), "{output}");
 }
 
-/// The node may still replicate the record of its removal, so that its own metadata shows that it is no longer a
-/// member.
+/// A node that is removed while it shuts down may still replicate the metadata record of its removal. Its own metadata
+/// then shows that it is no longer a member.
 #[test]
 fn node_removed_during_shutdown_cannot_rejoin() {
     let mut nodes = Nodes::start(4, SHORT_SESSIONS);
@@ -98,7 +98,8 @@ fn node_removed_during_shutdown_cannot_rejoin() {
     assert_eq!(column(&listed, "node").len(), 3, "{listed}");
 }
 
-/// A foreign address among valid ones is only logged, and unreachable addresses do not prevent startup either.
+/// A node must refuse to start if `--join` names only another cluster. If `--join` also names its own cluster, the
+/// other cluster's address is only logged. Unreachable addresses do not prevent startup.
 #[test]
 fn member_refuses_to_join_another_cluster() {
     let mut nodes = Nodes::start(2, SHORT_SESSIONS);

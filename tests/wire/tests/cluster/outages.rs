@@ -50,7 +50,7 @@ fn nothing_acknowledged_is_lost_when_the_controller_is_killed() {
                 }
             }
         });
-        // The guard stops the thread even if a wait below times out and panics.
+        // Dropping the guard stops the thread that creates topics, even if a wait below times out and panics.
         let _stop_guard = SetOnDrop(&should_stop);
         wait_for_progress();
         nodes.kill(controller);
@@ -65,7 +65,7 @@ fn nothing_acknowledged_is_lost_when_the_controller_is_killed() {
     assert!(lost.is_empty(), "acknowledged topics {lost:?} were lost, out of {}", acknowledged().len());
 }
 
-/// Covers both cases: the isolated node was the controller, or it was a follower.
+/// A node without a majority must reject metadata changes, whether it was the controller or a follower.
 #[test]
 fn minority_rejects_metadata_changes() {
     let nodes = Nodes::start(3, SHORT_SESSIONS);
@@ -91,7 +91,8 @@ fn wiped_node_rejoins_the_cluster() {
     let mut nodes = Nodes::start(3, SHORT_SESSIONS);
     create_through_each(&nodes, "before");
     let before = agreed_metadata(&nodes);
-    // The test wipes node 1, because among new nodes it is the one that would bootstrap a cluster.
+    // The test wipes node 1, because it is the node that would bootstrap a new cluster if all data directories were
+    // empty.
     nodes.kill(1);
     nodes.wipe(1);
     nodes.start_all();
@@ -108,7 +109,8 @@ fn cluster_survives_a_full_restart() {
     assert_cluster_intact(&nodes, &before);
 }
 
-/// A second process with a node's identity would otherwise take over that node's registration and partitions.
+/// A process started on a copy of a running node's data directory must exit. Otherwise, it would take over that node's
+/// registration and partitions.
 #[test]
 fn node_with_copied_data_directory_refuses_to_start() {
     let nodes = Nodes::start(3, SHORT_SESSIONS);

@@ -92,7 +92,7 @@ fn partition_is_reassigned_while_being_written_to() {
     let (should_stop, acknowledged) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         scope.spawn(|| produce_until(&should_stop, &addresses, &acknowledged));
-        // The guard stops the thread even if a wait below times out and panics.
+        // Dropping the guard stops the producer thread, even if a wait below times out and panics.
         let _stop_guard = SetOnDrop(&should_stop);
         let wait_for_progress = || {
             let before = acknowledged.load(Ordering::Relaxed);

@@ -13,7 +13,7 @@ use chronik_wire_tests::responses;
 use crate::client::*;
 use crate::nodes::Nodes;
 
-/// Settings for short broker sessions and a scrub of all records every second.
+/// Settings for short broker sessions and a background check of all stored batches for corruption every second.
 const FAST_SCRUB: &[&str] =
     &["broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300", "log.check.interval.ms=1000"];
 /// Settings for short broker sessions and prompt deletion of segments below the log start offset.
@@ -204,7 +204,7 @@ fn flipped_bit_is_repaired_from_other_replicas() {
     }
 }
 
-/// The batch CRC does not cover the leader epoch.
+/// A corrupt leader epoch in a batch must be detected and repaired, even though the batch CRC does not cover it.
 #[test]
 fn flipped_bit_in_leader_epoch_is_repaired() {
     const LEADER_EPOCH: usize = 12;
@@ -224,8 +224,8 @@ fn flipped_bit_in_leader_epoch_is_repaired() {
     }
 }
 
-/// The corrupt epoch of the node's last batch is the current leader's epoch, but the node lacks records of the previous
-/// epoch.
+/// A restarted node lacks the last records of the previous leader epoch. Corruption also changed the epoch of its last
+/// batch to the current leader's epoch, which hides the divergence. The node must still refetch that batch.
 #[test]
 fn last_batch_with_corrupt_next_epoch_is_refetched() {
     let mut nodes = Nodes::start(3, FAST_SCRUB);
@@ -270,7 +270,8 @@ fn last_isr_member_leads_again_after_metadata_corruption() {
     topic.await_isr_size(&nodes, 2);
 }
 
-/// A node is left in this state if it crashes again before it has refetched any metadata.
+/// A node has no metadata log if it discarded a corrupt one and then crashed again before refetching any of it. As the
+/// last ISR member, it must still lead again.
 #[test]
 fn last_isr_member_leads_again_after_losing_its_metadata() {
     let mut nodes = Nodes::start(3, FAST_RETENTION);
@@ -309,8 +310,8 @@ fn node_restored_from_old_copy_does_not_cause_data_loss() {
     nodes.kill(id);
     nodes.wipe(id);
     fs::rename(&old_copy, &data).expect("old copy should be restored");
-    // Only the controller that received the node's acknowledgments can detect the rollback. If the controller has
-    // changed, the node just catches up.
+    // The node was restored from an outdated copy of its data directory. Only the controller that received the node's
+    // later acknowledgments can detect that. If the controller has changed, the node just catches up.
     if nodes.try_start(id).is_some() {
         let log = nodes.log(id);
         assert!(log.contains("its data directory is an outdated copy") && !log.contains("panicked"), "{log}");
@@ -369,7 +370,7 @@ fn replica_that_lost_all_records_refetches_them() {
     nodes.start_one(2);
     topic.assert_stable(&nodes, 2, 2, &remaining);
     assert!(nodes.log(2).contains("segment files are missing: this replica has lost the records before this offset"));
-    // The loss is remembered across a restart.
+    // After a restart, the replica still knows that it lost its first segment and stays out of the ISR.
     topic.crash(&mut nodes, 2);
     nodes.start_one(2);
     topic.assert_stable(&nodes, 2, 2, &remaining);
@@ -442,7 +443,8 @@ fn segment_lost_on_all_replicas_fails_only_its_offsets() {
     nodes.ids().for_each(|id| topic.assert_stable(&nodes, 3, id, &remaining));
 }
 
-/// All replicas are in the ISR, and each must find out that no other replica has an intact copy.
+/// The same batch is corrupt on every replica. All replicas are in the ISR, and each must find out that no other
+/// replica has an intact copy.
 #[test]
 fn corruption_on_all_replicas_is_reported_to_consumers() {
     let nodes = Nodes::start(3, FAST_SCRUB);
@@ -460,8 +462,8 @@ fn corruption_on_all_replicas_is_reported_to_consumers() {
     });
 }
 
-/// Log recovery treats the corruption as a torn tail. The node is both partition leader and controller, and it restarts
-/// before its session expires.
+/// A crashed leader loses records because log recovery truncates corrupt data as a torn tail. The followers must keep
+/// those records, even though the node is also the controller and restarts before its session expires.
 #[test]
 fn data_lost_by_crashed_leader_is_not_truncated_on_followers() {
     let mut nodes = Nodes::start(3, FAST_SCRUB);
@@ -481,7 +483,8 @@ fn data_lost_by_crashed_leader_is_not_truncated_on_followers() {
     topic.await_identical_replicas(&nodes, &expected);
 }
 
-/// The last ISR member becomes the leader even if it has lost data.
+/// The last ISR member becomes the leader even if it has lost its first segment. The follower must not delete its own
+/// copy of those records.
 #[test]
 fn leader_missing_first_segment_does_not_delete_follower_data() {
     let mut nodes = Nodes::start(3, FAST_RETENTION);
@@ -502,7 +505,7 @@ fn leader_missing_first_segment_does_not_delete_follower_data() {
         nodes.start_one(follower);
         assert_eq!(topic.leader(&nodes), leader);
         topic.assert_stable(&nodes, 1, follower, &expected);
-        // The second iteration checks that the loss is remembered across a restart.
+        // The second iteration checks that the leader still knows after a restart that it lost its first segment.
         nodes.kill(follower);
         nodes.kill(leader);
         nodes.start_one(leader);

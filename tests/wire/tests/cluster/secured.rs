@@ -111,7 +111,8 @@ fn unauthenticated_node_cannot_join() {
     nodes.stop_all();
 }
 
-/// With an authorizer but no authentication, the other nodes would treat this node as an ordinary client.
+/// A node with an authorizer but no inter-node authentication must refuse to start, because the other nodes would treat
+/// it as an ordinary client.
 #[test]
 fn authorizer_without_inter_node_authentication_aborts_startup() {
     let mut nodes = Nodes::start(1, settings(vec![AUTHORIZER.to_owned()]));

@@ -83,7 +83,7 @@ fn invalid_acls_are_rejected() {
 fn acl_apis_require_cluster_permission() {
     let broker = broker();
     if broker.is_apache_kafka() {
-        return; // The ACL could not be removed from a shared broker afterward.
+        return; // After creating this ACL, the test could no longer delete it from the shared broker.
     }
     let mut conn = connect(&broker);
     let owned = Acl { resource_type: CLUSTER, name: "kafka-cluster", operation: 2, ..READ };

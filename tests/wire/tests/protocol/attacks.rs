@@ -103,7 +103,8 @@ fn padding_a_request_does_not_hide_changes_from_the_audit_log() {
     assert_eq!(deleted.filter_results[0].matching_acls.len(), 2, "the rejected request must not create ACLs");
 }
 
-/// Guards against quadratic time when unauthorized topics are merged back into the response for many groups.
+/// An OffsetFetch for many groups must report each unauthorized topic under its own group, without taking time
+/// quadratic in the number of groups.
 #[test]
 fn offset_fetch_for_many_groups_rejects_each_topic_in_its_group() {
     const GROUPS: usize = 50_000;

@@ -203,12 +203,14 @@ fn all_acls() -> DescribeAclsRequest {
     request.with_operation(1).with_permission_type(1)
 }
 
-/// The non-zero error codes in a response, plus the markers [`REVEALS_NAME`] and [`NO_RESPONSE`].
+/// The non-zero error codes in a response, plus pseudo error codes for a leaked resource name ([`REVEALS_NAME`]) and a
+/// missing response ([`NO_RESPONSE`]).
 type ErrorSet = BTreeSet<i16>;
 
-/// Marker for a response that contains [`NAME`] although the request did not.
+/// A pseudo error code for a response that leaks the protected resource name [`NAME`], which the request did not
+/// contain.
 const REVEALS_NAME: i16 = i16::MAX;
-/// Marker for a timeout or a closed connection.
+/// A pseudo error code that stands for a timeout or a closed connection.
 const NO_RESPONSE: i16 = i16::MIN;
 
 fn collect_errors<R: Request + std::fmt::Debug>(user: &mut User, version: i16, request: R) -> ErrorSet
@@ -228,7 +230,8 @@ where
     errors
 }
 
-/// Sends a typical request of an API. If the API can change state, the request does.
+/// Sends a typical request of `api` and returns the error codes in the response. For an API that can change state, the
+/// request attempts a real change.
 fn call_api(user: &mut User, api: i16, version: i16, id: Uuid) -> ErrorSet {
     macro_rules! send {
         ($request:expr) => {
@@ -575,7 +578,8 @@ fn every_api_enforces_authorization() {
     let broker = broker();
     let mut admin = User::authenticate(&broker, "admin");
     let id = create_resources(&mut admin);
-    // Apache Kafka needs time to apply the setup on its broker.
+    // Apache Kafka applies the newly created test resources on its broker asynchronously, so wait before recording the
+    // initial state.
     let mut before = snapshot_state(&mut admin);
     let deadline = Instant::now() + Duration::from_secs(if broker.is_apache_kafka() { 5 } else { 0 });
     while Instant::now() < deadline {
@@ -611,7 +615,8 @@ fn every_api_enforces_authorization() {
     assert_ne!(before, snapshot_state(&mut admin), "the administrator's requests must take effect");
 }
 
-/// In Metadata v0, an empty list means all topics. Filtering out unauthorized topics must not turn a request into that.
+/// In Metadata v0, an empty topic list means all topics. A request must not become a request for all topics when its
+/// unauthorized topics are filtered out.
 #[test]
 fn metadata_v0_for_unauthorized_topic_lists_no_other_topics() {
     let broker = broker();
@@ -653,7 +658,8 @@ fn user_quota_applies_only_to_that_user() {
     }
 }
 
-/// Apache Kafka differs: it authorizes a fetch only on arrival, however long the fetch then waits.
+/// A long-polling fetch must fail if read access is revoked while it waits. Apache Kafka differs: it authorizes a fetch
+/// only on arrival.
 #[test]
 fn revoking_read_access_fails_a_waiting_fetch() {
     let broker = broker();
@@ -680,7 +686,7 @@ fn revoking_read_access_fails_a_waiting_fetch() {
     assert!(partition.records.as_ref().is_none_or(|records| records.is_empty()), "{response:?}");
 }
 
-/// Kafka's `TopicRegexResolver` behaves the same way.
+/// A regex subscription must match only topics that the user is authorized for, as in Kafka's `TopicRegexResolver`.
 #[test]
 fn regex_subscription_matches_only_authorized_topics() {
     let broker = broker();

@@ -35,7 +35,8 @@ fn a_waiting_fetch_is_woken_by_an_append() {
     reader.recv_response(API_VERSIONS, 0, second).expect("second response should arrive");
 }
 
-/// Returns whether no data arrives within 200 ms. This detects only a broker that responds immediately.
+/// Returns whether no data arrives within 200 ms. Tests use it to check that the broker does not answer a long-polling
+/// fetch immediately.
 fn is_quiet(conn: &mut Conn) -> bool {
     conn.stream().set_read_timeout(Some(Duration::from_millis(200))).expect("read timeout should be set");
     conn.stream().peek(&mut [0]).is_err()
@@ -76,7 +77,8 @@ fn fetching_from_segment_files_does_not_grow_memory() {
     let name = "from-file";
     topic(&broker, name);
     let mut conn = connect(&broker);
-    // The requests are pipelined so that the broker's memory use is already high before the measurement.
+    // The Produce requests are pipelined, so that the broker's memory use has already grown before the baseline RSS is
+    // measured.
     let body = produce_one(9, Topic::named(name), 0, &Batch::one(&[5; 1_000_000]).encode());
     let sent: Vec<_> =
         (0..BATCHES).map(|_| conn.send_request(PRODUCE, 9, &body).expect("request should be sent")).collect();
@@ -253,7 +255,7 @@ fn fetch_session_distinguishes_deleted_and_recreated_topics() {
         errors.sort_unstable();
         errors
     };
-    // The topic ID used with partition 7 never exists.
+    // The second entry (partition 7) uses a topic ID that never exists.
     let topics = [(old, vec![FetchPartition::at(0, 0)]), (Topic::with_id([7; 16]), vec![FetchPartition::at(7, 0)])];
     assert_eq!(errors(&session.next(&topics, &[])), [(0, NONE), (7, UNKNOWN_TOPIC_ID)]);
 
@@ -276,7 +278,8 @@ fn fetch_session_distinguishes_deleted_and_recreated_topics() {
     let new = Topic::with_id(topic(&broker, name));
     await_error(INCONSISTENT_TOPIC_ID);
 
-    // Adding the old topic ID again does not change its error, and the new ID works in the same session.
+    // Adding the deleted topic's ID to the fetch session again returns the same error. The recreated topic's ID works
+    // in the same session.
     let fetched = session.next(&[(old, vec![FetchPartition::at(0, 1)]), (new, vec![FetchPartition::at(0, 0)])], &[]);
     assert_eq!(errors(&fetched), [(0, NONE), (0, INCONSISTENT_TOPIC_ID), (7, UNKNOWN_TOPIC_ID)]);
     for epoch in [0, -1] {

@@ -10,7 +10,7 @@ use chronik_wire_tests::errors::NONE;
 
 use crate::authorization::{User, fetch, text};
 
-/// Throttling a follower would delay every `acks=all` producer.
+/// Request quotas must not apply to followers, because throttling a follower would delay every `acks=all` producer.
 #[test]
 fn default_request_quota_does_not_throttle_followers() {
     let broker = Broker::start().unwrap_or_else(|e| panic!("{e}"));

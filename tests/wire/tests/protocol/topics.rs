@@ -92,7 +92,8 @@ fn cached_all_topics_metadata_is_invalidated_by_changes() {
     let broker = broker();
     let mut conn = connect(&broker);
     let mut partition_counts = |name: &str| {
-        // Each version is requested twice, so that it follows both a different version and itself.
+        // Each Metadata version is requested twice, to test the response cache both after a different version and after
+        // the same one.
         let versions = (0..=13).flat_map(|version| [version, version]);
         let counts = versions.map(|version| {
             let all = if version == 0 { Some(&[][..]) } else { None };
@@ -202,7 +203,7 @@ fn admin_request_with_non_positive_timeout_changes_nothing() {
     assert_eq!(describe(&mut conn, Some(&[Topic::named(&new)]), false).topics[0].error, UNKNOWN_TOPIC_OR_PARTITION);
 }
 
-/// Replaces the 10,000 ms timeout in an encoded admin request.
+/// Replaces the default 10,000 ms timeout in an encoded admin request with `timeout_ms`.
 fn with_timeout(timeout_ms: i32, mut body: Vec<u8>) -> Vec<u8> {
     let at = body
         .windows(4)

@@ -142,8 +142,8 @@ impl Guarded for DeleteTopicsRequest {
         let denied_names = take_denied(&mut self.topic_names, |name| access.authorize_topic(Operation::Delete, name));
         let denied = take_denied(&mut self.topics, |topic| match &topic.name {
             Some(name) => access.authorize_topic(Operation::Delete, name),
-            // An ID that is unknown here cannot be authorized. It must not be forwarded, because the controller may
-            // already know the topic and would delete it.
+            // A topic ID that this broker does not know cannot be authorized. It must not be forwarded, because the
+            // controller may already know the topic and would delete it.
             None => {
                 access.topic_name(topic.topic_id).is_some_and(|name| access.authorize_topic(Operation::Delete, &name))
             }

@@ -33,8 +33,8 @@ pub(super) fn take_denied_topics(access: &Access, request: &mut MetadataRequest)
     let Some(topics) = &mut request.topics else { return Vec::new() };
     let denied = take_denied(topics, |topic| match topic.name.as_deref().filter(|name| !name.is_empty()) {
         Some(name) => access.authorize_topic(Operation::Describe, name) && may_create(name),
-        // An unknown ID is passed on. If the topic appears in the meantime, `filter_metadata` removes it from the
-        // response unless the principal may describe it.
+        // An unknown topic ID is passed to the handler unchecked. If the topic is created in the meantime,
+        // `filter_metadata` removes it from the response unless the principal may describe it.
         None => access.topic_name(topic.topic_id).is_none_or(|name| access.authorize_topic(Operation::Describe, &name)),
     });
     let to_response = |topic: chronik_protocol::messages::metadata_request::MetadataRequestTopic| {

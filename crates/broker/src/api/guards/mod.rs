@@ -20,8 +20,8 @@ use chronik_protocol::messages::{
 
 use crate::access::Access;
 
-/// Proof that a request has passed its guard. Only guards can create one, and a handler's context cannot be obtained
-/// without it.
+/// Proof that a request has passed its ACL checks. Only this module can create one, and a handler's context cannot be
+/// obtained without it.
 pub(super) struct Permit(());
 
 /// A callback that completes a handler's response, by adding errors for denied resources or filtering out unauthorized
@@ -40,7 +40,7 @@ pub(super) trait Guarded: Sized {
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response>;
 }
 
-/// The authorized part of a request, with the callback that completes its response.
+/// The authorized part of a request, with the callback that adds the errors for the denied parts to its response.
 pub(super) struct Allowed<R: Guarded> {
     pub(super) request: R,
     pub(super) permit: Permit,
@@ -74,8 +74,8 @@ pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Res
     }
 }
 
-/// Removes the denied topics from a Produce request and returns their error responses. Produce does not use [`Guarded`]
-/// because with `acks=0` there is no response to complete.
+/// Removes the denied topics from a Produce request and returns their error responses. Produce does not use
+/// [`Guarded`], which adds the errors to the handler's response, because with `acks=0` there is no response.
 pub(super) fn guard_produce(
     access: Option<&Arc<Access>>,
     request: &mut ProduceRequest,
@@ -83,8 +83,8 @@ pub(super) fn guard_produce(
     (Permit(()), access.map_or(Vec::new(), |access| data::take_denied_topics(access, request)))
 }
 
-/// Authorizes a Metadata request and returns the callback that completes its response. The callback is `None` if the
-/// principal is unrestricted, which allows the cached all-topics response to be sent as is.
+/// Authorizes a Metadata request and returns the callback that filters its response by ACL. The callback is `None` if
+/// the principal is unrestricted, which allows the cached all-topics response to be sent as is.
 pub(super) fn guard_metadata(
     access: Option<&Arc<Access>>,
     request: &mut MetadataRequest,
@@ -99,8 +99,8 @@ pub(super) fn guard_metadata(
     (Permit(()), complete)
 }
 
-/// Returns a permit without checking anything. The Fetch handler checks the ACLs itself each time it reads a partition,
-/// because ACLs can change while a fetch is waiting or during a fetch session.
+/// Lets a Fetch request through without checking ACLs. The Fetch handler checks them itself each time it reads a
+/// partition, because ACLs can change while a fetch is waiting or during a fetch session.
 pub(super) fn guard_fetch(_: &FetchRequest) -> Permit {
     Permit(())
 }

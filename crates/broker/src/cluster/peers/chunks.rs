@@ -18,8 +18,8 @@ pub(super) fn split(message: u64, bytes: &Bytes) -> impl Iterator<Item = Chunk> 
     (0..bytes.len()).step_by(CHUNK_BYTES).map(chunk)
 }
 
-/// Buffer for the message that is being received. One buffer is enough: a Raft leader sends a member one snapshot at a
-/// time, and a newer snapshot comes from a newer leader.
+/// Buffer for the metadata snapshot that is being received in chunks. One buffer is enough: a Raft leader sends a
+/// member one snapshot at a time, and a newer snapshot comes from a newer leader.
 #[derive(Default)]
 pub(super) struct Reassembler {
     message: u64,

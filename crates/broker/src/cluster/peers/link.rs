@@ -21,7 +21,7 @@ use crate::cluster::dialer::Dialer;
 
 /// Maximum number of requests waiting to be sent. Further requests fail immediately.
 const MAX_QUEUED: usize = 1024;
-/// Size of the output buffer, in bytes, at which the link stops taking requests from its queue.
+/// Size of the connection's output buffer, in bytes, at which no more queued requests are added to it.
 const MAX_BUFFERED: usize = 1 << 20;
 /// Backoff after a failed connection attempt. Requests fail immediately during the backoff.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
@@ -40,10 +40,10 @@ pub(super) struct QueuedRequest {
 pub(super) struct Link(mpsc::Sender<QueuedRequest>);
 
 impl Link {
-    /// Spawns the task for a link to `address`.
+    /// Spawns the task that maintains a connection to the node at `address`.
     ///
-    /// If the oldest in-flight request gets no response within `request_timeout`, all links that share `lost`
-    /// reconnect, because a TCP connection can stall for much longer than the network partition lasted.
+    /// If the oldest in-flight request gets no response within `request_timeout`, all connections that share the `lost`
+    /// channel are reopened, because a TCP connection can stall for much longer than the network partition lasted.
     /// `connection_refused` is set to whether the last connection attempt found the port closed.
     pub fn new(
         env: &Env,
@@ -89,7 +89,8 @@ impl QueuedRequest {
 
 struct LinkTask {
     dialer: Arc<Dialer>,
-    /// Random link ID. With the connection number in each [`PeerRequest`], it lets the receiver detect stale requests.
+    /// Random ID that stays the same across reconnects. Each [`PeerRequest`] carries it together with a count of the
+    /// connections opened so far, so the receiver can reject a request that arrives on a superseded connection.
     id: u64,
     connections: u64,
     address: HostPort,
@@ -139,7 +140,8 @@ impl LinkTask {
                     not_before = Instant::now() + RECONNECT_BACKOFF;
                 }
             }
-            // Queued requests fail too, because they may depend on an earlier request that was lost.
+            // When the connection is lost, requests that are still queued fail too, because they may depend on an
+            // earlier request that was lost.
             while let Ok(request) = self.inbox.try_recv() {
                 request.fail(SubmitError::NotController);
             }

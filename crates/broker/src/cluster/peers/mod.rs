@@ -54,7 +54,8 @@ impl TrafficClass {
             TrafficClass::Discovery | TrafficClass::Heartbeats => Duration::from_secs(2),
             // The receiver responds to a Raft message as soon as it arrives, without waiting for it to be processed.
             TrafficClass::Raft => Duration::from_millis(1500),
-            // A snapshot chunk takes time to transfer, and a controller request has to be committed.
+            // These timeouts are long because a snapshot chunk takes time to transfer, and a controller request has to
+            // be committed.
             TrafficClass::Snapshots | TrafficClass::ControllerRequests => Duration::from_secs(30),
         }
     }
@@ -65,7 +66,7 @@ impl TrafficClass {
 struct Links {
     by_class: HashMap<TrafficClass, Link>,
     lost: watch::Sender<()>,
-    /// Whether the last connection attempt was refused because the port was closed.
+    /// Whether the last attempt to connect to this node was refused because the port was closed.
     connection_refused: Arc<AtomicBool>,
 }
 
@@ -74,8 +75,8 @@ pub(crate) struct Peers {
     env: Env,
     /// Dialer for discovery, Raft and controller traffic.
     controller_dialer: Arc<Dialer>,
-    /// Dialer for replication traffic, and the name of the inter-broker listener if it differs from the controller
-    /// listener.
+    /// Opener of connections for replication traffic, and the name of the inter-broker listener if it differs from the
+    /// controller listener.
     broker_dialer: (Arc<Dialer>, Option<String>),
     weak_self: Weak<Peers>,
     /// The information that this node returns to discovery requests. `None` until startup has determined it.
@@ -84,18 +85,18 @@ pub(crate) struct Peers {
     controller: OnceLock<ControllerHandle>,
     incoming: Mutex<Reassembler>,
     links: Mutex<HashMap<HostPort, Links>>,
-    /// The highest connection number on which each remote link has sent a controller request, keyed by link ID. A
-    /// request on an older connection is stale: its sender has treated it as lost and may have sent other requests
-    /// since.
+    /// For each remote sender (keyed by its link ID, which survives reconnects), the number of the newest connection on
+    /// which it has sent a controller request. A request on an older connection is stale: its sender has treated it as
+    /// lost and may have sent other requests since.
     latest_connections: Mutex<HashMap<u64, u64>>,
-    /// The address that each node reported during discovery, keyed by directory ID, with the address that the metadata
-    /// had for the node when the report was first used. The reported address takes precedence until the address in the
-    /// metadata changes.
+    /// Addresses that nodes reported in discovery requests, keyed by directory ID. Each is paired with the node's
+    /// address in the cluster metadata at the time the report was first used. The reported address takes precedence
+    /// until the address in the metadata changes.
     reported_addresses: Mutex<HashMap<Uuid, (HostPort, Option<HostPort>)>>,
 }
 
-/// Maximum number of entries in each of `latest_connections` and `reported_addresses`. It is many times the number that
-/// a cluster needs.
+/// Maximum number of entries in each of the maps `latest_connections` and `reported_addresses`, which remote nodes add
+/// to. It is many times the number that a cluster needs.
 const MAX_LINKS: usize = 1_000;
 
 impl Peers {
@@ -171,15 +172,16 @@ impl Peers {
 
     /// Starts routing incoming Raft messages to `log` and forwarded requests to `controller`.
     pub(crate) fn set_log(&self, log: Arc<LocalLog>, controller: ControllerHandle) {
-        // A broker has only one log and one controller handle, so these cells are never set twice.
+        // Setting these cells cannot fail, because this function is called only once: a broker has one metadata log and
+        // one controller handle.
         let _ = (self.log.set(log), self.controller.set(controller));
     }
 
     /// Handles a request from another node. An error is the reason why the connection must be closed.
     pub(crate) fn serve(self: &Arc<Self>, request: PeerRequest) -> BoxFuture<'static, Result<Bytes, String>> {
         if request.request_type == PeerRequestType::Discovery {
-            // A discovery request has a body only after its sender has verified that it is not a copy of another node,
-            // so the address can be trusted.
+            // A discovery request carries the sender's address only after the sender has verified that its data
+            // directory is not a copy of another running node's, so the address can be trusted.
             DiscoveryInfo::decode(&request.body).iter().for_each(|info| self.record_address(info));
             let peers = self.clone();
             return Box::pin(async move {
@@ -253,8 +255,8 @@ impl Peers {
         }
     }
 
-    /// Returns a member's address: the one that it reported during discovery, unless there is none or the address in
-    /// the metadata has changed since.
+    /// Returns a quorum member's address. The address that the member reported during discovery takes precedence,
+    /// unless its address in the metadata has changed since that report.
     fn address(&self, member: &QuorumMember) -> HostPort {
         let recorded = HostPort { host: member.host.clone(), port: u16::try_from(member.port).unwrap_or(0) };
         let mut addresses = self.reported_addresses.lock();
@@ -330,8 +332,8 @@ impl Peers {
         self.discover_with(addresses, Bytes::new()).await
     }
 
-    /// Announces this node's current address in discovery requests to all addresses. Call this only after verifying
-    /// that this node is not a copy of another node.
+    /// Announces this node's current address in discovery requests to all `addresses`. Call this only after verifying
+    /// that this node's data directory is not a copy of another running node's.
     pub(crate) async fn announce(&self, addresses: &[HostPort]) {
         let body = self.discovery_info.borrow().as_ref().map(DiscoveryInfo::encode).unwrap_or_default();
         self.discover_with(addresses, body).await;

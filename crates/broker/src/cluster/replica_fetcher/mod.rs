@@ -89,12 +89,12 @@ impl ReplicaFetchers {
         }
         let mut by_leader = self.by_leader.lock();
         by_leader.retain(|leader, followed| {
-            // Removing the entry drops the sender, which stops the fetcher.
+            // Removing a leader's map entry closes the channel to its replica fetcher, which stops the fetcher.
             let is_needed = assignments.contains_key(leader);
             let updated = assignments.remove(leader).unwrap_or_default();
             followed.send_if_modified(|current| {
-                // Only a changed partition set or leader epoch interrupts the fetcher. It picks up ISR changes at its
-                // next fetch.
+                // The in-flight fetch is interrupted only if the set of partitions or a leader epoch changes. The
+                // fetcher picks up ISR changes at its next fetch.
                 let epochs = |all: &BTreeMap<PartitionKey, FollowerAssignment>| {
                     all.iter().map(|(key, state)| (*key, state.epoch)).collect::<Vec<_>>()
                 };
@@ -149,8 +149,8 @@ impl Fetcher {
             let mut changes = self.followed.clone();
             let fetched = tokio::select! {
                 biased;
-                // The leader may delay the in-flight fetch for a long time, so the fetcher abandons it and requests the
-                // new assignment immediately in a new session.
+                // The set of partitions to fetch has changed. The leader may hold the in-flight fetch for a long time,
+                // so the fetcher abandons it and starts a new fetch session immediately.
                 changed = changes.changed() => {
                     connection = None;
                     session.reset();

@@ -144,8 +144,8 @@ impl ReplicaFetchSession {
                     || has_disk_space && throttle.throttled_until(log, now).is_none()
             };
             let Some((_, position)) = next.filter(may_fetch) else {
-                // The partition cannot be fetched now, for example because it is unflushed or throttled. No event
-                // signals when that ends, so it is retried after a backoff.
+                // The partition cannot be fetched now, for example because its last appended records are not flushed
+                // yet or replication is throttled. No event signals when that ends, so it is retried after a backoff.
                 state.backoff_until = Some(now + PARTITION_BACKOFF);
                 backing_off.insert(key);
                 if state.sent_position.take().is_some() {

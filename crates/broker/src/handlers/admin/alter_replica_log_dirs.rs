@@ -46,9 +46,9 @@ pub(crate) fn handle(cx: &Context<'_>, request: AlterReplicaLogDirsRequest) -> A
     AlterReplicaLogDirsResponse::default().with_results(results.collect())
 }
 
-/// Checks whether a replica can be placed in a directory whose own validation result is `dir_status`. The checks run in
-/// the same order as in Kafka. Only the length of the topic name is passed, to avoid copying a long name for each of up
-/// to a million partitions.
+/// Checks whether a replica can be placed in a log directory. `dir_status` is the result of validating the directory
+/// itself. The checks run in the same order as in Kafka. Only the length of the topic name is passed, to avoid copying
+/// a long name for each of up to a million partitions.
 fn check(
     topic: Option<&Topic>,
     dir_status: Result<(), ErrorCode>,

@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(alter("1", &[]), Ok(Vec::new()));
     }
 
-    /// The expected messages are those of Apache Kafka 4.3.1.
+    /// Checks that invalid log level changes get the same error messages as in Apache Kafka 4.3.1.
     #[test]
     fn invalid_changes_get_kafka_error_messages() {
         let (request, config) = (ErrorCode::InvalidRequest, ErrorCode::InvalidConfig);

@@ -79,8 +79,8 @@ pub(super) async fn alter_resources(
     let submitted: Vec<ConfigResource> = resources.iter().map(|changes| changes.resource.clone()).collect();
     let (done, response) = oneshot::channel();
     let controller = cx.broker.controller.clone();
-    // A separate task holds the lock until the write completes, so the next request sees this write even if the client
-    // disconnects.
+    // A separate task holds the config change lock until the controller has responded, so the next request sees this
+    // change even if the client disconnects.
     cx.broker.env.tasks.spawn_control(Box::pin(async move {
         let response = controller.set_configs(SetConfigs { resources, validate_only }).await;
         drop(lock);
@@ -235,7 +235,8 @@ fn resource(resource_type: i8, name: String) -> Result<ConfigResource, AlterConf
         CLIENT_METRICS => Ok(ConfigResource::ClientMetrics(name)),
         GROUP if name.is_empty() => Err(invalid_request("Default group resources are not allowed.".into())),
         GROUP => Ok(ConfigResource::Group(name)),
-        // This includes `BROKER_LOGGER`, which only IncrementalAlterConfigs supports.
+        // `BROKER_LOGGER` is also rejected here as an unknown resource type, because only IncrementalAlterConfigs
+        // supports it.
         other => Err(invalid_request(format!("Unknown resource type {other}"))),
     }
 }

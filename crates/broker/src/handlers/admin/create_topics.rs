@@ -38,8 +38,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> Cr
                 results.push(error_result(&topic.name, error, QUOTA_EXCEEDED.into()));
             }
             Ok(topic) => topics.push(topic),
-            // The topic is forwarded without its invalid configs so that the controller reports `TOPIC_ALREADY_EXISTS`,
-            // which takes precedence.
+            // The topic exists, and `TOPIC_ALREADY_EXISTS` takes precedence over `INVALID_CONFIG`. It is forwarded
+            // without its invalid configs so that the controller reports that error.
             Err(_) if image.topic(&topic.name).is_some() => {
                 topics.push(NewTopic { name: topic.name.to_string(), ..NewTopic::default() });
             }

@@ -89,7 +89,8 @@ async fn create_token(
     let token_id = base64::encode_id(env.random.uuid());
     let hmac = TokenHmac::new(config.secret_key.reveal(), &token_id);
     let (password, salts) = (hmac.password(), Hash::ALL.map(|hash| (hash, env.random.bytes(SALT_BYTES))));
-    // Derivations run one at a time because any user can request a token and the blocking thread pool is small.
+    // SCRAM credentials are derived for one token at a time, because any user can request a token and the blocking
+    // thread pool is small.
     let lock = cx.broker.token_derivation_lock.clone().lock_owned().await;
     let derive = move || {
         let _lock = lock;

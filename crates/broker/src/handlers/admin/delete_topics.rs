@@ -81,8 +81,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> De
     respond(results)
 }
 
-/// Deletes the topics and waits for the reconciler, so that this broker no longer serves them when the function
-/// returns.
+/// Deletes the topics and waits until this broker has applied the change, so that it no longer serves them when the
+/// function returns.
 async fn delete(cx: &Context<'_>, topics: Vec<TopicRef>) -> Result<Vec<DeleteTopicResult>, SubmitError> {
     let deleted = cx.broker.controller.delete_topics(DeleteTopics { topics }).await?;
     cx.broker.reconciler.wait_until_caught_up().await;

@@ -20,7 +20,7 @@ pub(crate) struct CacheableMetadata<'a> {
     pub(super) all: Option<AllTopics<'a>>,
 }
 
-/// The inputs for describing all topics, and the cache to use.
+/// The inputs for building a Metadata response that lists all topics, and the cache of that response.
 pub(super) struct AllTopics<'a> {
     pub(super) image: Arc<Image>,
     /// The authorized-operations bit field to report for every topic.
@@ -41,7 +41,7 @@ struct AllTopicsCacheKey {
     operations: i32,
     /// The metadata offset of the most recent change to a topic or partition.
     changed_at: Offset,
-    /// The leader epoch of `__meta`, which is also listed.
+    /// The leader epoch of the metadata log, which the response lists as the topic `__meta`.
     epoch: LeaderEpoch,
 }
 

@@ -26,8 +26,9 @@ impl AutoCreator {
         let topic =
             NewTopic { name: name.to_owned(), num_partitions: -1, replication_factor: -1, ..NewTopic::default() };
         let defaults = cx.broker.settings.topic_defaults(&cx.broker.controller.image());
-        // Clients of every version retry on `UNKNOWN_TOPIC_OR_PARTITION`, and the quota may allow the creation by then.
-        // A topic that has stray partitions should be restored, not replaced by an empty topic.
+        // The topic is not created if it is internal, if the quota is exceeded, or if its old partitions are in
+        // `stray/`, from which it should be restored instead of replaced by an empty topic. Clients of every version
+        // retry on `UNKNOWN_TOPIC_OR_PARTITION`, and the quota may allow the creation by then.
         if is_internal(name)
             || cx.broker.partitions.strays().has_topic(name)
             || !charge_topic_creation(cx, &topic, &defaults, true)

@@ -52,7 +52,8 @@ async fn describe_metadata_log(cx: &Context<'_>) -> PartitionData {
         Ok(members) => members,
         Err(_) => return partition.with_error_code(ErrorCode::NotLeaderOrFollower.code()).with_high_watermark(-1),
     };
-    // A single-member quorum has no followers to track, so any member state is stale.
+    // A single-member quorum has no followers, so any follower progress that the leader still reports is stale and is
+    // ignored.
     let members = if image.quorum().count() > 1 { members } else { Vec::new() };
     let ends = members.iter().map(|member| member.log_end);
     let log_end = ends.max().unwrap_or(0).max(controller.end_offset());

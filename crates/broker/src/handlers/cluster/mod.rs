@@ -27,7 +27,7 @@ use crate::settings::LiveSettings;
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
-/// The broker services that the cluster handlers use.
+/// The broker components that the handlers of cluster description APIs, such as Metadata and DescribeCluster, use.
 pub(crate) struct Services {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,

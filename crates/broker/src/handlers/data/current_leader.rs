@@ -14,11 +14,12 @@ use super::Context;
 use crate::cluster::NodeEndpoint;
 use crate::handlers::text;
 
-/// The first Produce version with leader hints.
+/// The first Produce version whose error responses can name the current leader (KIP-951).
 const FIRST_PRODUCE_WITH_HINTS: i16 = 10;
 const FIRST_FETCH_WITH_HINTS: i16 = 16;
 
-/// Collects the leaders that one response refers to.
+/// Collects the current leaders that one response redirects the client to (KIP-951), so that their endpoints can be
+/// added to it.
 struct LeaderHints {
     image: Arc<Image>,
     node_id: i32,
@@ -50,7 +51,7 @@ impl LeaderHints {
     }
 
     fn endpoints(self, cx: &Context<'_>) -> impl Iterator<Item = NodeEndpoint> {
-        // Most responses have no leader hints, so the endpoint lookup is usually skipped.
+        // Most responses do not name a new leader (KIP-951), so the endpoint lookup is usually skipped.
         let brokers = match self.leader_ids.is_empty() {
             true => Vec::new(),
             false => cx.broker.advertised.unfenced_brokers(&self.image, cx.origin),

@@ -67,7 +67,8 @@ async fn delete(
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
-    // The epoch is read before the offsets, so the controller rejects the request if leadership changes in between.
+    // The leader epoch is read before the partition's offsets, so the controller rejects the deletion if leadership
+    // changes in between.
     let leader_epoch = Some(partition.offsets().leader_epoch);
     let offsets = partition.offsets();
     let offset = if offset == HIGH_WATERMARK { offsets.high_watermark } else { offset };

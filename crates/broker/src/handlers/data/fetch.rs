@@ -45,8 +45,8 @@ const FIRST_WITH_SESSIONS: i16 = 7;
 const READ_COMMITTED: i8 = 1;
 /// Maximum length of a client's rack ID, in bytes. A longer rack ID is ignored.
 const MAX_RACK_BYTES: usize = 1_000;
-/// A fetch with more partition results than this waits at most [`LARGE_FETCH_MAX_WAIT`], because the memory that it
-/// uses while waiting is not tracked.
+/// A fetch with more partition results than this waits at most [`LARGE_FETCH_MAX_WAIT`], because the memory that those
+/// results use while it waits does not count toward any limit.
 const LARGE_FETCH_PARTITIONS: usize = 1_000;
 const LARGE_FETCH_MAX_WAIT: Duration = Duration::from_secs(1);
 
@@ -62,12 +62,13 @@ struct FetchParams {
     /// Whether the request uses the debugging replica ID (-2) to read the local replica even if it is not the leader.
     /// Nodes use this to repair lost records.
     is_debug_fetch: bool,
-    /// Whether this is a follower or repair fetch from a client that is authorized to act as a cluster node.
+    /// Whether the request comes from an authorized cluster node that is fetching as a follower or to repair corrupt
+    /// records in its own log.
     is_node: bool,
     /// The consumer's rack, if it sent one. Such a consumer may fetch from a follower (KIP-392).
     rack: Option<Box<str>>,
-    /// Whether this is a follower that serves consumers (KIP-392), and so must receive every high watermark change
-    /// immediately.
+    /// Whether the fetcher is a follower that serves consumers (KIP-392), and so must receive every high watermark
+    /// change immediately.
     needs_high_watermark: bool,
 }
 
@@ -96,7 +97,8 @@ fn has_debug_replica_id(request: &FetchRequest) -> bool {
     [request.replica_id, request.replica_state.replica_id].contains(&BrokerId(DEBUGGING_CONSUMER))
 }
 
-/// Returns whether the request is a replication or repair fetch from an authorized cluster node.
+/// Returns whether the request comes from an authorized cluster node that is fetching as a follower or to repair
+/// corrupt records in its own log.
 fn is_from_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
     let config = broker.settings.config();
     (follower(request).is_some() || has_debug_replica_id(request))
@@ -118,7 +120,7 @@ struct FetchResult<'a> {
     beyond_end: Vec<usize>,
     /// The position of the metadata log in the fetch order, if it is one of the fetched partitions.
     meta: Option<u64>,
-    /// When the replication throttle next allows data for a throttled follower.
+    /// The time at which the replication throttle next allows sending data to this follower, if it is throttled.
     throttled_until: Option<Instant>,
 }
 
@@ -143,7 +145,7 @@ struct PartitionRead {
     /// The location of the records if they are sent directly from the log file. `data` then contains a placeholder for
     /// them.
     in_file: Option<BatchSlice>,
-    /// The topic's traffic metrics, or `None` for the metadata log and for results without a read.
+    /// The topic's traffic metrics, or `None` if this is the metadata log or the partition's log was not read.
     traffic: Option<Arc<TopicTraffic>>,
     /// The offset up to which the client may read: the high watermark for a consumer, the log end offset for a
     /// follower.
@@ -175,7 +177,8 @@ impl PartitionRead {
     }
 }
 
-/// Handles a Fetch request. Returns the response and, in order, the file ranges that fill its record placeholders.
+/// Handles a Fetch request. Returns the response and the log file ranges to send with zero-copy, in the order of their
+/// placeholders in the response.
 pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (FetchResponse, VecDeque<FileSlice>) {
     let none = VecDeque::new;
     let max_bytes =
@@ -235,8 +238,8 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
             traffic.record_fetch(records.len() as u64);
         }
     }
-    // Every partition that has records appears in the response in this order, so the file ranges match the
-    // placeholders.
+    // Records that are sent directly from log files have placeholders in the response. The file ranges are collected in
+    // the response's partition order, so that they match those placeholders.
     let files = result
         .partitions
         .iter_mut()
@@ -272,8 +275,8 @@ async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: 
     {
         let deadline = result.throttled_until.map_or(deadline, |until| deadline.min(until));
         let (missing, meta) = ((params.min_bytes - result.records.bytes) as u64, result.meta);
-        // Records below `min_bytes` are dropped and reread later, so that a waiting fetch does not hold response memory
-        // that other fetches need.
+        // If the records read so far total less than `min_bytes`, they are dropped and reread after the wait, so that a
+        // waiting fetch does not hold response memory that other fetches need.
         let has_records = result.records.bytes > 0;
         if has_records {
             result = FetchResult::empty(cx, params);
@@ -357,7 +360,7 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
     result
 }
 
-/// The state shared by all partition reads of one pass.
+/// The state shared by the partition reads in one pass over the partitions of a Fetch request.
 struct FetchContext<'a> {
     cx: &'a Context<'a>,
     image: Arc<Image>,
@@ -375,7 +378,7 @@ impl<'a> FetchContext<'a> {
         FetchContext { cx, image, access, params, waiter: targets.waiter().clone() }
     }
 
-    /// Looks up the partition and registers a watch, so that the fetch is notified of any later change.
+    /// Looks up the partition and subscribes to it, so that the fetch is notified of any later change.
     fn find_and_watch(&self, position: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
         let cx = Context { access: self.access.as_ref(), ..*self.cx };
         loop {
@@ -386,7 +389,8 @@ impl<'a> FetchContext<'a> {
             }
             target.watch = Some(partition.watches().add(&self.waiter, position));
             target.progress = None;
-            // The partition may have been closed or deleted before the watch was added, so the loop looks it up again.
+            // The partition may have been closed or deleted just before the fetch subscribed to its changes, so the
+            // loop looks it up again.
         }
     }
 
@@ -409,7 +413,7 @@ impl<'a> FetchContext<'a> {
         let (node_id, PartitionKey { topic_id, index }) = (settings.node_id(), partition.key);
         let replicas = self.image.topic_by_id(topic_id)?.partition(index)?.replicas();
         let rack_of = |id| advertised.rack(&self.image, self.cx.origin, id);
-        // This check avoids taking the partition lock for most fetches.
+        // Checking the racks first avoids taking the partition lock for most fetches.
         let is_elsewhere = rack_of(node_id) != Some(rack) && replicas.iter().any(|id| rack_of(*id) == Some(rack));
         is_elsewhere.then(|| partition.read_replica(rack, rack_of, offset)).flatten().filter(|id| *id != node_id)
     }
@@ -536,8 +540,8 @@ fn read_error_code(
     match error {
         ReadError::Removed => ErrorCode::UnknownTopicOrPartition,
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        // A repair fetch gets a final error. With a retriable one, replicas that lack the same records would wait for
-        // each other.
+        // A replica that is fetching to repair its own log gets a non-retriable error. With a retriable one, replicas
+        // that lack the same records would wait for each other.
         ReadError::Corrupt { .. } if params.is_debug_fetch => ErrorCode::CorruptMessage,
         // The records can be repaired from another replica, so the client gets a retriable error.
         ReadError::Corrupt { .. } if matches!(partition, Readable::Data(partition) if partition.is_repairable()) => {
@@ -568,8 +572,8 @@ fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) 
     let is_allowed = |name: &str| match (cx.access, params.follower) {
         _ if params.is_node => true,
         (_, Some(_)) => false,
-        // Once SCRAM users have been created, the metadata log contains credentials that allow offline password
-        // guessing, even if those users were deleted.
+        // Without an authorizer, clients may read the metadata log only if no SCRAM user has ever been created. Its
+        // credentials allow offline password guessing, even after the users are deleted.
         (None, None) => name != topics::META || image.salt_secret().is_empty(),
         (Some(access), None) if name == topics::META => access.authorize_cluster(Operation::ClusterAction),
         (Some(access), None) => access.authorize_read(name),
@@ -581,7 +585,8 @@ fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) 
         allowed(found.name())?;
         found
     } else {
-        // Authorization comes first, so that an unauthorized client cannot learn whether the topic exists.
+        // Authorization is checked before the topic lookup, so that an unauthorized client cannot learn whether the
+        // topic exists.
         allowed(topic)?;
         topics::find_by_name(image, topic)?
     };
@@ -629,7 +634,8 @@ fn respond(cx: &Context<'_>, mut kind: FetchKind, result: FetchResult<'_>, param
     let targets = kind.targets();
     for (position, read) in result.partitions {
         let Some(key) = targets.get(position).map(|target| target.key.clone()) else { continue };
-        // An error resets the sent offsets, so the next result is always included in the response.
+        // After an error, the session forgets which offsets it last sent for the partition, so the partition is always
+        // included in the next response.
         let sent_offsets = read.sent_offsets.unwrap_or(NO_OFFSETS_SENT);
         let has_changed = targets.record_sent(position, sent_offsets, is_incremental && read.has_records());
         if has_changed || !is_incremental || read.sent_offsets.is_none() || read.is_diverging() {

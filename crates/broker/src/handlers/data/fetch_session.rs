@@ -28,8 +28,8 @@ const FINAL_EPOCH: i32 = -1;
 const MIN_EVICTION_MS: u64 = 120_000;
 /// Maximum number of partitions in one session.
 const MAX_PARTITIONS: usize = 100_000;
-/// Maximum number of partitions across all sessions. They use about 230 MB, plus 170 MB if each belongs to a different
-/// topic with a long name.
+/// Maximum number of partitions across all fetch sessions. At this limit they use about 230 MB, plus 170 MB if each
+/// belongs to a different topic with a long name.
 const MAX_TOTAL_PARTITIONS: usize = 500_000;
 
 struct CachedSession {
@@ -98,7 +98,8 @@ impl FetchKind {
     }
 }
 
-/// A session that is in use by a request. Dropping it returns the partitions to the cached session.
+/// A fetch session that is in use by a request, which has taken the session's partitions out of the cache. Dropping
+/// this value puts them back.
 pub(crate) struct OpenSession {
     id: i32,
     session: Arc<Mutex<CachedSession>>,
@@ -170,8 +171,8 @@ impl FetchSessions {
         let mut open = OpenSession { id, session: shared, targets };
         if !open.targets.update(request) {
             self.close(id);
-            // The session exceeded a limit. The client falls back to a full fetch, which gets a new session only if one
-            // fits.
+            // The session exceeded a limit on its partition count or topic name length. The client falls back to a full
+            // fetch, which gets a new session only if it is within the limits.
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(open)
@@ -215,8 +216,9 @@ impl FetchSessions {
         id
     }
 
-    /// Reserves a cache slot and partition budget for a new session, and returns whether that succeeded. Evicts
-    /// eligible sessions in least recently used order, but none if evicting all of them would not free enough.
+    /// Reserves space in the cache for a new fetch session and its partitions, and returns whether that succeeded.
+    /// Evicts eligible sessions, least recently used first. Evicts nothing if the new session would not fit even with
+    /// all eligible sessions gone.
     fn reserve_or_evict(
         &self,
         by_id: &mut SessionsById,

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::Context;
 
-/// The value that a request uses for a missing producer ID or epoch.
+/// The value (-1) that an InitProducerId request uses for a missing producer ID or epoch.
 const NONE: i64 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: InitProducerIdRequest) -> InitProducerIdResponse {
@@ -33,7 +33,8 @@ async fn producer_id(cx: &Context<'_>, request: &InitProducerIdRequest) -> Resul
     // Without a transactional ID, Kafka ignores the producer's existing ID and epoch and assigns a new ID.
     cx.broker.producer_ids.next().await.map(|id| (id, 0)).map_err(|e| {
         warn!("failed to allocate a producer ID: {e}");
-        // Kafka returns the same error, which clients of every version retry.
+        // Kafka also returns `COORDINATOR_LOAD_IN_PROGRESS` if it cannot allocate a producer ID, and clients of every
+        // version retry on it.
         ErrorCode::CoordinatorLoadInProgress
     })
 }

@@ -26,7 +26,7 @@ use crate::settings::LiveSettings;
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;
 
-/// The broker services that the data handlers use.
+/// The broker components that the handlers of data path APIs, such as Produce and Fetch, use.
 pub(crate) struct Services {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,

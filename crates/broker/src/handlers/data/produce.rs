@@ -66,7 +66,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> Produce
     let topics = append_all(cx, request.topic_data, acks).await;
     let needs_leader_check =
         topics.iter().flat_map(|(_, partitions)| partitions).any(|partition| partition.leadership.is_some());
-    // An isolated broker would not know about a new leader, so it catches up with the quorum first.
+    // Before `OUT_OF_ORDER_SEQUENCE_NUMBER` is returned, this broker confirms that it is still the leader. It first
+    // catches up with the metadata quorum, because an isolated broker would not know about a new leader.
     let is_caught_up = needs_leader_check && cx.broker.controller.catch_up().await.is_ok();
     let mut responses = Vec::with_capacity(topics.len());
     for (mut topic, partitions) in topics {
@@ -161,7 +162,8 @@ fn append_partition(
 ) -> Result<PendingPartition, ProduceRejection> {
     let acks = acks.map_err(|error| reject(error, None))?;
     let topic = match found {
-        // If an authorizer is configured, it has already limited writes to the audit topic to cluster nodes.
+        // Only cluster nodes may write to the audit topic. If an authorizer is configured, that was checked before this
+        // handler; without one, every write is rejected here.
         Ok(ResolvedTopic::Topic(topic)) if topic.id == AUDIT_TOPIC_ID && cx.access.is_none() => {
             return Err(reject(ErrorCode::InvalidTopicException, Some("__audit is read-only".into())));
         }
@@ -237,8 +239,8 @@ async fn wait_for_ack(pending: PendingPartition, deadline: Instant) -> Partition
     error.response(response.index)
 }
 
-/// Returns whether the local metadata still shows this broker as the leader in the same epoch. This is checked because
-/// a sequence gap can be fatal for an idempotent producer.
+/// Returns whether the local metadata still shows this broker as the partition's leader in the same epoch. This is
+/// checked before returning `OUT_OF_ORDER_SEQUENCE_NUMBER`, because that error can be fatal for an idempotent producer.
 fn still_leads(cx: &Context<'_>, leadership: &AssumedLeadership) -> bool {
     let image = cx.broker.controller.image();
     let state = image.topic_by_id(leadership.key.topic_id).and_then(|topic| topic.partition(leadership.key.index));
@@ -250,7 +252,8 @@ struct ProduceRejection {
     error: ErrorCode,
     message: Option<String>,
     record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// See [`PendingPartition::leadership`].
+    /// The leadership to confirm before an `OUT_OF_ORDER_SEQUENCE_NUMBER` error is returned. See
+    /// [`PendingPartition::leadership`].
     leadership: Option<AssumedLeadership>,
 }
 

@@ -23,7 +23,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
     let image = cx.broker.controller.image();
     let by_topic_id = cx.version() >= FIRST_WITH_TOPIC_IDS;
     let max_metadata = cx.broker.settings.config().groups.offset_metadata_max_bytes;
-    // `topics` collects the per-partition validation errors, which do not depend on the group's state.
+    // `topics` collects the error of each partition that fails validation, such as an unknown topic. These checks do
+    // not depend on the group's state.
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut commits = Vec::with_capacity(request.topics.len());
     for topic in request.topics {

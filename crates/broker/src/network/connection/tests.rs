@@ -55,7 +55,8 @@ fn started_request_completes_even_if_client_does_not_read() {
         let request = InitProducerIdRequest::default().with_transactional_id(None).with_producer_id(ProducerId(-1));
         send(&mut client, &request.with_producer_epoch(-1), 3).await;
         wait_until("producer ID allocation should block on the metadata fsync", || commit.blocked_calls() > 0).await;
-        // Above the soft limit, a connection with unsent responses cannot start new requests.
+        // Push the broker's total of unsent response bytes above its soft limit, at which a connection with unsent
+        // responses cannot start new requests.
         while !network.responses.exceeds_soft_limit() {
             network.responses.add(MAX_UNSENT_BYTES);
         }

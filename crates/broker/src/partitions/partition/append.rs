@@ -190,8 +190,8 @@ impl Partition {
         ack
     }
 
-    /// Adds the partition to the unclean partition list, so that a crash triggers recovery of its log. Call this before
-    /// any write to the log.
+    /// Adds the partition to the on-disk list of logs that need recovery after a crash. Call this before any write to
+    /// the log.
     pub(super) fn mark_unclean(&self, state: &mut State) -> Result<(), ProduceError> {
         if state.is_marked_unclean {
             return Ok(());
@@ -207,7 +207,9 @@ impl Partition {
                 return Err(ProduceError::OutOfResources);
             }
             Err(e) => {
-                error!(topic = %self.topic, partition = self.key.index, "cannot add the partition to the unclean partition list before writing to it: {e}");
+                error!(topic = %self.topic, partition = self.key.index,
+                    "cannot add the partition to the unclean partition list (the logs to recover after a crash) \
+                     before writing to it; marking the data directory as failed: {e}");
                 self.fail(state, &e.to_string());
                 return Err(ProduceError::DirectoryFailed);
             }
@@ -220,8 +222,8 @@ impl Partition {
             AppendError::LargerThanSegment { .. } => ProduceError::LargerThanSegment,
             AppendError::ResourceExhausted(e) => {
                 self.dir.record_write_error(&e);
-                // This is logged at debug level because every produce request can hit the error until the resource is
-                // available again.
+                // This is logged at debug level because every produce request can hit the error until disk space or
+                // file descriptors are available again.
                 debug!(topic = %self.topic, partition = self.key.index, "append rejected for lack of disk space or file descriptors: {e}");
                 ProduceError::OutOfResources
             }

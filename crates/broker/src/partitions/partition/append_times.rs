@@ -10,7 +10,8 @@ use chronik_protocol::types::Offset;
 
 const SAMPLE_INTERVAL_MS: i64 = 1_000;
 const MAX_SAMPLES: usize = 128;
-/// Resolution of old samples: thinning keeps the gap between two samples within their age divided by this value.
+/// Limits how far old samples of append times are thinned out: the time between two adjacent samples is at most their
+/// age divided by this value.
 const AGE_DIVISOR: i64 = 4;
 
 #[derive(Clone, Copy)]
@@ -23,7 +24,8 @@ struct Sample {
 pub(crate) struct AppendTimes {
     /// Samples in ascending order of both offset and time.
     samples: VecDeque<Sample>,
-    /// The latest append, if it came too soon after the last sample to be sampled itself.
+    /// The offset and time of the latest append, if it came too soon after the last stored sample to be stored as a
+    /// sample itself.
     skipped: Option<Sample>,
 }
 
@@ -44,8 +46,8 @@ impl AppendTimes {
             self.skipped = Some(sample);
             return;
         }
-        // The last append before an idle period becomes a sample, so that earlier appends are not interpolated across
-        // that period.
+        // The time of the last append before an idle period is always stored, so that the estimated times of earlier
+        // offsets are not interpolated across that period.
         if let Some(skipped) = self.skipped.take().filter(|skipped| now_ms - skipped.time_ms >= SAMPLE_INTERVAL_MS) {
             self.push(skipped);
         }

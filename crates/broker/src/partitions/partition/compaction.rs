@@ -19,7 +19,8 @@ impl Partition {
         let compaction = self.plan_compaction(first_dirty_offset, options, now_ms)?;
         let replace = |rewritten| {
             let mut state = self.state.lock();
-            // A closed log must not replace segments, because another instance may have opened the same directory.
+            // If the log was closed during compaction, its segments must not be replaced, because the same directory
+            // may have been opened again.
             if state.rejection.is_some() { Ok(false) } else { state.log.replace_segments(rewritten) }
         };
         match compaction.run(should_continue, replace) {

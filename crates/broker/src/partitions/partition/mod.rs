@@ -83,7 +83,7 @@ struct State {
     role: Role,
     config: Arc<TopicConfig>,
     produces: DelayedProduces,
-    /// Whether the partition is in the unclean partition list, so that a crash triggers recovery of its log.
+    /// Whether the partition is in the on-disk list of logs that need recovery after a crash.
     is_marked_unclean: bool,
     sync: SyncState,
     /// The error that all further appends fail with. It is set when the partition is deleted or closed, or its log
@@ -189,7 +189,7 @@ impl Partition {
         };
         state.config = config;
         if self.dir.has_failed() {
-            // A failed directory acknowledges nothing, regardless of the flush mode.
+            // After the data directory has failed, no produce request is acknowledged, regardless of `flush.mode`.
             state.produces.fail_all(&ProduceError::DirectoryFailed);
         } else if state.config.flush_mode == FlushMode::Async {
             // With `flush.mode=async`, records in the page cache count as flushed, so waiting producers can be
@@ -197,8 +197,8 @@ impl Partition {
             let end = state.log.log_end_offset();
             self.on_flushed(&mut state, end);
         } else {
-            // Records appended with `flush.mode=async` may be only in the page cache, but `flush.mode=sync` guarantees
-            // that they are on disk. If an fsync is running and does not cover them all, another one follows it.
+            // The topic may have just switched from `flush.mode=async` to `sync`, so records that are only in the page
+            // cache must now be fsynced. If a running fsync does not cover them all, another one follows it.
             self.schedule_sync(&mut state);
         }
         if hwm_advanced {
@@ -210,9 +210,9 @@ impl Partition {
         &self.traffic
     }
 
-    /// Returns the approximate wall-clock time in milliseconds at which the record at `offset` was appended. Uses this
-    /// broker's samples if they cover the offset, and otherwise the batch's maximum timestamp. Returns `None` if the
-    /// record cannot be read.
+    /// Returns the approximate wall-clock time in milliseconds at which the record at `offset` was appended. Uses the
+    /// append times that this broker sampled if they cover the offset, and otherwise the batch's maximum timestamp.
+    /// Returns `None` if the record cannot be read.
     pub(crate) fn appended_ms(&self, offset: Offset) -> Option<i64> {
         if let Some(sampled_ms) = self.state.lock().append_times.estimate_ms(offset) {
             return Some(sampled_ms);
@@ -232,8 +232,8 @@ impl Partition {
         }
     }
 
-    /// Returns the number of bytes that have become readable by consumers since the partition was opened. If it is read
-    /// before [`Partition::offsets`], it counts only bytes below the high watermark returned there.
+    /// Returns the number of bytes that have become readable by consumers since the partition was opened. Call this
+    /// before [`Partition::offsets`] to count only bytes below the high watermark that `offsets` returns.
     pub(crate) fn readable_bytes(&self) -> u64 {
         self.readable_bytes.load(Ordering::Acquire)
     }
@@ -249,8 +249,8 @@ impl Partition {
         self.log_end.store(end, Ordering::Release);
         let appended = self.appended_bytes.fetch_add(bytes as u64, Ordering::AcqRel) + bytes as u64;
         if state.uncommitted_appends.len() >= MAX_UNCOMMITTED_APPENDS {
-            // The high watermark has stalled. Dropping every second entry bounds memory, and only makes
-            // `readable_bytes` advance in larger steps.
+            // The list of appends above the high watermark is full, so the high watermark has stalled. Dropping every
+            // second entry bounds memory, and only makes `readable_bytes` advance in larger steps.
             let mut is_kept = false;
             state.uncommitted_appends.retain(|_| {
                 is_kept = !is_kept;
@@ -264,7 +264,7 @@ impl Partition {
         &self.reader
     }
 
-    /// Returns the watches that are notified when this partition changes.
+    /// Returns the subscriptions through which waiting fetches are notified when this partition changes.
     pub(crate) fn watches(&self) -> &Arc<Watches> {
         &self.watches
     }
@@ -284,7 +284,7 @@ impl Partition {
         }
     }
 
-    /// Marks the partition as recently used, which postpones its eviction.
+    /// Marks the partition as recently used, so that its log is not closed as idle.
     pub(crate) fn mark_used(&self) {
         // The flag is usually set already, and skipping the store keeps its cache line shared between cores.
         if !self.used.load(Ordering::Relaxed) {
@@ -294,7 +294,8 @@ impl Partition {
 
     /// Returns whether a request has used this partition since the previous call, and clears the flag.
     pub(crate) fn was_used(&self) -> bool {
-        // The watches are checked too, because incremental fetches do not access a partition that has not changed.
+        // A fetch that is only subscribed to the partition's changes also counts as a use, because an incremental fetch
+        // does not access a partition that has not changed.
         self.watches.were_used() | self.used.swap(false, Ordering::Relaxed)
     }
 

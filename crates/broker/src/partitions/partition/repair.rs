@@ -49,7 +49,7 @@ impl Partition {
         self.log_start.load(Ordering::Acquire) <= self.lost_before.load(Ordering::Acquire)
     }
 
-    /// Returns whether a follower at this position still has records that this replica lost with its first segments.
+    /// Returns whether `follower` still has records that this replica lost when its first segment files went missing.
     /// The follower would delete them if it adopted this log's start offset.
     pub(crate) fn follower_has_lost_records(&self, follower: &FetchPosition) -> bool {
         let is_empty = follower.log_start >= follower.offset;
@@ -79,7 +79,8 @@ impl Partition {
         has_source && state.ranges_to_repair().next().is_some()
     }
 
-    /// Returns the offset from which to fetch a range, and the leader epoch of the preceding record (-1 if unknown).
+    /// Returns the offset from which to fetch the corrupt `range` from another replica, and the leader epoch of the
+    /// preceding record (-1 if unknown).
     ///
     /// For missing segments, offsets below the log start offset are skipped. Corrupt bytes are overwritten in place, so
     /// their whole range is needed.
@@ -107,7 +108,7 @@ impl Partition {
         match state.log.repair(range, batches, now_ms) {
             Ok(fits) => Some(fits),
             Err(e) => {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot write the repaired records to the log: {e}");
+                warn!(topic = %self.topic, partition = self.key.index, "cannot overwrite corrupt records with the copy from another replica; they remain corrupt: {e}");
                 if state.log.is_failed() {
                     self.fail(&mut state, &e.to_string());
                 }

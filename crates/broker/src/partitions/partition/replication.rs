@@ -119,8 +119,8 @@ impl Partition {
 
     /// Returns the position for the follower's next fetch, or `None` if it must not fetch now.
     ///
-    /// A replica that has lost its first segments does not fetch, which keeps it out of the ISR. If it became the
-    /// leader, the other replicas would delete the records that it has lost.
+    /// A replica whose first segment files are missing does not fetch, which keeps it out of the ISR. If it became the
+    /// leader, the other replicas would adopt its log start offset and delete their copies of the missing records.
     pub(crate) fn next_fetch(&self) -> Option<FetchPosition> {
         let mut state = self.state.lock();
         let Role::Follower(follower) = &state.role else { return None };
@@ -252,8 +252,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Truncates the last batch if it is the only one with a leader epoch above `epoch`, the epoch of the leader's next
-    /// batch. Its epoch field, which the CRC does not cover, must be corrupt, so the batch is fetched again.
+    /// Truncates the log's last batch if it is the only one with a leader epoch above `epoch`, which is the epoch of
+    /// the next batch from the leader. Epochs never decrease, so the local batch's epoch field, which the CRC does not
+    /// cover, must be corrupt. The batch is then fetched again.
     fn truncate_batch_with_bad_epoch(&self, state: &mut MutexGuard<'_, State>, epoch: i32) -> Result<(), String> {
         let last = state.log.end_after_truncation(state.log.log_end_offset() - 1).map_err(|e| e.to_string())?;
         if state.log.latest_epoch() > epoch && state.log.epoch_at(last - 1) <= epoch {
@@ -302,8 +303,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Logs a truncation and updates its metrics. `lost` is the part that was known to be committed. After a crash,
-    /// that knowledge comes from the last high watermark checkpoint.
+    /// Logs a truncation and updates the truncation metrics. `lost` is the truncated offset range that was below the
+    /// high watermark, or after a crash, below the last checkpointed high watermark.
     fn report_truncation(&self, truncated: Range<Offset>, lost: Option<Range<Offset>>) {
         let (topic, partition) = (&self.topic, self.key.index);
         if !truncated.is_empty() {

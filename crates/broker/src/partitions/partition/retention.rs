@@ -13,8 +13,9 @@ impl Partition {
     pub(crate) fn advance_log_start(&self, offset: Offset, now_ms: i64) {
         let mut state = self.state.lock();
         if offset > state.log.log_end_offset() && !state.role.is_leader() {
-            // This follower's log ends before the new start offset, so the log restarts there. Otherwise, as a future
-            // leader, it would assign offsets that count as deleted to new records.
+            // This follower's log ends before the new log start offset, so the log is reset to be empty at that offset.
+            // Otherwise, if this replica became the leader, it would append new records at offsets that count as
+            // deleted.
             let reset = self.truncate(&mut state, offset, |log| log.truncate_fully_and_start_at(offset, now_ms));
             if let Err(reason) = reset {
                 warn!(topic = %self.topic, partition = self.key.index, "cannot reset the follower's log to the new log start offset: {reason}");
@@ -34,8 +35,8 @@ impl Partition {
     /// Deletes the segments that exceed the retention limits and returns the number of bytes freed.
     pub(crate) fn apply_retention(&self, now_ms: i64) -> u64 {
         let mut freed_bytes = 0;
-        // The lock is released between steps so that appends can proceed. The end offset is fixed first, which leaves
-        // those appends for the next run.
+        // The lock is released between deletions so that appends can proceed. Only segments below the current high
+        // watermark are considered, so records appended in the meantime are left for the next retention run.
         let end = self.offsets().high_watermark;
         while let Some(retained) = self.retention_step(now_ms, end) {
             freed_bytes += retained.removed_bytes;
@@ -43,7 +44,8 @@ impl Partition {
         freed_bytes
     }
 
-    /// Runs one retention step on the segments below `end`. Returns `None` if no segment was deleted.
+    /// Deletes the next group of segments below offset `end` that exceed the retention limits. Returns `None` if no
+    /// segment was deleted.
     pub(super) fn retention_step(&self, now_ms: i64, end: Offset) -> Option<RetentionResult> {
         let mut state = self.state.lock();
         if state.rejection.is_some() {
@@ -71,8 +73,8 @@ impl Partition {
         state.log.apply_retention(now_ms, end).map_err(|e| e.to_string())
     }
 
-    /// Returns the wall-clock time in milliseconds at which the oldest segment expires, or `None` if its age is tracked
-    /// only while the log is open.
+    /// Returns the wall-clock time in milliseconds at which the oldest segment expires. Returns `None` if that segment
+    /// has no record timestamps, because its age is then tracked only while the log is open.
     pub(crate) fn oldest_expires_ms(&self) -> Option<i64> {
         // After an error, `i64::MIN` makes every retention run check the log.
         self.state.lock().log.oldest_expires_ms().unwrap_or(Some(i64::MIN))

@@ -49,8 +49,8 @@ impl State {
 }
 
 impl Partition {
-    /// Schedules an fsync unless one is already queued or running, in which case that one schedules the next when it
-    /// finishes. If the directory has failed, fails the waiting produce requests instead.
+    /// Schedules an fsync of the log. If one is already queued or running, it schedules the next one itself when it
+    /// finishes. If the data directory has failed, fails the waiting produce requests instead.
     pub(super) fn schedule_sync(self: &Arc<Self>, state: &mut State) {
         if self.queue_sync(state) {
             let partition = self.clone();

@@ -348,9 +348,10 @@ fn role_changes_keep_the_log_open() {
     assert_eq!(partition.log_epoch(), 2);
 }
 
-/// If the recovery point stayed above the truncation point, a restart after a crash would treat the truncated records
-/// as corrupt. The log would then end after records that it does not have, and the leader would count them as
-/// replicated. The order must also hold if the first attempt fails because the disk is full.
+/// Truncation must lower the checkpointed recovery point before it changes the log, even if the first attempt fails
+/// because the disk is full. Otherwise a restart after a crash would treat the truncated records as corrupt. The
+/// follower's log end offset would then cover records that it does not have, and the leader would count them as
+/// replicated.
 #[test]
 fn truncation_lowers_the_recovery_point_first() {
     let fixture = Fixture::new("sync");
@@ -379,8 +380,9 @@ fn truncation_lowers_the_recovery_point_first() {
     assert_eq!(partition.metrics.truncated_records.get(), 2, "the records must be counted as truncated only once");
 }
 
-/// A leader sends each high watermark only once per session, and a follower does not apply the one in a response that
-/// causes a truncation. Without a session reset, consumers of this replica would see no records until the next write.
+/// A leader sends each high watermark value only once per fetch session, and a follower ignores the value in a response
+/// that makes it truncate. The follower must therefore start a new fetch session. Otherwise consumers of this replica
+/// would see no records until the next write.
 #[test]
 fn follower_resets_session_after_truncation_to_get_high_watermark() {
     let fixture = Fixture::new("sync");

@@ -84,8 +84,8 @@ impl Loads {
         subscribers.windows(2).all(|pair| pair[0].topics == pair[1].topics)
     }
 
-    /// Balances a group whose members all have the same subscription, by moving the last partitions of members above
-    /// their share to members below it. Returns whether the result is balanced.
+    /// Balances a group whose members all have the same subscription. Members with more than their fair share give
+    /// their last partitions to members with less. Returns whether the result is balanced.
     fn balance_homogeneous(&mut self, owners: &mut Owners) -> bool {
         let Some(min_share) = owners.len().checked_div(self.counts.len()) else { return true };
         let mut with_one_more = owners.len() % self.counts.len();

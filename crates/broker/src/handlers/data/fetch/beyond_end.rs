@@ -9,12 +9,13 @@ use tokio::time::{Duration, timeout};
 
 use super::{Context, FetchParams, FetchResult, Targets, read_pending};
 
-/// How long to wait for the local metadata to catch up with the quorum. The other partitions of the fetch are delayed
-/// too.
+/// How long to wait for the local metadata to catch up with the quorum before answering a fetch for an offset beyond
+/// the log end. The other partitions of the fetch are delayed too.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Applies all metadata that was committed before the fetch arrived, and then reads the partitions again. If catching
-/// up fails, replaces the errors with `NOT_LEADER_OR_FOLLOWER` so that the consumer refreshes its metadata.
+/// up fails, replaces the `OFFSET_OUT_OF_RANGE` errors with `NOT_LEADER_OR_FOLLOWER` so that the consumer refreshes its
+/// metadata.
 pub(super) async fn confirm_out_of_range<'a>(
     cx: &'a Context<'a>,
     targets: &mut Targets,
@@ -22,7 +23,7 @@ pub(super) async fn confirm_out_of_range<'a>(
     mut result: FetchResult<'a>,
 ) -> FetchResult<'a> {
     let (controller, reconciler) = (&cx.broker.controller, &cx.broker.reconciler);
-    // A standalone node is the only possible leader.
+    // A standalone node needs no leadership check, because no other broker can be the leader.
     if controller.image().quorum().next().is_none() {
         return result;
     }
@@ -32,7 +33,8 @@ pub(super) async fn confirm_out_of_range<'a>(
         is_current
     };
     if let Ok(true) = timeout(CATCH_UP_TIMEOUT, caught_up).await {
-        // The old result holds response memory that the next read needs.
+        // The first read's result is dropped before rereading, because it counts against the memory limit for Fetch
+        // responses.
         drop(result);
         return read_pending(cx, targets, params).await;
     }

@@ -78,8 +78,8 @@ impl FetchContext<'_> {
         match (target.progress.replace(progress), &partition) {
             (Some(before), Readable::Data(_)) => progress.saturating_sub(before),
             (Some(before), Readable::Meta(_)) if before == progress => 0,
-            // The partition was replaced since the last read, or it is the metadata log, whose growth is not measured
-            // in bytes.
+            // The growth is unknown, so the partition must be reread: either its log was replaced since the last read,
+            // or it is the metadata log, whose growth is not measured in bytes.
             _ => u64::MAX,
         }
     }

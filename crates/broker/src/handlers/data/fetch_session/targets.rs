@@ -28,8 +28,8 @@ pub(crate) struct LastSentOffsets {
     pub(crate) log_start: i64,
 }
 
-/// The value before the first response and after an error. It differs from any real offsets, so the next result is
-/// always sent.
+/// Placeholder for a partition's last sent offsets, used before the first response and after an error. It differs from
+/// any real offsets, so the partition is always included in the next response.
 pub(crate) const NO_OFFSETS_SENT: LastSentOffsets = LastSentOffsets { high_watermark: -1, log_start: -1 };
 
 /// The fetch state of one partition.
@@ -40,9 +40,11 @@ pub(crate) struct Target {
     pub(crate) name: WireTopicName,
     pub(crate) request: FetchPartition,
     pub(crate) last_sent: LastSentOffsets,
-    /// The registration for change notifications. `None` before the first read, and always for the metadata log.
+    /// The subscription that notifies the fetch when the partition changes. `None` before the first read, and always
+    /// for the metadata log.
     pub(crate) watch: Option<Arc<Watch>>,
-    /// The partition's byte counter at the last check, or `None` if it has not been checked since the watch was added.
+    /// The partition's count of fetchable bytes when the waiting fetch last checked it, used to measure growth toward
+    /// `min_bytes`. `None` if it has not been checked since the fetch subscribed to its changes.
     pub(crate) progress: Option<u64>,
     /// Whether a request has listed this partition since it was last read. Only then does the leader update a
     /// follower's fetch position.
@@ -56,11 +58,12 @@ pub(crate) struct Targets {
     by_position: BTreeMap<u64, Target>,
     positions: BTreeMap<TargetKey, u64>,
     next_position: u64,
-    /// The positions of the partitions that need to be read. The rest are watched and have not changed since the last
+    /// The partitions that need to be read, by position in the fetch order. The rest have not changed since the last
     /// response.
     pending: BTreeSet<u64>,
     waiter: Arc<Waiter>,
-    /// The budget in which these partitions are reserved, or `None` if they are not part of a cached session.
+    /// The broker-wide count of partitions in fetch sessions, which includes these partitions. `None` if they are not
+    /// part of a cached session.
     budget: Option<Arc<PartitionBudget>>,
 }
 
@@ -98,33 +101,35 @@ impl Targets {
         self.pending.iter().copied().collect()
     }
 
-    /// Marks the partitions that have changed since the last call as pending and returns their positions. The result
-    /// may include positions that have been removed.
+    /// Marks the partitions that have changed since the last call as needing a read, and returns their positions in the
+    /// fetch order. The result may include partitions that have since been removed from the session.
     pub(crate) fn collect_changes(&mut self) -> Vec<u64> {
         let changed = self.waiter.take_changed();
         self.pending.extend(changed.iter().filter(|position| self.by_position.contains_key(position)));
         changed
     }
 
-    /// Marks a partition as having nothing to report until it changes again.
+    /// Marks a partition as having nothing to report, so that fetches skip it until it changes again.
     pub(crate) fn mark_up_to_date(&mut self, position: u64) {
         self.pending.remove(&position);
     }
 
-    /// Records the offsets that are about to be sent for a partition, and moves it to the end if `has_records`. Returns
-    /// whether the response must include the partition, because it has records or its offsets changed.
+    /// Records the offsets that are about to be sent for a partition, and moves it to the end of the fetch order if
+    /// `has_records`. Returns whether the response must include the partition, because it has records or its offsets
+    /// changed.
     pub(crate) fn record_sent(&mut self, position: u64, offsets: LastSentOffsets, has_records: bool) -> bool {
         let Some(target) = self.by_position.get_mut(&position) else { return true };
         let has_changed = has_records || target.last_sent != offsets;
         target.last_sent = offsets;
         if has_records && let Some(target) = self.remove(position) {
-            // The watch refers to the old position, so the next read registers a new one.
+            // Moving the partition to the end of the fetch order invalidates its change subscription (`watch`), which
+            // refers to the old position. The next read subscribes again.
             self.add(Target { watch: None, ..target });
         }
         has_changed
     }
 
-    /// Adds a partition at the end and marks it as pending.
+    /// Adds a partition at the end of the fetch order and marks it as needing a read.
     fn add(&mut self, target: Target) {
         self.positions.insert(target.key.clone(), self.next_position);
         self.pending.insert(self.next_position);
@@ -190,7 +195,8 @@ impl Targets {
         (1..=MAX_PARTITIONS).contains(&self.len()) && self.by_position.values().all(may_exist)
     }
 
-    /// Reserves all of these partitions in `budget`. Returns false if too little budget is left.
+    /// Counts all of these partitions in `budget`, the broker-wide limit on partitions in fetch sessions. Returns false
+    /// if they do not fit.
     pub(super) fn reserve_budget(&mut self, budget: &Arc<PartitionBudget>) -> bool {
         let fits = budget.try_reserve(self.len());
         if fits {
