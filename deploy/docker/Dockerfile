@@ -1,13 +1,15 @@
-# docker build --file deploy/docker/Dockerfile --tag chronik .
+# Build from the repository root:
+#   docker build --file deploy/docker/Dockerfile --tag chronik .
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --release --package chronik
 
-# With sh and bash, which Testcontainers needs.
+# The runtime image needs sh and bash, because Testcontainers and the entry point use them.
 FROM debian:bookworm-slim
 COPY --from=build /src/target/release/chronik /usr/local/bin/chronik
 COPY deploy/docker/etc /etc
+# The links let Chronik stand in for Apache Kafka's command-line tools, at the paths that Kafka's images use.
 RUN useradd --create-home kafka \
     && install --directory --owner kafka /var/lib/kafka/data \
     && mkdir --parents /opt/kafka/bin \

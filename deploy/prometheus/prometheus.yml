@@ -1,4 +1,5 @@
-# Scrapes a broker on this machine. Each broker of a cluster is one more target.
+# Example configuration that scrapes one broker on this machine. For a cluster, add every node to `targets`.
+# Keep the job name: the ChronikDown alert and the dashboard select `job="chronik"`.
 global:
   scrape_interval: 15s
 
