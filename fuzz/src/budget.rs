@@ -48,8 +48,8 @@ pub fn with_limit<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Runs `work` with a limit of `fixed + per_byte * input` bytes, with `input` being the input length. See
-/// [`with_limit`].
+/// Runs `work` with a memory allocation limit of `fixed + per_byte * input` bytes, where `input` is the length of the
+/// fuzz input. See [`with_limit`].
 pub fn proportional<T>(input: usize, per_byte: usize, fixed: usize, work: impl FnOnce() -> T) -> T {
     with_limit(fixed + per_byte * input, work)
 }

@@ -32,7 +32,7 @@ pub enum LaunchError {
 /// The listener addresses of one broker process.
 #[derive(Clone, Copy)]
 struct Ports {
-    /// The client listener.
+    /// The address of the listener that clients connect to.
     address: SocketAddr,
     /// Chronik's HTTP listener, or Apache Kafka's controller listener.
     secondary: SocketAddr,

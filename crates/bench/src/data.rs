@@ -13,11 +13,12 @@ use crate::report::Part;
 use crate::results::{Results, Summary};
 use crate::subject::Subject;
 
-/// The contents of one data file.
+/// The contents of the JSON file that holds the results of one benchmark run.
 pub struct DataFile(Vec<Value>);
 
 impl DataFile {
-    /// Starts a file with the description of the run. `versions` has one entry for each broker and client.
+    /// Creates the contents of a benchmark results file, starting with a JSON object that describes the run. `versions`
+    /// has one entry for each broker and client.
     pub fn new(machine: &Machine, rounds: u32, versions: &[String]) -> Self {
         let Machine { date, commit, hardware, load, command } = machine;
         DataFile(vec![json!({
@@ -56,7 +57,8 @@ impl DataFile {
         results.failures().iter().for_each(|failure| self.add_failure(failure));
     }
 
-    /// Writes the file for `part` into `dir`, replacing an existing one.
+    /// Writes the results to a JSON Lines file in `dir`, replacing any existing file. The file is named after the
+    /// benchmark group `part`, such as `cluster.jsonl`.
     pub fn write(&self, dir: &Path, part: Part) -> io::Result<()> {
         let name = match part {
             Part::SingleNode => "single-node.jsonl",

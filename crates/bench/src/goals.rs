@@ -16,12 +16,12 @@ use crate::subject::Subject;
 enum Baseline {
     /// The baseline is the same benchmark and metric, measured on another broker.
     Peer(Subject),
-    /// The baseline is a fixed result, identified by the system measured (a broker or the hardware), the benchmark and
-    /// the metric.
+    /// Chronik's result is compared with one specific result, identified by the system measured (a broker or the
+    /// hardware), the benchmark and the metric.
     Fixed(Subject, Row, Metric),
-    /// The baseline is another benchmark of the same Chronik configuration.
+    /// Chronik's result is compared with its own result in another benchmark, under the same configuration.
     SameSubject(Row, Metric),
-    /// No baseline: the bound applies to the result itself.
+    /// The performance goal's limit applies directly to the measured result, not to its ratio to a baseline.
     Absolute,
 }
 
@@ -62,7 +62,8 @@ impl Goal {
         format!("{}: {}", self.row, self.metric.heading())
     }
 
-    /// Formats the bound and its baseline, for example `≥ 1.5x tansu`.
+    /// Formats this performance goal as a ratio to the result that it is compared with. For example, `≥ 1.5x tansu`
+    /// means at least 1.5 times the result of the Tansu broker.
     pub fn bound(&self) -> String {
         let (sign, limit) = match self.bound {
             Bound::AtLeast(limit) => ("≥", limit),
@@ -178,8 +179,9 @@ fn independent_of_other_brokers() -> Vec<Goal> {
         Goal::new(WINDOW_1K, Metric::Rate, unsynced, Bound::AtLeast(0.5)).only(Subject::ChronikSync),
         Goal::new(CLOSED_1K, Metric::Rate, disk, Bound::AtLeast(0.6)).only(Subject::ChronikSync),
         Goal::new(CLOSED_100B, Metric::P50, loopback, Bound::AtMost(8.0)),
-        // The goal for the time to the first consumed record is absolute, not relative to another broker. Once the
-        // partition leaders are known, the client's connection setup dominates this time for every broker.
+        // The time until the first record is consumed has a fixed limit instead of a comparison with another broker.
+        // The reason is that, once the partition leaders are known, most of this time is the client's connection setup,
+        // whichever broker is tested.
         Goal::new(CONSUME_1K, Metric::FirstMessage, Baseline::Absolute, Bound::AtMost(28.0)),
         Goal::new(MANY_CREATE, Metric::Rate, Baseline::SameSubject(MANY_CREATE_FEW, Metric::Rate), Bound::AtLeast(0.8)),
         Goal::new(MANY_METADATA, Metric::P99, Baseline::Absolute, Bound::AtMost(10.0)),

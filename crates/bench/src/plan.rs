@@ -1,5 +1,5 @@
-//! Defines the benchmarks and their workload sizes. The result tables and the goals refer to benchmarks by these row
-//! names.
+//! Defines the benchmarks and their workload sizes. The name of each benchmark identifies it in the result tables and
+//! in the performance goals.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,8 +10,7 @@ use crate::results::Row;
 /// A produce benchmark: one producer run, after which all acknowledged records are read back.
 pub struct ProduceRow {
     pub name: Row,
-    /// The name of the result row under which reading the produced records back is reported as a consume benchmark, if
-    /// any.
+    /// If set, the benchmark also consumes the produced records and reports the result in this row.
     pub consume: Option<Row>,
     /// Message size in bytes.
     pub size: u32,
@@ -251,8 +250,8 @@ pub struct Plan {
     /// that contain one record each.
     pub partition_topics: u32,
     pub partitions_per_topic: u32,
-    /// Number of topics created through each cluster node, one per request. `cluster_reads` is the number of metadata
-    /// requests sent to each node per benchmark.
+    /// Number of topics that the cluster benchmarks create through each node, one per request. The next field,
+    /// `cluster_reads`, is the number of metadata requests sent to each node per benchmark.
     pub cluster_topics: u32,
     pub cluster_reads: u32,
     /// Number of controller kills per failover benchmark. `failover_partitions` is the number of partitions in that

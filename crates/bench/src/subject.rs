@@ -10,7 +10,7 @@ pub enum Broker {
     ChronikSync,
     /// Chronik with `flush.mode=async`, which acknowledges writes once they are in the page cache.
     ChronikAsync,
-    /// Tansu with its in-memory storage engine.
+    /// Tansu, another Kafka-compatible broker, with its in-memory storage engine.
     Tansu,
     /// Apache Kafka with default settings, which acknowledges writes once they are in the page cache.
     Kafka,
@@ -63,7 +63,7 @@ pub enum Subject {
     Kafka,
     /// Apache Kafka on topics with `flush.messages=1`, which acknowledges writes after fsync.
     KafkaFlush,
-    /// The hardware or the client, measured without a broker.
+    /// A baseline measured without any broker, such as the disk's fsync rate or the loopback round-trip time.
     Machine,
 }
 
@@ -72,7 +72,8 @@ impl Subject {
     /// which tables list them.
     pub const ALL: [Self; 6] =
         [Self::ChronikSync, Self::ChronikAsync, Self::Tansu, Self::Kafka, Self::KafkaFlush, Self::Machine];
-    /// The Chronik configurations, for which the goals are evaluated.
+    /// The benchmarked Chronik configurations (sync and async flushing). Performance goals are evaluated for each of
+    /// them.
     pub const CHRONIK: [Self; 2] = [Self::ChronikSync, Self::ChronikAsync];
 }
 

@@ -27,14 +27,14 @@ pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListe
     if origin.is_delegated {
         return false;
     }
-    // Every connection is allowed to send inter-node requests only if authentication is off on both the inter-node
-    // listener and the connection's own listener.
+    // If neither the inter-node listener nor this connection's listener uses authentication, any client may send
+    // inter-node requests.
     let is_open = !listener.authenticates
         && config.listeners.get(origin.listener).is_some_and(|listener_config| !listener_config.authenticates());
     if let Some(rules) = &config.authorizer {
         if rules.super_users.contains(&origin.principal) {
-            // Inter-node requests are not audited, so even a super user must send them through an inter-node listener
-            // unless authentication is off.
+            // Requests between nodes bypass the audit log, so even a super user may send them only on the inter-broker
+            // or controller listener. This restriction does not apply if authentication is off.
             let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
             return is_open || [brokers.index, controllers.index].contains(&origin.listener);
         }
@@ -45,18 +45,18 @@ pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListe
     is_open || uses_node_login(config, listener, origin)
 }
 
-/// Returns whether the ClusterAction ACLs exclude a certificate-authenticated principal from acting as a node.
+/// Returns whether the ACLs bar a certificate-authenticated principal from acting as a cluster node. As in Kafka, only
+/// the ClusterAction permission distinguishes nodes from clients when one certificate authority (CA) signs for both.
 ///
-/// As in Kafka, only ACLs distinguish nodes from clients when one certificate authority (CA) signs for both. ACLs that
-/// would also exclude this node's own principal from every host are ignored, because they were evidently not written
-/// with nodes in mind.
+/// A principal needs that permission only if this node's own principal has it. Otherwise the ACLs were evidently not
+/// written for nodes, and only a Deny ACL can bar the principal.
 fn is_excluded_by_acls(rules: &AuthorizerRules, image: &Image, origin: &Origin) -> bool {
     let Some(own_principal) = &origin.own_principal else { return false };
     let (acls, operation, cluster) = (image.acls(), Operation::ClusterAction, ResourceType::Cluster);
     let has_cluster_action =
         |principal| acls.allows(rules, Requester { principal, host: &host(origin) }, operation, cluster, CLUSTER_NAME);
-    // During startup the ACLs are not loaded yet. If this node's principal is a super user, assume that the principals
-    // of all nodes are, and do not accept any other principal as a node.
+    // During startup the ACLs are not loaded yet. If this node authenticates as a super user, the other nodes
+    // presumably do too, so only super users may connect as nodes.
     if image.offset() < 0 {
         return rules.super_users.contains(own_principal);
     }
@@ -307,11 +307,12 @@ pub(crate) struct AuditedChanges {
 }
 
 impl AuditedChanges {
-    /// The wildcard key for recording a result: its error code applies to every resource of the request that has no
-    /// error code of its own.
+    /// A resource name that means "all resources" in the results recorded for the audit log. Its error code applies to
+    /// every resource of the request that has no error code of its own.
     pub(crate) const ALL: String = String::new();
 
-    /// Starts tracking a request. `requested` pairs each resource with a JSON description of its change.
+    /// Starts tracking an admin request's changes for the audit log. `requested` pairs each resource with a JSON
+    /// description of its change.
     pub(crate) fn new(access: &Arc<Access>, requested: Vec<(String, Value)>) -> Self {
         AuditedChanges { access: access.clone(), requested, error_codes: BTreeMap::new() }
     }

@@ -6,8 +6,8 @@ use chronik_storage::checkpoint::CheckpointError;
 
 use crate::directory::DataDirError;
 
-/// Operator instructions for a cluster node whose local copy of the metadata is unusable. They are safe only if the
-/// other nodes have an active controller without this node.
+/// Instructions that tell the operator how to rejoin a node whose local copy of the metadata is unusable. Following
+/// them is safe only if the remaining nodes have an active controller.
 pub const REJOIN_INSTRUCTIONS: &str = "To rejoin the cluster, remove __meta-0 from this node's data directory, then start the node with --join and the \
      address of another node. It fetches the metadata from the cluster and keeps its partition data";
 
@@ -25,23 +25,25 @@ pub enum StartError {
     MetadataLog(OpenError),
     /// This node's copy of the metadata log or snapshot is corrupt.
     #[error(
-        "the local metadata is corrupt: {0}. Do not remove __meta-0: it may hold the only copy of committed metadata. \
-         If this node belongs to a multi-node cluster, wait until the other nodes have an active controller, then \
-         start it with --join and the address of another node. It then moves __meta-0 aside, fetches the metadata \
-         from the cluster and keeps its partition data"
+        "the local metadata is corrupt: {0}. Do not remove the __meta-0 directory: it may hold the only copy of \
+         committed metadata. In a multi-node cluster, wait until the other nodes have an active controller. Then \
+         start this node with --join and the address of another node. This node will move __meta-0 aside, fetch the \
+         metadata from the cluster and keep its partition data. For a standalone broker, see the recovery guide"
     )]
     MetadataCorrupt(OpenError),
     /// The metadata log ends before its checkpointed recovery point, so durable metadata is missing.
     #[error(
         "{error}. If other nodes have the metadata and an active controller, start this node with --join to fetch it \
          from them. Otherwise restore the most recent copy of __meta-0. As a last resort, start once with --set \
-         metadata.log.accept.end.offset={log_end_offset}: the missing metadata is then lost permanently, and \
-         partitions of topics that the remaining metadata does not contain are moved to stray/"
+         metadata.log.accept.end.offset={log_end_offset}: the missing metadata is then lost permanently. If a topic \
+         is lost with that metadata, its partition data is kept in the stray/ subdirectory of the data directory, \
+         and `chronik topic restore` can restore it"
     )]
     MetadataBehind {
-        /// The error from opening the log, which names both offsets.
+        /// The error from opening the metadata log, which names the log end offset and the checkpointed recovery point.
         error: OpenError,
-        /// End offset of the remaining log. Setting `metadata.log.accept.end.offset` to this value accepts the loss.
+        /// The end offset of the metadata log that is still on disk. Setting `metadata.log.accept.end.offset` to this
+        /// value lets the node start without the missing metadata.
         log_end_offset: Offset,
     },
     /// A checkpoint file cannot be read or is malformed.

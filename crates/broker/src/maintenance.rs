@@ -52,7 +52,8 @@ pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
     });
 }
 
-/// Starts all periodic tasks other than the disk check on the control runtime. They stop when the broker stops.
+/// Starts the broker's periodic tasks, except for the disk check. They run on the async runtime that also runs the
+/// controller, and stop when the broker stops.
 pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     let retention_interval = Duration::from_millis(broker.settings.config().log_retention_check_interval_ms.max(1));
     // This interval bounds recovery time, because recovery scans only the records appended since the last checkpoint.

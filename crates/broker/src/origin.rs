@@ -29,7 +29,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Creates the origin of a new connection that has not authenticated yet.
+    /// Creates the client details (addresses, listener and principal) of a new connection. The principal is anonymous
+    /// until the client authenticates.
     pub(crate) fn new(peer: SocketAddr, local: SocketAddr, listener: usize, connection_id: u64) -> Self {
         let principal = Arc::new(Principal::anonymous());
         Origin {

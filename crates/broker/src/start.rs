@@ -245,8 +245,8 @@ impl Broker {
         let _ = monitored_slot.set(monitored);
         recover(&env, &partitions, &controller, is_behind).await?;
         if is_behind {
-            // The operator chose to start despite lost metadata log records, and recovery has now handled that loss.
-            // The metadata log's lower recovery point is persisted, or the next start would report the same loss again.
+            // The operator chose to start despite lost metadata log records. The log now ends before its saved recovery
+            // point, so a new recovery point is saved. Otherwise the next start would report the same loss again.
             let partitions = partitions.clone();
             blocking(&*env.tasks, move || partitions.checkpoint_metadata()).await;
         }

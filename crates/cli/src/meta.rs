@@ -105,7 +105,10 @@ fn for_each_batch(
 ) -> Result<(), CliError> {
     for segment in files::list_segments(dir)? {
         let error_at = |position: u64, reason: String| {
-            CliError::Failed(format!("{} at byte {position}: {reason}", segment.path.display()))
+            CliError::Failed(format!(
+                "cannot read a record batch in metadata log segment {} at byte {position}: {reason}",
+                segment.path.display()
+            ))
         };
         for batch in BatchReader::open(&segment)? {
             let batch = batch.map_err(|invalid| error_at(invalid.position, invalid.reason))?;

@@ -45,7 +45,8 @@ const NON_SETTING_VARIABLES: [&str; 3] = ["CHRONIK_LOG", "CHRONIK_BOOTSTRAP", "C
 /// The broker configuration found in environment variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Environment {
-    /// The settings, sorted by prefix precedence (lowest first) and then by variable name.
+    /// The broker settings from environment variables. They are sorted by variable prefix, lowest precedence first
+    /// (`KAFKA_`, `KAFKA_CFG_`, `CHRONIK_`), and then by variable name.
     pub layer: Layer,
     /// The trimmed, unparsed value of `CHRONIK_CREATE_TOPICS` or `KAFKA_CREATE_TOPICS`: a comma-separated list of
     /// topics to create at startup, each as `name:partitions:replicas[:policy]`.
@@ -91,8 +92,8 @@ fn jaas_file_in(options: &str) -> Option<String> {
     options.find_map(|option| option.strip_prefix("-Djava.security.auth.login.config=")).map(str::to_owned)
 }
 
-/// Selects among alternative environment variables for one option. Holds the non-blank value with the highest
-/// precedence seen so far, and that precedence.
+/// The value of an option that several environment variables can set. Holds the precedence and value of the
+/// highest-precedence, non-blank variable seen so far.
 #[derive(Default)]
 struct RankedValue(Option<(u8, String)>);
 

@@ -73,7 +73,10 @@ pub fn parse_jaas_file(text: &str) -> Result<Vec<Entry>, &'static str> {
             None => continue,
         };
         if modules.contains("${") {
-            return Err("literal values; Java system property references such as `${name}` are not supported");
+            return Err(
+                "the JAAS configuration to contain only literal values; Java system property references such as \
+                 `${name}` are not supported",
+            );
         }
         entries.push(Entry::new(key, modules, EntryLocation::Unknown));
     }
@@ -95,13 +98,13 @@ impl JaasLexer<'_> {
         }
         let mut options = BTreeMap::new();
         while let Some(key) = self.next_token()? {
-            self.expect('=', "options in the form key=\"value\" in the JAAS login module")?;
+            self.expect('=', "each option of the JAAS login module to have the form key=\"value\"")?;
             let value = self.next_token()?.ok_or("a value after each `=` in the login module's options")?;
             if options.insert(key, value).is_some() {
                 return Err("each option to appear only once in a JAAS login module");
             }
         }
-        self.expect(';', "a semicolon after the login module's options")?;
+        self.expect(';', "the JAAS login module's options to end with a semicolon")?;
         Ok(LoginModule { class, options })
     }
 

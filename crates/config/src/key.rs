@@ -57,7 +57,7 @@ pub enum Validator {
     AtLeast(i64),
     /// An integer in the given inclusive range.
     Between(i64, i64),
-    /// An integer from the first field to the second (inclusive), or a special value given by the third field.
+    /// `BetweenOr(min, max, special)`: an integer from `min` to `max` (inclusive), or the value `special`.
     BetweenOr(i64, i64, i64),
     /// A floating-point number in the given inclusive range.
     Fraction(f64, f64),
@@ -185,8 +185,8 @@ impl Key {
         matches!(self.status, SupportStatus::Supported | SupportStatus::Extension)
     }
 
-    /// Returns whether setting this key to `text` has an effect. If not, the operator should be warned. Returns true
-    /// for the default value of a setting that Chronik ignores, because that needs no warning.
+    /// Returns false if Chronik would ignore the value `text` for this setting, in which case the operator should be
+    /// warned. An ignored setting that is set to its default value needs no warning, so it returns true.
     pub fn has_effect(&self, text: &str) -> bool {
         match self.status {
             SupportStatus::Removed => false,

@@ -10,8 +10,8 @@ const BOOTSTRAP_SERVERS_KEY: &str = "controller.quorum.bootstrap.servers";
 /// The configured addresses of the cluster's nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// Addresses of the other nodes, or empty for a standalone node. The list can include this node's own address if
-    /// the configuration does not show which address is its own.
+    /// Addresses of the other nodes, or empty for a standalone node. The list may also contain this node's own address,
+    /// if the configuration does not identify it as such.
     pub peers: Vec<HostPort>,
     /// The address at which other nodes reach this node, if `controller.quorum.voters` has an entry with this node's
     /// ID.

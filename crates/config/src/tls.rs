@@ -166,8 +166,8 @@ impl Store {
             (Some(_), Some(_)) => {
                 return Err(StoreConfigError {
                     key: location,
-                    expected: "no file location, because inline PEM certificates are also configured; use only one of the \
-                         two",
+                    expected: "this file location to be unset, because inline PEM certificates are also configured; use \
+                         only one of the two",
                 });
             }
         };

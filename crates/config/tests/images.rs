@@ -301,8 +301,8 @@ fn dynamic_update_rejects_unsupported_security_settings() {
     let key = "principal.builder.class";
     let expected = DynamicConfigError::UnsupportedSecurity { key: key.to_owned() };
     assert_eq!(validate_dynamic(key, "com.example.Builder", false), Err(expected));
-    // A dynamic `ssl.client.auth` update is valid on its own. Only resolving the whole configuration shows that no
-    // listener uses it.
+    // Validating the dynamic `ssl.client.auth` update alone succeeds. It is rejected only when the whole configuration
+    // is resolved, because there is no TLS listener for it to apply to.
     for key in ["ssl.client.auth", "listener.name.plaintext.ssl.client.auth"] {
         assert_eq!(validate_dynamic(key, "required", false), Ok(()));
         let changed = Settings::defaults().with_dynamic([], [(key, "required")]);

@@ -181,7 +181,7 @@ pub enum ProposalRejected {
     #[error("this node is not accepting proposals as the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
     /// The proposed entries do not start at the log end offset. Contains the actual log end offset.
-    #[error("the proposal does not start at the log end offset {0}")]
+    #[error("cannot append the new entries to the metadata log: their base offset is not the log end offset ({0})")]
     Stale(Offset),
     /// The proposal contains several membership changes, or contains one while another is pending.
     #[error("only one quorum membership change can be in progress at a time")]
@@ -205,9 +205,8 @@ pub struct Engine {
     /// The sequence number of the last batch of disk writes that was returned to the caller for flushing.
     last_issued_write: u64,
     last_durable_write: u64,
-    /// The sequence number of the last batch of disk writes that contained a snapshot. This node starts no election
-    /// until that batch is durable. Until then, the entries that the snapshot covers are in neither the metadata image
-    /// nor the log.
+    /// The sequence number of the last disk write that contained a snapshot received from the leader. This node starts
+    /// no election until that write is durable, because it has not finished installing the snapshot.
     last_snapshot_write: u64,
     /// The Raft hard state (epoch, vote and commit offset) that was last returned to the caller for flushing.
     last_issued_vote: Vote,
@@ -383,8 +382,8 @@ impl Engine {
         if changes > 1 || (changes == 1 && raft.has_pending_conf()) {
             return Err(ProposalRejected::ChangeInProgress);
         }
-        const PROPOSAL_ACCEPTED: &str =
-            "a leader with no transfer in progress and no size limit accepts every proposal";
+        const PROPOSAL_ACCEPTED: &str = "raft-rs must accept the proposal, because this node is the leader, no leadership transfer is in \
+             progress and no size limit is set";
         if changes == 0 {
             // A single proposal message lets raft-rs replicate the entries together.
             let entries = values.iter().map(|value| Entry { data: value.clone(), ..Entry::default() });
@@ -496,9 +495,9 @@ impl Engine {
             return Vec::new();
         }
         let to_progress = |(member, raft_progress): (&MemberId, &raft::Progress)| {
-            // Followers only exchange messages with the leader, so a new leader counts the time since a member's last
-            // message from its own election at the earliest. For the previous leader, the count starts one election
-            // timeout earlier, but no more, because that node may be reachable again.
+            // Followers talk only to the leader, so a new leader has not heard from most members. It measures their
+            // silence from when it won the election. For the previous leader it adds one election timeout, so that a
+            // failed leader is fenced sooner. It adds no more than that, because the node may be reachable again.
             let extra_ticks = if *member == self.previous_leader { self.options.election_ticks as u64 } else { 0 };
             let measured_since = self.role_since.saturating_sub(extra_ticks);
             let last_contact = self.last_contact.get(member).copied().unwrap_or(0).max(measured_since);

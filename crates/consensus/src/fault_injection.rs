@@ -20,10 +20,10 @@ pub enum Fault {
     VoteNotPersisted,
     /// A follower acknowledges entries before they are durable.
     AckBeforeFlush,
-    /// When one write completes, later writes that are still in progress are also treated as durable.
+    /// Injected bug: when one write completes, later writes that are still in progress are also treated as durable.
     WritesOutOfOrder,
-    /// The leader counts a follower's acknowledgment from an earlier epoch, although the follower may have truncated
-    /// those entries since.
+    /// Injected bug: the leader counts a follower's acknowledgment from an earlier epoch, although the follower may
+    /// have truncated those entries since.
     StaleAckCounted,
     /// A proposal is reported as successful although another leader's entries were committed at its offsets instead.
     OverwrittenProposalSucceeds,

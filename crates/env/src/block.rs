@@ -102,8 +102,8 @@ impl Block {
         bytes
     }
 
-    /// Converts the first `len` bytes like [`Block::freeze`], for data that may be retained for a long time. If the
-    /// data fills less than half of the block, it is copied to a smaller buffer and the block is released immediately.
+    /// Converts the first `len` bytes into a shared `Bytes` that is suitable for keeping a long time. If the data fills
+    /// less than half of the block, it is copied to a smaller buffer and the block is released immediately.
     pub fn freeze_compact(self, len: usize) -> Bytes {
         if len >= self.capacity / 2 {
             return self.freeze(len);

@@ -179,7 +179,7 @@ pub trait Dir: Send + Sync {
 /// A byte range of an open file. The bytes in the range must not change while the slice is in use.
 #[derive(Clone)]
 pub struct FileSlice {
-    /// The file that contains the range.
+    /// The open file that this slice refers to.
     pub file: Arc<dyn File>,
     /// The byte position in the file at which the range starts.
     pub offset: u64,

@@ -23,8 +23,8 @@ pub trait Tasks: Send + Sync + 'static {
     fn spawn_handshake(&self, future: BoxFuture<'static, ()>) {
         self.spawn_on(0, future);
     }
-    /// Queues a job for the blocking thread pool. Jobs start in submission order as threads become free, and never run
-    /// inside this call.
+    /// Queues a job for the blocking thread pool. The job never runs inside this call. Callers must not depend on the
+    /// order of jobs, which the simulator varies.
     fn run_blocking(&self, job: Job);
     /// Queues a job like [`Tasks::run_blocking`], but for the threads reserved for fsync, so that long jobs cannot
     /// delay an acknowledgment.

@@ -125,8 +125,8 @@ impl Balancer<'_> {
         false
     }
 
-    /// Adds a partition to its preferred leader's leader count and to the index of leaderships that followers could
-    /// take over. Removes it from both if `is_added` is false.
+    /// Counts a partition toward its preferred leader's total of leaderships. Also lists it, for each of its followers,
+    /// as a partition whose leadership could move to that follower. Undoes both if `is_added` is false.
     fn track_leader(&mut self, index: usize, is_added: bool) {
         let Some((leader, followers)) = self.partitions[index].replicas.split_first() else { return };
         let Some(count) = self.leader_counts.get_mut(leader) else { return };

@@ -20,8 +20,8 @@ use crate::record::{Record, RecordError};
 
 /// The entry format version, stored as the first byte. Decoding fails for an unknown version.
 pub const FORMAT: u8 = 1;
-/// The first byte of a metadata log value in the older format, which holds a single metadata record without a format
-/// byte or length prefix.
+/// The first byte of every metadata log value in the older format, which holds a single metadata record. It is the high
+/// byte of the record type, which is always 0 and so cannot be mistaken for a format version.
 const BARE_RECORD_PREFIX: u8 = 0;
 /// The size in bytes of the length prefix before each record in an entry.
 pub const RECORD_OVERHEAD: usize = 4;

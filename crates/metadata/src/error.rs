@@ -101,7 +101,7 @@ pub enum AssignmentError {
     #[error("the request adds {partitions} partitions but specifies {assignments} replica assignments")]
     #[serde(rename = "Count")]
     PartitionCountMismatch {
-        /// The number of assignments in the request.
+        /// The number of manual replica assignments in the request.
         assignments: usize,
         /// The number of partitions to add.
         partitions: i32,
@@ -168,7 +168,8 @@ pub enum CreateTopicError {
     #[error("config '{0}' is specified more than once")]
     #[serde(rename = "ConfigTwice")]
     DuplicateConfig(String),
-    /// The topic would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -208,7 +209,8 @@ pub enum DeleteTopicError {
     /// The topic appears more than once in the request, by name or by ID.
     #[error("the same topic appears more than once in the request")]
     Duplicate,
-    /// The request would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -251,7 +253,8 @@ pub enum CreatePartitionsError {
     /// Too few brokers are available for the replication factor.
     #[error("{0}")]
     Placement(#[from] PlacementError),
-    /// The new partitions would exceed a metadata limit.
+    /// The new partitions would exceed a cap on the size of the cluster metadata, such as the number of partitions per
+    /// topic or per cluster.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -290,7 +293,8 @@ pub enum SetConfigsError {
     #[error("the cluster has reached its limit of {0} resources of this type with dynamic configs")]
     #[serde(rename = "Resources")]
     TooManyResources(u64),
-    /// The change would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -352,12 +356,12 @@ pub enum ReassignmentError {
     NotInProgress,
     /// The change would drop these replicas, which are the only ones with all committed records.
     #[error(
-        "the change would lose data: only brokers {0:?}, which the reassignment in progress is adding, have all \
-         committed records; keep at least one of them"
+        "the new replica assignment would lose data: it must include at least one of the brokers {0:?}. The \
+         reassignment in progress is adding them, and no other broker has all committed records"
     )]
     #[serde(rename = "OnlyAdded")]
     WouldLoseData(Vec<i32>),
-    /// The request would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata.
     #[error(transparent)]
     Limit(#[from] LimitError),
 }
@@ -427,7 +431,7 @@ pub enum AlterPartitionError {
          last fetch"
     )]
     Ineligible(i32),
-    /// The change would exceed a metadata limit.
+    /// The change would exceed a cap on the size of the cluster metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -474,7 +478,7 @@ pub enum AllocateProducerIdsError {
     /// The requested block of producer IDs would extend past the largest producer ID.
     #[error("all producer IDs have been allocated")]
     Exhausted,
-    /// Allocating the block of producer IDs would exceed a metadata limit.
+    /// Allocating the block of producer IDs would exceed a cap on the size of the cluster metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -506,7 +510,10 @@ pub enum ChangeLogStartError {
     #[error("invalid log start offset {0}: it must not be negative")]
     Offset(i64),
     /// The leader epoch does not match.
-    #[error("the log start offset change has leader epoch {requested}, but the current leader epoch is {current}")]
+    #[error(
+        "cannot advance the partition's log start offset: the request has leader epoch {requested}, but the current \
+         leader epoch is {current}"
+    )]
     LeaderEpoch {
         /// The current leader epoch.
         current: i32,
@@ -514,7 +521,8 @@ pub enum ChangeLogStartError {
         #[serde(rename = "asked")]
         requested: i32,
     },
-    /// The change would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -547,7 +555,8 @@ pub enum GroupError {
     /// time since the requesting broker loaded the group.
     #[error("this broker is not the group's coordinator, or the coordinator changed while the request was in flight")]
     NotCoordinator,
-    /// The change would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -617,7 +626,7 @@ pub enum UpdateFeaturesError {
         #[serde(rename = "refusal")]
         reason: FeatureUpdateError,
     },
-    /// The updates would exceed a metadata limit.
+    /// The feature updates would exceed a cap on the size of the cluster's metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }

@@ -224,7 +224,7 @@ pub struct RegisterBroker {
     /// The broker ID.
     #[prost(int32, tag = "1")]
     pub broker_id: i32,
-    /// The broker epoch: the offset of the entry in which this process first registered.
+    /// The broker epoch: the metadata log offset at which the broker first registered since it last started.
     #[prost(int64, tag = "2")]
     pub broker_epoch: i64,
     /// The random ID of the broker's process.
@@ -242,7 +242,7 @@ pub struct RegisterBroker {
     /// The registration time in milliseconds since the Unix epoch.
     #[prost(int64, tag = "7")]
     pub registered_ms: i64,
-    /// The metadata log offset at which the broker was last fenced, unfenced or registered by a new process, or at
+    /// The metadata log offset at which the broker was last fenced, unfenced or registered as a new incarnation, or at
     /// which its `broker.drain` setting last changed. Each of these events can move group coordinators.
     #[prost(int64, tag = "8")]
     pub state_change_offset: i64,

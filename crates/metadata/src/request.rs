@@ -36,7 +36,7 @@ pub struct Limits {
     pub max_partitions: u64,
     /// The maximum combined size in bytes of the config keys and values of one resource.
     pub max_config_bytes: usize,
-    /// The maximum number of groups.
+    /// The maximum number of consumer groups in the cluster.
     pub max_groups: u64,
     /// The maximum number of committed offsets across all groups.
     pub max_committed_offsets: u64,
@@ -46,8 +46,8 @@ pub struct Limits {
     pub max_scram_credentials: u64,
     /// The maximum number of ACLs.
     pub max_acls: usize,
-    /// The maximum number of groups that have dynamic configs. The same limit applies separately to client metrics
-    /// subscriptions.
+    /// The maximum number of consumer groups that have dynamic configs. The same limit applies separately to client
+    /// metrics subscriptions.
     pub max_configured_resources: u64,
     /// The maximum encoded size in bytes of the records that one request produces.
     pub max_entry_bytes: usize,
@@ -133,9 +133,9 @@ pub enum Request {
     RemoveExpiredDelegationTokens,
 }
 
-/// A group coordinator's write, wrapped with a check against stale coordinators. The controller rejects it if another
-/// broker may have coordinated the group since the metadata offset `since_offset`. A broker learns only after a delay
-/// that it has lost a group.
+/// A group coordinator's write to the metadata log. A broker learns only after a delay that it is no longer a group's
+/// coordinator. The controller therefore rejects the write if another broker may have coordinated the group since the
+/// metadata offset `since_offset`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CoordinatorWrite {
     /// The broker ID of the coordinator.
@@ -263,7 +263,7 @@ pub enum Response {
     UpdateFeatures(Result<(), UpdateFeaturesError>),
     /// The result of the ISR change.
     AlterPartition(Result<(), AlterPartitionError>),
-    /// The node's IDs and the current quorum members.
+    /// The cluster ID, the joining node's node ID and member ID, and the current quorum members.
     JoinQuorum(Result<JoinedQuorum, JoinQuorumError>),
     /// One result per requested partition that exists.
     ElectLeaders(Vec<ElectedLeader>),
@@ -352,7 +352,8 @@ pub struct JoinedQuorum {
     pub cluster_id: String,
     /// The `node.id` of the joining node, as requested or assigned.
     pub node_id: BrokerId,
-    /// The member ID of the joining node.
+    /// The Raft ID assigned to the joining node in the metadata quorum. It is separate from `node.id` and is never
+    /// reused.
     pub member_id: u64,
     /// All quorum members, including the joining node.
     pub members: Vec<QuorumMember>,
@@ -455,7 +456,7 @@ pub struct DeletedTopic {
 /// A request to add partitions to existing topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatePartitions {
-    /// The topics to extend.
+    /// The topics to add partitions to.
     pub topics: Vec<NewPartitions>,
     /// Whether to validate the request without applying it.
     pub validate_only: bool,
@@ -548,7 +549,7 @@ pub struct RegisterBroker {
 /// The response to a successful broker registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredBroker {
-    /// The broker epoch, which increases each time a new process registers with this broker ID.
+    /// The broker epoch, which increases each time the broker with this ID restarts and registers again.
     pub broker_epoch: i64,
 }
 
@@ -733,17 +734,18 @@ pub struct RaiseLeaderEpochs {
     pub broker_epoch: Option<i64>,
     /// The partitions whose logs may have lost records.
     pub partitions: Vec<(TopicId, PartitionId)>,
-    /// A leader epoch that the broker's log already contains, and that each bumped epoch must exceed. Partitions that
-    /// already have a higher epoch are skipped. -1 bumps all listed partitions.
+    /// The highest leader epoch that the broker's log has already used. The controller raises the epoch of each listed
+    /// partition that this broker leads above this value, skipping those that are already above it. The special value
+    /// -1 skips none.
     #[serde(rename = "above")]
     pub above_epoch: LeaderEpoch,
     /// Whether the broker crashed and may have lost records that it acknowledged as a leader or follower. If so, it is
     /// removed from each ISR that has another live member. `false` if the request omits the field.
     #[serde(default, rename = "is_unsynced")]
     pub has_crashed: bool,
-    /// Whether the broker flushed records before acknowledging them (`flush.mode=sync`), so that only disk corruption
-    /// can have lost them. If so, a crashed broker can stay in the ELR when it leaves the ISR. The controller leaves
-    /// the partition unchanged until another ISR member is known to be alive, and the broker retries.
+    /// Whether the reporting broker flushed records before acknowledging them (`flush.mode=sync`). If so, a crash alone
+    /// cannot have lost those records, so the broker may become an eligible leader replica (ELR) when it is removed
+    /// from the ISR after a crash.
     #[serde(default)]
     #[serde(rename = "was_synced")]
     pub was_flushed: bool,

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! magic "CHRONIK\0" | format u16 | feature level u32 | last offset i64 | epoch i32 | records u64  34 bytes, big-endian
-//! records × ( length u32 | envelope and payload )
+//! records × ( length u32 | type u16 | version u8 | protobuf payload )
 //! CRC-32C u32 of all preceding bytes
 //! ```
 
@@ -65,7 +65,7 @@ pub enum SnapshotError {
     Crc {
         /// The number of bytes that the checksum covers.
         len: usize,
-        /// The CRC-32C of those bytes.
+        /// The CRC-32C computed from the snapshot's contents.
         computed: u32,
         /// The CRC-32C at the end of the snapshot.
         stored: u32,

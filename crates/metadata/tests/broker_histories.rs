@@ -288,9 +288,9 @@ impl Simulation {
         self.submit_for(key, in_sync.unwrap_or_default(), Request::AlterPartitionReassignments(request));
     }
 
-    /// Submits a request that may remove replicas from a partition whose ISR is `in_sync`. If it does, checks that the
-    /// new ISR is no smaller than the lesser of two sizes: the old ISR without the replicas being added, and the new
-    /// replica set.
+    /// Submits a request that may remove replicas from a partition whose ISR is `in_sync`. If replicas are removed,
+    /// checks the new ISR size. It must be at least the old ISR size or the new replica count, whichever is smaller.
+    /// The old size excludes replicas that a reassignment was still adding.
     fn submit_for(&mut self, key: PartitionKey, in_sync: Vec<i32>, request: Request) {
         let before = self.controller.pending_image().partition(key.0, key.1).cloned();
         self.submit(request);

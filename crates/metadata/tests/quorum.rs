@@ -85,7 +85,8 @@ fn node_with_empty_disk_gets_a_new_member_id() {
     assert_eq!(roles(&controller), [(1, 2)]);
     let again = join(&mut controller, 2, 99, false).expect("a new node can join the quorum").member_id;
     assert!(again > before);
-    // A node with the same directory but no log has lost its Raft vote, so it also becomes a new member.
+    // The node rejoins with an unchanged directory ID but without its metadata log. It has lost its stored Raft vote,
+    // so it gets a new member ID.
     assert_eq!(join(&mut controller, 2, 99, false), Err(REQUEST_TIMED_OUT));
     assert!(join(&mut controller, 2, 99, false).expect("a new node can join the quorum").member_id > again);
 }
@@ -162,7 +163,8 @@ fn restart_with_same_data_directory_skips_session_timeout() {
     assert!(try_register(&mut controller, 4, 2));
 }
 
-/// The registration request of the old process is delayed until after the new process has registered.
+/// A registration request that a broker sent before it restarted is delayed until after the restarted broker has
+/// registered.
 #[test]
 fn delayed_registration_does_not_replace_a_newer_process() {
     let mut controller = single_voter();
@@ -237,8 +239,8 @@ fn replaced_member_is_not_unfenced_by_its_last_heartbeat() {
     assert!(controller.pending_image().broker(2).expect("the broker is registered").fenced);
 }
 
-/// A node that lost only its metadata log stays in the ELR while the other replica is offline, because that replica may
-/// be permanently lost.
+/// A node that lost its metadata log but kept its partition logs stays in a partition's ELR while the only other
+/// replica is offline. That replica may never return, which would leave no eligible leader.
 #[test]
 fn node_that_lost_only_metadata_stays_in_elr_if_peers_are_down() {
     let mut controller = single_voter();

@@ -1,4 +1,5 @@
-//! Tests the reassignment of a single partition step by step. `broker_histories` covers random sequences.
+//! Tests the reassignment of a single partition step by step. The tests in `broker_histories.rs` cover random sequences
+//! of operations.
 
 mod common;
 
@@ -137,8 +138,8 @@ fn only_complete_replica_cannot_be_dropped() {
     assert_eq!(assignment(&controller), (&[2][..], &[][..], &[][..], 2));
 }
 
-/// An unclean election picks a replica that a reassignment is still adding last, even if it is first in the replica
-/// list, because it may be nearly empty.
+/// In an unclean election, a replica that a reassignment is still adding may be nearly empty. It is therefore the last
+/// choice for leader, even if it is first in the replica list.
 #[test]
 fn unclean_election_picks_adding_replicas_last() {
     let mut controller = cluster_with_replicas(&[1, 2]);

@@ -344,8 +344,9 @@ fn leadership_moves_off_a_drained_broker() {
     assert_eq!(cluster.image().load(2).replicas, 5);
 }
 
-/// Nodes are randomly started, stopped, drained (`broker.drain`) and removed. A majority of voters must keep running,
-/// and the number of voters must converge to the largest useful odd number.
+/// Nodes are randomly started, stopped, drained (`broker.drain`) and removed. A majority of voters must keep running.
+/// In the end, the number of voters must be the largest odd number that exceeds neither the number of running nodes nor
+/// 5.
 #[test]
 fn random_removals_never_break_the_quorum() {
     const NODES: u64 = 7;

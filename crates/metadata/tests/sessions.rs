@@ -177,7 +177,8 @@ fn standalone_broker_needs_no_session_or_ticks() {
     for now_ms in [0, 10_000, 1_000_000] {
         assert_eq!(run_ticks(&mut controller, now_ms), (vec![], None));
     }
-    // The controller needs timers to check broker sessions only while a second broker is unfenced.
+    // A broker on the controller's own node needs no session checks. The controller schedules them only once another
+    // broker is unfenced.
     controller.handle(1, Request::RegisterBroker(register(2, 7, None)));
     assert_eq!(run_ticks(&mut controller, 1_000_000).1, None);
     send_heartbeat(&mut controller, 1_000_000, heartbeat(2)).expect("the broker is registered");
@@ -238,8 +239,8 @@ fn leadership_moves_before_a_stopping_broker_is_fenced() {
     assert!(is_fenced(&controller, 3) && is_fenced(&controller, 1));
 }
 
-/// With `min.insync.replicas=2`, nothing is acknowledged while the ISR has one member, so the last replica to leave it
-/// stays eligible (KIP-966).
+/// With `min.insync.replicas=2`, nothing is acknowledged after the ISR shrinks from two members to one. The replica
+/// that just left therefore has all acknowledged records and stays eligible for election (KIP-966).
 #[test]
 fn only_isr_and_elr_members_are_elected() {
     let mut controller = cluster();
@@ -306,9 +307,9 @@ fn crashed_broker_leaves_elr_unless_it_is_the_last_member() {
     assert_eq!(partition(controller.pending_image()).leader, 1);
 }
 
-/// The broker in the controller's process is not fenced when that process restarts, so the controller learns of a crash
-/// only from the broker's own report. The broker then leaves each ISR in which another member has the acknowledged
-/// records.
+/// A broker that shares a process with the controller is not fenced when that process crashes and restarts. Instead,
+/// the broker reports its own crash. The controller must then remove it from the ISRs that it shares with another
+/// broker. It stays the leader where it is the only replica.
 #[test]
 fn crashed_local_broker_is_removed_from_shared_isrs() {
     let mut controller = with_brokers(1, 2, false);
@@ -476,8 +477,8 @@ fn isr_change_requires_current_epochs_and_valid_members() {
     assert_eq!(alter(&mut controller, &valid), Err(95), "a repeated request has a stale partition epoch");
 }
 
-/// Each entry is bounded in size and leaves the metadata consistent, so a new controller can finish the work after a
-/// failover.
+/// Fencing a broker with many replicas takes several metadata log entries. Each has a bounded size and leaves the
+/// metadata consistent, so a new controller can finish the fencing after a failover.
 #[test]
 fn fencing_100_000_replicas_is_batched_and_survives_failover() {
     let mut controller = with_brokers(1, 3, false);

@@ -20,14 +20,15 @@ const MAX_LOSSY_BYTES: usize = 1 << 16;
 pub(crate) struct FieldLimitedBuf {
     bytes: Bytes,
     fields_left: usize,
-    /// The remaining budget, in bytes, for strings with invalid UTF-8. As in Kafka, such strings are accepted, with
-    /// U+FFFD replacing the invalid bytes. The budget is 0 if the request has binary fields, which must not be altered.
+    /// How many more bytes of strings with invalid UTF-8 this request may contain. As in Kafka, such strings are
+    /// accepted, with U+FFFD replacing the invalid bytes. The limit is 0 if the request has binary fields, because this
+    /// buffer cannot distinguish them from strings and would corrupt them.
     lossy_bytes_left: usize,
 }
 
 impl FieldLimitedBuf {
-    /// Wraps a request body. If `has_binary_fields` is true, invalid UTF-8 is not replaced with U+FFFD, because this
-    /// buffer cannot distinguish binary fields from strings.
+    /// Wraps a request body for decoding. The buffer normally replaces invalid UTF-8 with U+FFFD. Set
+    /// `has_binary_fields` to turn that off, because the buffer cannot distinguish binary fields from strings.
     pub(crate) fn new(bytes: Bytes, has_binary_fields: bool) -> Self {
         FieldLimitedBuf {
             bytes,
@@ -43,8 +44,10 @@ impl FieldLimitedBuf {
 }
 
 impl Buf for FieldLimitedBuf {
-    /// Returns the number of remaining bytes, capped according to how many more fields the request may contain. The
-    /// decoder preallocates arrays based on this value, so the cap bounds that allocation.
+    /// Returns the number of unread bytes, but underreports it to limit memory use.
+    ///
+    /// The decoder uses this value to preallocate arrays. A request may contain at most `MAX_FIELDS` fields, so the
+    /// value is capped at about the number of fields still allowed.
     fn remaining(&self) -> usize {
         if self.fields_left == 0 { 0 } else { self.bytes.len().min(self.fields_left + MAX_FIXED_FIELD_BYTES) }
     }

@@ -189,7 +189,7 @@ fn unsigned_varint(frame: &mut Bytes) -> Result<u32, FrameError> {
 /// copied.
 pub type ResponseFrame = SegmentedBuf;
 
-/// The maximum length of a [`placeholder`], in bytes.
+/// The maximum length in bytes of a [`placeholder`], the buffer that stands in for file data in a zero-copy response.
 pub const MAX_PLACEHOLDER_BYTES: usize = 16 * 1024 * 1024;
 
 /// The zero bytes that stand in for file data in zero-copy responses. They are never read or written, so they use no
@@ -199,7 +199,8 @@ static PLACEHOLDER_BYTES: LazyLock<&[u8]> = LazyLock::new(|| MutexGuard::leak(ZE
 static ZEROS: Mutex<[u8; MAX_PLACEHOLDER_BYTES]> = Mutex::new([0; MAX_PLACEHOLDER_BYTES]);
 
 /// Returns a placeholder for `len` bytes of a response, which the sender replaces with data from a file (zero-copy
-/// fetch). Like any large field, a large placeholder remains a separate segment of the frame.
+/// fetch). The sender recognizes it by its memory address, so it must be large enough that the encoder references it
+/// instead of copying it.
 ///
 /// # Panics
 ///

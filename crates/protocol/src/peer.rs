@@ -1,8 +1,9 @@
 //! The framing of Chronik's internal requests between the nodes of a cluster.
 //!
 //! They use Kafka's request framing with a private API key that ApiVersions does not advertise. The client ID field of
-//! the header carries the cluster ID. The body consists of the request type (1 byte), the link ID (8 bytes), the
-//! connection number (8 bytes) and the payload.
+//! the header carries the cluster ID. The body consists of the request type (1 byte), a link ID that identifies the
+//! sender's connection across reconnects (8 bytes), a connection number that increases on each reconnect (8 bytes), and
+//! the payload.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -15,14 +16,15 @@ const VERSION: i16 = 0;
 /// The size of a request's fixed fields in bytes, which excludes the length prefix, the cluster ID and the payload.
 const HEADER_BYTES: usize = 2 + 2 + 4 + 2 + 1 + 8 + 8;
 
-/// The maximum size of a response in bytes. A controller request is at most a few MiB, and its response is smaller.
+/// The maximum size in bytes of a response to a node-to-node request. This is ample: a request forwarded to the
+/// controller is at most a few MiB, and its response is smaller.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// The type of a node-to-node request. The discriminant is sent on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRequestType {
-    /// A discovery request for the node's identity and cluster membership. It is the only type that is served for a
-    /// node of another cluster.
+    /// Asks a node for its identity and cluster membership. This is the only request type that a node accepts from a
+    /// node of a different cluster.
     Discovery,
     /// A Raft message for the metadata log.
     Raft,
@@ -49,7 +51,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Encodes the chunk as a request payload.
+    /// Encodes this chunk of a large Raft message as the payload of a node-to-node request.
     pub fn encode(&self) -> Bytes {
         let mut body = BytesMut::with_capacity(3 * 8 + self.bytes.len());
         body.put_u64(self.message);

@@ -22,7 +22,8 @@ pub struct ReplicaImage {
 }
 
 impl ReplicaImage {
-    /// Returns `state` with this value stored in its private tagged field.
+    /// Adds this node's applied metadata offset and image hash to `state`, its entry in a DescribeQuorum response, and
+    /// returns the entry. They are stored in a Chronik-specific tagged field.
     pub fn attach_to(&self, state: ReplicaState) -> ReplicaState {
         let mut field = BytesMut::new();
         field.put_i64(self.applied);
@@ -34,7 +35,8 @@ impl ReplicaImage {
         state.with_unknown_tagged_fields(BTreeMap::from([(TAG, field.freeze())]))
     }
 
-    /// Reads the private tagged field from `state`. Returns `None` if it is absent, as in a response from Apache Kafka.
+    /// Decodes a node's applied metadata offset and metadata hash from the Chronik-specific tagged field of `state`.
+    /// Returns `None` if the field is absent, as in a response from Apache Kafka.
     pub fn from_state(state: &ReplicaState) -> Option<Self> {
         let mut field: Bytes = state.unknown_tagged_fields.get(&TAG)?.clone();
         let applied = field.try_get_i64().ok()?;

@@ -65,7 +65,8 @@ fn parse_topic_names(topics: &[&[u8]]) -> Result<Vec<String>, FrameError> {
 #[test]
 fn invalid_utf8_is_decoded_with_replacement_characters() {
     assert_eq!(parse_topic_names(&[b"caf\xe9", b"tea"]).expect("the request should parse"), ["caf\u{fffd}", "tea"]);
-    // The total size of invalid strings is limited, because replacement can triple their size.
+    // The total size of strings with invalid UTF-8 is limited, because replacing each invalid byte with U+FFFD can
+    // triple their size.
     let long = [0xff; 30_000].as_slice();
     assert!(parse_topic_names(&[long, long]).is_ok());
     assert!(matches!(parse_topic_names(&[long, long, long]), Err(FrameError::MalformedBody { .. })));

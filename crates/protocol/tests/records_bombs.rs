@@ -89,8 +89,8 @@ fn decompression_bombs_use_bounded_memory() {
         let whole = assert_bounded_memory("decompress", || decompress(codec, &compressed, LIMIT));
         assert_eq!(whole, Err(too_large.clone()));
 
-        // This reads the decompressed bytes directly, because `walk` would stop at the first record, whose length is
-        // zero. Snappy fails before it produces any output, because its block declares a size above the limit.
+        // This reads the decompressed stream directly in order to reach the size limit. Parsing it as records would
+        // fail earlier, because the first record has length zero.
         let mut reader =
             decoder(codec, &compressed, Limits { max_output_bytes: 64 << 20 }).expect("the decoder should initialize");
         let error = assert_bounded_memory("stream", || io::copy(&mut reader, &mut io::sink()))

@@ -30,7 +30,7 @@ fn concatenated_xerial_streams_are_decoded_as_one() {
     assert_eq!(decompress(Compression::Snappy, &both, LIMIT), Ok(b"one two".to_vec()));
 }
 
-/// Kafka also ignores the version fields of the stream header.
+/// Decompression ignores the version fields in the header of a Snappy (xerial) stream, as Kafka does.
 #[test]
 fn xerial_stream_version_is_ignored() {
     let mut stream = compress(Compression::Snappy, None, b"any version");

@@ -1,4 +1,4 @@
-//! Tests for reading records from pinned, random and malformed batches.
+//! Tests for reading records from batches written by Apache Kafka, random batches and malformed batches.
 
 mod records_support;
 
@@ -278,8 +278,9 @@ fn record_declaring_2_gib_is_rejected() {
         walk_metadata(&batch_of(Compression::None, 1, &body)),
         Err(RecordsError::Truncated { index: 0, count: 1 })
     );
-    // Unlike the parser for uncompressed batches, the streaming parser does not know how much data remains. It
-    // therefore reports that the record's fields end before its declared length.
+    // The record claims to be 2 GiB long but has only a few bytes. In a compressed batch, the parser cannot know in
+    // advance how much data remains. It notices only that the record's fields end too early, so it reports
+    // `TrailingBytes` instead of `Truncated`.
     let compressed_body = chronik_protocol::compression::compress(Compression::Zstd, None, &body);
     assert_eq!(
         walk_metadata(&batch_of(Compression::Zstd, 1, &compressed_body)),

@@ -8,10 +8,9 @@ use chronik_protocol::types::BrokerId;
 
 use crate::metrics::QuorumMetrics;
 
-/// Logs and counts the broker state changes in `records`, which the controller's timer-driven work produced.
-///
-/// `image` is the committed metadata before those records. `silence_ms` returns the time since a broker's last
-/// heartbeat if missed heartbeats are the reason for fencing it.
+/// Logs and counts the broker state changes, such as fencing, that the controller's periodic checks wrote to `records`.
+/// `image` is the committed metadata before those records. For a broker that was fenced for missing heartbeats,
+/// `silence_ms` returns the time since its last heartbeat.
 pub(crate) fn report_changes(
     records: &[Record],
     image: &Image,
@@ -22,7 +21,7 @@ pub(crate) fn report_changes(
     for record in records {
         let broker = match record {
             Record::RegisterBroker(broker) => broker,
-            // The controller's timer-driven work removes replicas only from brokers that have been offline longer than
+            // The controller's periodic checks remove replicas only from brokers that have been offline longer than
             // `broker.replacement.timeout.ms`.
             Record::PartitionChange(change) => {
                 let removing = change.removing.iter().flat_map(|removing| &removing.ids);

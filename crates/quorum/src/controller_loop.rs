@@ -26,9 +26,8 @@ const MAX_QUEUED_HEARTBEATS: usize = 1024;
 /// voters are reachable.
 const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Spawns the controller task for `log` on the control plane thread. `activate` identifies this node.
-///
-/// The returned receiver yields the result of this node's first attempt to become the active controller.
+/// Spawns the controller task for the metadata log `log`. `activate` is the request with which this node makes itself
+/// the active controller. The returned receiver yields the result of the first such attempt.
 pub fn run_controller(
     env: &Env,
     log: Arc<dyn MetadataLog>,

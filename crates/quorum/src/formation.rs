@@ -134,11 +134,13 @@ pub fn has_controller(cluster_id: &str, responses: &[(String, Option<DiscoveryIn
         .any(|response| response.controller.is_some() && response.quorum.is_some())
 }
 
-/// Returns whether this node, which has long had no contact with a controller, must assume that other brokers have
-/// taken over its partitions.
+/// Returns whether this node must assume that other brokers have taken over its partitions. Call this after a long time
+/// without contact with a controller.
 ///
-/// This is the case if it cannot reach a majority of the quorum members, or if any member knows of a controller.
-/// `responses` must have an entry for every member.
+/// Returns true if this node cannot reach a majority of the quorum members. Also returns true if a member reports an
+/// active controller, because this node is then cut off from that controller.
+///
+/// `responses` has each member's response to a discovery request, or `None` if the member did not respond.
 pub fn is_isolated(image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
     let reached = || responses_from_cluster(image.cluster_id(), responses);
     2 * reached().count() <= responses.len() || reached().any(|response| response.controller.is_some())
@@ -159,8 +161,8 @@ fn responses_from_cluster<'a>(
 pub struct ClusterMismatch {
     /// A description that includes both cluster IDs.
     pub reason: String,
-    /// Whether every configured peer is ruled out as a member of this node's cluster, so that the whole peer list is
-    /// wrong rather than a single address.
+    /// Whether the whole configured peer list is wrong, rather than a single address. This is `true` if every peer
+    /// either reported a different cluster ID, or did not respond and is not a known member.
     pub affects_all_peers: bool,
 }
 
@@ -247,12 +249,16 @@ pub fn decide(own: &DiscoveryInfo, had_quorum: bool, responses: &[(String, Optio
         return FormationAction::Wait(format!("no response from {}", unresponsive.join(", ")));
     }
     if let Some((address, _)) = responding().find(|(_, response)| response.rank() < own.rank()) {
-        return FormationAction::Wait(format!("{address} is expected to bootstrap the cluster"));
+        return FormationAction::Wait(format!(
+            "the node at {address} takes precedence for bootstrapping the cluster; this node will join once it has \
+             done so"
+        ));
     }
     match responding().find(|(_, response)| response.visible_nodes != own.visible_nodes) {
-        Some((address, _)) => {
-            FormationAction::Wait(format!("{address} and this node have not discovered the same set of nodes"))
-        }
+        Some((address, _)) => FormationAction::Wait(format!(
+            "{address} and this node have not discovered the same set of nodes, so the cluster cannot be \
+                 bootstrapped yet; give all new nodes the same --join list"
+        )),
         None => FormationAction::Bootstrap,
     }
 }
@@ -280,7 +286,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the discovery information of node `id`, which can reach the nodes in `visible_nodes`.
+    /// Returns the identity and cluster state that node `id` reports to its peers at startup, given that it can reach
+    /// `visible_nodes`.
     fn node(id: u8, cluster: Option<&str>, visible_nodes: &[u8]) -> DiscoveryInfo {
         let directory = |id: u8| Uuid::from_u128(id.into());
         DiscoveryInfo {
@@ -383,8 +390,8 @@ mod tests {
             assert!(reason.contains("n1"), "{reason}");
             assert_eq!(removal_reported_by("d", later), None, "a view from another cluster must be ignored");
         }
-        // None of these memberships shows that this node was removed: the first two are older than its own, the third
-        // still lists it, and `None` comes from a standalone peer.
+        // A peer reports each of these quorum member lists, and none proves that this node was removed. The first two
+        // are older than this node's list, and the third still includes this node. `None` comes from a standalone peer.
         for view in [quorum(4, 8, &[1]), quorum(3, 12, &[1]), quorum(5, 12, &[1, 2]), None] {
             assert_eq!(removal_reported_by("c", view), None);
         }
@@ -406,8 +413,8 @@ mod tests {
             mismatch.affects_all_peers && mismatch.reason.contains("cluster c, but n0 belongs to cluster d"),
             "{mismatch:?}"
         );
-        // One peer address from another cluster must not prevent startup if other addresses may belong to this cluster,
-        // even if those peers do not respond.
+        // A peer that belongs to another cluster must not prevent startup as long as some other peer may belong to this
+        // cluster. That includes a peer that does not respond.
         for (responses, member_address) in
             [([ours(), theirs()], ""), ([None, theirs()], "n0"), ([Some(node(4, None, &[])), theirs()], "")]
         {

@@ -122,23 +122,25 @@ impl ForwardedRequest {
 }
 
 impl ControllerHandle {
-    /// Handles a request forwarded by another node, in the order of calls. The future resolves to the encoded response
-    /// that [`Forward::forward`] returns to the sender.
+    /// Handles a request forwarded by another node. A request that changes metadata is queued during this call, so the
+    /// controller receives such requests in arrival order.
     ///
-    /// Returns `None` if the request is malformed or is not allowed from another node.
+    /// The future resolves to the encoded response, which [`Forward::forward`] returns on the sending node. Returns
+    /// `None` if the request is malformed or is not allowed from another node.
     pub fn serve(&self, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
         let decoded = decode(request).inspect_err(|error| {
             tracing::warn!(%error, "cannot decode a request forwarded by another node; rejecting it");
         });
         let log = Arc::clone(self.log());
         match decoded.ok()? {
-            // Only winning an election makes a node the controller, so a remote activation request is rejected.
+            // Only winning an election makes a node the controller, so an `Activate` request from another node is
+            // rejected.
             ForwardedRequest::Submit { request: Request::Activate(_), .. } => None,
             ForwardedRequest::Submit { epoch, request } => {
                 let queued = self.send(request, RequestOrigin::Remote { epoch });
                 Some(Box::pin(async move {
                     let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
-                        // This node's own metadata log has failed, so the sender is told to retry with the next
+                        // This node's own metadata log has failed, so the sender must retry with the next
                         // controller.
                         SubmitError::Failed { .. } if log.has_failed() => SubmitError::NotController,
                         error => error,

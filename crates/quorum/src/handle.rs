@@ -43,8 +43,8 @@ const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The configuration of the controller task.
 #[derive(Clone, Debug)]
 pub struct ControllerOptions {
-    /// The maximum number of queued requests, and also of processed requests that are waiting for a commit. Requests
-    /// that do not fit in the queue fail with [`SubmitError::Busy`].
+    /// The capacity of the controller's request queue. Requests that do not fit fail with [`SubmitError::Busy`]. The
+    /// same limit applies separately to requests that have been processed and are waiting for a commit.
     pub queue_limit: usize,
     /// The limits and timeouts that the controller applies.
     pub rules: ControllerConfig,
@@ -94,9 +94,9 @@ impl SubmitError {
     pub(crate) fn not_active(log: &dyn MetadataLog) -> Self {
         if log.has_failed() {
             SubmitError::Failed {
-                reason:
-                    "the log has failed and accepts no more writes; see this node's earlier log messages for the cause"
-                        .to_owned(),
+                reason: "the metadata log has failed and accepts no more writes; see this node's earlier log messages \
+                     for the cause"
+                    .to_owned(),
             }
         } else {
             SubmitError::NotController
@@ -280,7 +280,7 @@ impl ControllerHandle {
         self.send_heartbeat(heartbeat, false).await
     }
 
-    /// Handles a heartbeat from another node, without forwarding it again.
+    /// Handles a broker heartbeat that another node forwarded to this one. It is never forwarded a second time.
     pub(crate) async fn heartbeat_forwarded(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
         self.send_heartbeat(heartbeat, true).await
     }
@@ -327,8 +327,8 @@ impl ControllerHandle {
         self.log.reader()
     }
 
-    /// Returns the high watermark of `__meta`, which is the last committed offset plus one. All entries below it are
-    /// durable.
+    /// Returns the high watermark of the metadata log, which is the last committed offset plus one. All entries below
+    /// it are durable.
     pub fn end_offset(&self) -> Offset {
         self.log.image().offset() + 1
     }

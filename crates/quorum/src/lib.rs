@@ -64,7 +64,8 @@ use chronik_metadata::request::Activate;
 /// The reason that this node could not become the active controller.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The existing metadata does not allow this node to activate, for example because the cluster ID differs.
+    /// The existing metadata does not allow this node to become the active controller, for example because the cluster
+    /// ID differs.
     #[error(transparent)]
     Activate(#[from] ActivateError),
     /// The entry that starts the controller's epoch was not committed.

@@ -37,10 +37,10 @@ impl Proposal {
 /// entries may have been committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotCommitted {
-    /// The number of the proposal's entries, counted from the first, that are committed, durable and visible in the
+    /// How many metadata log entries at the start of the proposal did commit. They are durable and visible in the
     /// metadata image.
     pub committed: usize,
-    /// The error for the proposal's entries that follow the committed ones.
+    /// The reason why the remaining entries of the proposal were not committed, or are not known to be.
     pub error: ProposeError,
 }
 
@@ -64,7 +64,7 @@ pub enum ProposeError {
     /// The entries were not appended because one of them exceeds the size limit.
     #[error("a metadata entry of {bytes} bytes exceeds the maximum entry size")]
     TooLarge {
-        /// The size of the entry or of its batch, in bytes.
+        /// The size in bytes of what exceeded the limit: either the entry itself or the record batch that contains it.
         bytes: usize,
     },
     /// The entries were not appended because the queue is full or another membership change is pending. They can be
@@ -99,7 +99,7 @@ pub enum BarrierError {
     /// No leader is known, or the local log cannot process the request.
     #[error("no active controller is known")]
     NoController,
-    /// The read did not confirm in time that the local metadata is up to date.
+    /// A majority of voters did not confirm in time that this node's metadata is up to date.
     #[error("timed out waiting for a majority of voters to confirm that this node's metadata is up to date")]
     TimedOut,
 }
@@ -140,7 +140,7 @@ pub struct MemberProgress {
     pub member_id: u64,
     /// The log end offset up to which the member is known to match the leader's log.
     pub log_end: Offset,
-    /// The time since the leader's last message from the member, in milliseconds.
+    /// The time in milliseconds since the quorum leader last received a message from this member.
     pub silent_ms: u64,
     /// Whether the member has missed several heartbeats and its address refuses connections, which indicates that its
     /// process has exited.

@@ -111,7 +111,7 @@ impl QuorumMetrics {
 /// Latency statistics over the last 30 to 60 seconds.
 #[derive(Debug, Default)]
 pub struct Latency {
-    /// The current sample window, followed by the previous one.
+    /// The latency statistics of the current time window, followed by those of the previous one.
     windows: Mutex<[Window; 2]>,
 }
 

@@ -1,8 +1,10 @@
-//! The active controller for one epoch. It groups its decisions into proposals, keeps one proposal in flight, and
-//! responds to each request when the entries that it depends on have committed.
+//! The active controller for one epoch. It batches its metadata changes into proposals to the metadata log and keeps
+//! one proposal in flight while the next accumulates. It responds to each request when the entries that the request
+//! depends on have committed.
 //!
-//! The next proposal accumulates while the log writes the current one. Each proposal carries the controller's own
-//! image, so every record is applied only once. The published image never shows uncommitted state.
+//! The controller applies its changes to a private metadata image and attaches that image to each proposal. When the
+//! proposal commits, the image is published to the rest of the node, so no record is applied twice and uncommitted
+//! state is never visible.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -245,7 +247,8 @@ impl ActiveController {
         }
     }
 
-    /// Discards the entries that have not been proposed and fails their requests, which are definitely not committed.
+    /// Discards the metadata changes that have not yet been proposed to the metadata log, and fails the requests that
+    /// made them. These changes are certain not to be committed.
     fn reject_unproposed(&mut self) {
         self.entries.clear();
         self.bytes = 0;

@@ -159,7 +159,8 @@ async fn full_disk_is_retriable_and_log_recovers() {
     }
 }
 
-/// The controller discards an entry that the log rejects, so later requests do not depend on it.
+/// If the metadata log rejects an oversized change, the controller discards that change. Later requests are handled as
+/// if it had never been made.
 #[tokio::test]
 async fn rejected_entry_does_not_affect_later_requests() {
     let disk = new_disk(1);

@@ -63,8 +63,8 @@ fn check_contents(image: &Image) {
     assert_eq!(image.broker(1).map(|broker| broker.epoch), Some(3));
 }
 
-/// When a log in the old format 1 is opened, its offsets continue, so existing references to them stay valid. The first
-/// start replaces the format 1 records with a snapshot.
+/// A metadata log in the old on-disk format (version 1) keeps its offsets when it is opened, so existing references to
+/// them stay valid. The first start replaces the old records with a snapshot.
 #[tokio::test]
 async fn format_1_log_is_loaded_and_replaced_by_snapshot() {
     let disk = format_1_disk();

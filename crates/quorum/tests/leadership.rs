@@ -108,7 +108,8 @@ impl MockLog {
         self.state.lock().expect("no task has panicked")
     }
 
-    /// Applies entries from any leader to the expected image.
+    /// Simulates committing `entries`: applies them to the reference metadata image that the test compares published
+    /// images with.
     fn append(&self, epoch: LeaderEpoch, entries: &[Vec<Record>]) {
         let expected = &mut self.state().expected;
         for records in entries {
@@ -351,7 +352,8 @@ async fn create_topics_waits_for_an_active_controller() {
     assert_eq!(create_task.await.expect("no task has panicked").map(|results| error_code(&results)), Ok(38));
 }
 
-/// No other node takes over after a failed activation, so the controller must retry it.
+/// If the leader of the metadata log fails to become the active controller because its disk is full, no other node
+/// takes over. It must therefore try again.
 #[tokio::test]
 async fn activation_is_retried_after_disk_full() {
     let log = MockLog::new(open_unclean(&new_disk(1)).await.expect("the log opens").reader());

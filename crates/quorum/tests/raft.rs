@@ -158,8 +158,8 @@ impl TestCluster {
         self.start_as(id, None).await;
     }
 
-    /// Starts a node as the member recorded in its log. If there is none, the node starts as the member in `admitted`,
-    /// or else in standalone mode.
+    /// Starts a node with the quorum membership recorded in its metadata log. If the log records none, the node uses
+    /// the membership in `admitted`. If that is `None` too, the node runs standalone.
     async fn start_as(self: &Arc<Self>, id: MemberId, admitted: Option<JoinedQuorum>) {
         let disk = &self.disks[id as usize - 1];
         let tasks = Arc::new(NodeTasks::default());

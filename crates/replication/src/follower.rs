@@ -67,7 +67,8 @@ pub enum FollowerAction {
     Reset {
         /// The new log start offset and log end offset.
         at: Offset,
-        /// The committed offsets that are discarded because the leader does not have them, if any.
+        /// The offset range of committed records that the follower discards because the leader does not have them, if
+        /// any.
         lost: Option<Range<Offset>>,
     },
     /// Request the leader's log start offset and log end offset, then pass them to [`Follower::on_out_of_range`].
@@ -127,13 +128,17 @@ impl Follower {
         })
     }
 
-    /// Returns whether this replica, on broker `local_id`, may reset its log and replicate the whole partition again
-    /// after losing all its files.
+    /// Returns whether this follower, on broker `local_id`, may reset its log to replicate the whole partition again.
+    /// This is used after the follower has lost all its files.
     ///
-    /// A reset is unsafe if the replica has any records, because they may be the last copy, or if it may count as in
-    /// sync. `since_fetch_ms` is the time since its last fetch, or `None` if it has not fetched since the log was
-    /// opened. A leader only adds followers to the ISR that have fetched within `max_lag_ms`. The replica waits twice
-    /// that long, to allow for a pending ISR change at the controller.
+    /// A reset requires all of the following:
+    /// - The log is empty, because any records in it might be the last copy.
+    /// - Another broker is the leader, and the follower is in the current leader epoch.
+    /// - The follower is not in the ISR.
+    /// - The follower is not about to join the ISR: it has not fetched for twice `max_lag_ms`. A leader only adds
+    ///   followers that fetched within `max_lag_ms`, and the extra time lets a pending ISR change complete.
+    ///
+    /// `since_fetch_ms` is the time since the last fetch, or `None` if there was none since the log was opened.
     pub fn can_reset(
         &self,
         local_id: BrokerId,
@@ -148,9 +153,10 @@ impl Follower {
         assignment.leader_epoch == self.epoch && log.start == log.end && can_refetch && is_idle
     }
 
-    /// Returns whether the response to the fetch `request` still applies to the local log. It does even if the local
-    /// log start offset has changed since, because on an idle partition this response may be the only one that carries
-    /// the new high watermark.
+    /// Returns whether the response to the fetch `request` still applies to the local log.
+    ///
+    /// It still applies if only the local log start offset has changed. Such a response must be kept, because it may
+    /// carry the only high watermark update that an idle partition gets.
     fn is_current_request(&self, request: &FetchPosition, log: &LogState) -> bool {
         self.next_fetch(log).is_some_and(|next| FetchPosition { log_start: request.log_start, ..next } == *request)
     }
@@ -201,7 +207,8 @@ impl Follower {
             return self.truncation_action(leader_end, log);
         }
         if leader_start > log.end {
-            // The leader has already deleted the records between the two logs.
+            // The leader has already deleted the records that this follower needs next, so the follower restarts its
+            // log at the leader's log start offset.
             return FollowerAction::Reset { at: leader_start, lost: None };
         }
         // The leader's log has grown since it returned OFFSET_OUT_OF_RANGE and now includes the fetch offset, so the
@@ -238,14 +245,16 @@ impl Follower {
     }
 }
 
-/// Returns the offset up to which the leader's log and the local log may match.
+/// Returns the offset at which a follower truncates a log that diverges from the leader's.
 ///
-/// `leader_epoch_end` is the leader's largest epoch that does not exceed this replica's last epoch. `local_epoch_end`
-/// is this replica's largest epoch that does not exceed that one.
+/// Each argument is a leader epoch with its end offset. `leader_epoch_end` is the diverging epoch from the leader's
+/// Fetch response. `local_epoch_end` is the result of looking up that epoch in the local log, and may be an earlier
+/// epoch.
 fn common_end(leader_epoch_end: EpochEnd, local_epoch_end: EpochEnd) -> Offset {
     match local_epoch_end.is_known() && local_epoch_end.epoch < leader_epoch_end.epoch {
-        // This replica has no records of the epoch that the leader reported, so everything after its own preceding
-        // epoch diverges. The next fetch checks that preceding epoch.
+        // This replica has no records from the epoch that the leader reported. Its log therefore diverges no later than
+        // the end of `local_epoch_end`, its latest epoch before that one. The next fetch checks whether that epoch
+        // matches too.
         true => local_epoch_end.end_offset,
         false if local_epoch_end.is_known() => leader_epoch_end.end_offset.min(local_epoch_end.end_offset),
         false => leader_epoch_end.end_offset,

@@ -19,8 +19,8 @@ pub struct Assignment<'a> {
     pub partition_epoch: i32,
     /// The brokers that are assigned a replica.
     pub replicas: &'a [BrokerId],
-    /// The replica count that caps `min.insync.replicas`. It is less than the length of `replicas` while a reassignment
-    /// is adding replicas.
+    /// The replication factor, excluding replicas that a reassignment is still adding. The effective
+    /// `min.insync.replicas` never exceeds it.
     pub replication_factor: usize,
     /// The in-sync replicas, which are a subset of `replicas` that includes the leader.
     pub isr: &'a [BrokerId],
@@ -119,10 +119,10 @@ impl Leader {
     }
 
     /// Handles the controller's response to `request` and returns whether the high watermark advanced. If no response
-    /// arrived, pass an error such as `REQUEST_TIMED_OUT`.
+    /// arrived, pass an error such as `REQUEST_TIMED_OUT`. The leader then sends the request again.
     ///
-    /// The controller must process a broker's requests in the order in which they were sent. Otherwise an earlier copy
-    /// of a rejected request could still be committed.
+    /// The controller must process a broker's requests in the order in which they were sent. Otherwise it could reject
+    /// the retry and then commit the delayed original, while the leader assumes that the ISR is unchanged.
     pub fn on_alter_isr_response(&mut self, request: &AlterPartition, error_code: ErrorCode) -> bool {
         if !matches!(&self.isr_change, IsrChange::InFlight(current) if current == request) {
             // A newer metadata image has already settled this ISR change, so the response is ignored.
@@ -157,8 +157,8 @@ impl Leader {
         }
     }
 
-    /// Stops holding back the high watermark for followers outside the ISR that have not fetched for more than
-    /// `max_lag_ms`. Returns whether the high watermark advanced.
+    /// Stops treating followers that have not fetched for more than `max_lag_ms` as candidates for the ISR. A caught-up
+    /// candidate holds back the high watermark like an ISR member, so this may advance it. Returns whether it did.
     ///
     /// Call this on the same timer as [`Leader::maybe_alter_isr`].
     pub fn expire_idle_followers(&mut self, now_ms: i64, max_lag_ms: i64) -> bool {

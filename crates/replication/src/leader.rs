@@ -113,7 +113,8 @@ pub struct Leader {
     /// up to it.
     pub(crate) high_watermark: Offset,
     min_insync_replicas: i32,
-    /// The replica count that caps `min.insync.replicas`. See [`Assignment::replication_factor`].
+    /// The replication factor, which is the upper bound on the effective `min.insync.replicas`. See
+    /// [`Assignment::replication_factor`].
     pub(crate) replication_factor: i32,
     pub(crate) partition_epoch: i32,
     pub(crate) isr_change: IsrChange,
@@ -246,8 +247,9 @@ impl Leader {
         let log_end = self.log_end;
         let replica = self.followers.iter_mut().find(|f| f.id == fetch.replica);
         let replica = replica.ok_or(ReplicaFetchError::NotAReplica(fetch.replica))?;
-        // A broker may have lost data between registrations. Its own fetches can reveal a new broker epoch before the
-        // metadata image does.
+        // Fetches with an old broker epoch are rejected, because the follower may have lost data before it registered
+        // again. The latest epoch comes from the metadata or from the follower's earlier fetches, which can be ahead of
+        // the metadata.
         if fetch.broker_epoch < registered.broker_epoch.max(replica.broker_epoch) {
             return Err(ReplicaFetchError::StaleBrokerEpoch(fetch.broker_epoch));
         }

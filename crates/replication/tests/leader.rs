@@ -189,8 +189,8 @@ fn timed_out_alter_partition_is_retried_unchanged() {
     assert_eq!(isr(&leader.maybe_alter_isr(0, MAX_LAG_MS).expect("broker 3 can join")), [(1, -1), (2, 2), (3, 3)]);
 }
 
-/// The high watermark must wait for a follower that is about to join the ISR. Otherwise it would always stay ahead of
-/// that follower's fetch offset, and the follower could never join.
+/// The high watermark must wait for a follower that is outside the ISR but is keeping up. A follower joins the ISR only
+/// after it reaches the high watermark, which constant writes would otherwise always keep ahead of it.
 #[test]
 fn high_watermark_waits_for_follower_about_to_join_isr() {
     let mut leader = new_leader(2, &[1], 0, 0, 1);

@@ -59,8 +59,7 @@ fn unclean_elections_converge_and_report_data_loss() {
 /// Checks that the simulation detects each injected protocol bug. Each bug is one that a widely used broker once had or
 /// that a careless change could introduce. Some are detected in only one of thousands of runs.
 ///
-/// If `CHRONIK_INJECTED_FAULT_SEEDS` is set, the test performs ten times that many runs and counts how many of them
-/// detect each bug.
+/// With `CHRONIK_INJECTED_FAULT_SEEDS=N`, the test performs 10 × N runs per bug and counts how many of them detect it.
 #[test]
 fn each_injected_fault_is_detected() {
     let run_override = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| 10 * runs);

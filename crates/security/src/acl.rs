@@ -183,7 +183,7 @@ pub struct AccessControlEntry {
 pub struct AclBinding {
     /// The resources that the ACL applies to.
     pub pattern: ResourcePattern,
-    /// The rule that applies to those resources.
+    /// The rule that allows or denies a principal an operation on the resources that match `pattern`.
     pub entry: AccessControlEntry,
 }
 

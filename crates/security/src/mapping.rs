@@ -103,7 +103,7 @@ fn parse_rule(chars: &mut Peekable<Chars<'_>>) -> Result<Rule, MalformedRules> {
     let expected = || {
         MalformedRules(
             "a comma-separated list of DEFAULT or RULE:pattern/replacement/ entries, each RULE optionally followed \
-             by L or U"
+             by L or U to convert the result to lowercase or uppercase"
                 .into(),
         )
     };

@@ -116,7 +116,8 @@ impl Credential {
         Self::from_salted_password(hash, salt, &salted_password, iterations)
     }
 
-    /// Returns the salt format and iteration count, which any client can learn by starting an exchange as this user.
+    /// Returns the iteration count and the salt's length and alphabet. These are not secret: any client can learn them
+    /// by starting a SCRAM exchange as this user.
     pub fn kind(&self) -> CredentialKind {
         CredentialKind { format: SaltFormat::detect(&self.salt), iterations: self.iterations }
     }
@@ -141,14 +142,16 @@ impl Credential {
     }
 }
 
-/// The salt format and iteration count of a SCRAM credential, which an unauthenticated client can observe.
+/// The properties of a SCRAM credential that an unauthenticated client can observe: the length and alphabet of its
+/// salt, and its iteration count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CredentialKind {
     format: SaltFormat,
     iterations: u32,
 }
 
-/// The format of a salt, which reveals the tool that generated it.
+/// The length and alphabet of a SCRAM salt, which differ between the tools that create credentials. The salts made up
+/// for unknown users imitate those of real users, so that clients cannot tell them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SaltFormat {
     /// A salt of random bytes. The value is its length.

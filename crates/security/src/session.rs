@@ -84,8 +84,8 @@ impl SaslSession {
         self.exchange.as_ref().map(ServerExchange::mechanism)
     }
 
-    /// Returns whether an exchange may start: none is in progress, none has failed, and the last authentication was at
-    /// least one second ago.
+    /// Returns whether the client may start a SASL authentication. It may if none is in progress, none has failed, and
+    /// the last one was at least one second ago.
     pub fn may_begin(&self, now_ms: u64) -> bool {
         let is_due = |identity: &Identity| now_ms >= identity.authenticated_at_ms + MIN_REAUTH_INTERVAL_MS;
         !self.has_failed && self.exchange.is_none() && self.identity.as_ref().is_none_or(is_due)
@@ -127,8 +127,9 @@ impl SaslSession {
         };
         let before = self.identity.as_ref().map(|identity| identity.principal.clone());
         if let Some(before) = before.filter(|before| **before != principal) {
-            // Report this like a wrong password. Otherwise an authenticated client could test other users' passwords
-            // here and bypass the rate limit on unauthenticated connections.
+            // Re-authenticating as a different user fails with the same error as a wrong password. Otherwise an
+            // authenticated client could use re-authentication to guess other users' passwords, bypassing the rate
+            // limit on unauthenticated connections.
             let reason = format!("a connection authenticated as {before} cannot re-authenticate as {principal}");
             return Err(self.fail(SaslError { mechanism, claimed: Some(principal), reason }.into()));
         }
@@ -156,8 +157,10 @@ impl SaslSession {
         self.check_revocation(accounts).map(|()| identity)
     }
 
-    /// Checks that the client's credential is still valid. It is also called for idle connections, so it ignores
-    /// session expiry: the Java client re-authenticates only before its next request.
+    /// Checks that the credential with which the client authenticated is still valid.
+    ///
+    /// This does not check the re-authentication deadline. An idle Java client may legitimately miss that deadline,
+    /// because it re-authenticates only before its next request.
     ///
     /// # Errors
     ///

@@ -155,7 +155,7 @@ fn allows_any_does_not_scan_all_acls() {
             );
         }
     }
-    // A full scan would take about a thousand times longer.
+    // The time limit detects a scan of all ACLs on every check, which would take about a thousand times longer.
     let elapsed = start.elapsed();
     assert!(elapsed.as_secs() < 10, "{elapsed:?}");
     println!("4,000 checks took {elapsed:?} with {} ACLs", acls.len());

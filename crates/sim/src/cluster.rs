@@ -29,7 +29,7 @@ pub const PORT: u16 = 9092;
 /// The maximum offset of a broker's clocks from true time, in milliseconds. It must stay below one hour, because
 /// brokers reject records with timestamps further in the future.
 const MAX_CLOCK_SKEW_MS: u64 = 30 * 60 * 1000;
-/// The number of recent trace lines per node to include in a stall report.
+/// The number of most recent trace lines to print for each node when the simulation or a broker shutdown times out.
 const REPORT_LINES: usize = 5;
 
 /// The parameters of a simulation.
@@ -112,7 +112,8 @@ impl Cluster {
     pub fn new(options: Options<'_>, disks: Vec<SimDisk>, make_env: Rc<EnvFactory>) -> Self {
         let sim = turmoil::Builder::new()
             .rng_seed(options.seed)
-            // `step` enforces the time limit instead of turmoil, so that it can report which tasks are waiting.
+            // The time limit of the `turmoil` simulator is disabled. `step` enforces its own, so that it can report
+            // which tasks are waiting.
             .simulation_duration(Duration::MAX)
             .tick_duration(Duration::from_millis(1))
             .min_message_latency(Duration::from_millis(1))
@@ -172,8 +173,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns a violation of the liveness invariant (L1) if a simulated host fails, a task is in a busy loop, or the
-    /// time limit is exceeded. In the last case, the message lists the waiting tasks.
+    /// Fails if a simulated host fails, a task is in a busy loop, or the time limit is exceeded. In the last case, the
+    /// message lists the waiting tasks.
     pub fn step(&mut self) -> Result<bool, String> {
         let is_over = self.sim.step().map_err(|e| format!("L1: {e}"))?;
         self.watchdog.step();
@@ -238,7 +239,7 @@ impl Cluster {
         &self.trace
     }
 
-    /// Returns the checker that holds the metadata history of all nodes.
+    /// Returns the checker that compares the metadata images that all nodes have published so far.
     pub fn checker(&self) -> &Arc<Mutex<MetadataChecker>> {
         &self.checker
     }

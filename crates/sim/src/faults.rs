@@ -5,7 +5,8 @@ use chronik_env::sim_disk::{CrashMode, DiskCall, Failure};
 
 /// The duration of the fault phase, in simulated milliseconds.
 pub const FAULT_PHASE_MS: u64 = 12_000;
-/// In one of this many simulation seeds, crashed brokers restart with an outdated, truncated or missing metadata log.
+/// Sets how often simulations restart crashed brokers with an outdated, truncated or missing metadata log. A value of N
+/// means one seed in N.
 const REPLACED_METADATA_PERIOD: u64 = 8;
 /// The clients that network faults can target. The last four exist only in simulations with more than one broker.
 const CLIENTS: [&str; 10] = [
@@ -20,7 +21,7 @@ const CLIENTS: [&str; 10] = [
     "configurer",
     "watcher",
 ];
-/// The number of leading entries of `CLIENTS` that exist in a single-broker simulation.
+/// The number of simulated clients in a single-broker simulation, which uses only the first names in `CLIENTS`.
 const SINGLE_BROKER_CLIENTS: usize = 6;
 
 /// A fault that affects one broker, or its link to one of its clients. Durations are in simulated milliseconds.

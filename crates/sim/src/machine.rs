@@ -54,7 +54,7 @@ struct State {
     running: Option<u64>,
     /// The tasks woken during the current poll. Their wakeups are deferred until the poll ends.
     woken: BTreeMap<u64, Waker>,
-    /// The state of the RNG that shuffles the deferred wakeups.
+    /// The state of the RNG that picks the wakeup order when one task poll wakes several other tasks.
     rng_state: u64,
     /// The current simulated millisecond and the number of task polls within it, for detecting busy loops.
     polls: (u64, u64),
@@ -130,7 +130,8 @@ impl Machine {
         suspended.into_iter().for_each(Waker::wake);
     }
 
-    /// Returns a description of the task that exceeded the poll limit within one simulated millisecond, if any.
+    /// Returns a description of the task that is stuck in a busy loop, if any. A task counts as stuck if it is polled
+    /// too many times within one simulated millisecond.
     pub fn busy_loop(&self) -> Option<String> {
         self.0.state.lock().busy_loop.clone()
     }

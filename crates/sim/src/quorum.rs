@@ -25,8 +25,7 @@ use crate::sim_env::{self, elapsed_ms};
 
 /// The simulated time after which an unfinished run counts as stalled.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
-/// One in this many seeds (those with a remainder of 1) also runs the clients that reassign partitions and recreate
-/// topics.
+/// A simulation also runs the clients that reassign partitions and recreate topics if its seed modulo this value is 1.
 pub const REASSIGNMENT_PERIOD: u64 = 3;
 /// The time that the cluster has to converge after faults end, in simulated milliseconds.
 const CONVERGENCE_MS: u64 = 15_000;
@@ -157,8 +156,8 @@ fn run_with(
         });
     }
     let (checker, nodes) = (cluster.checker().clone(), (0..brokers).map(cluster::name).collect::<Vec<_>>());
-    // This client keeps the simulation running for up to 5 more seconds, so that the last entries can replicate. A node
-    // that is still behind after that is considered stuck.
+    // The simulation runs until all clients finish. This extra client waits up to 5 seconds for the last metadata log
+    // entries to replicate. A node that is still behind after that is considered stuck.
     cluster.add_client("settler".to_owned(), async move {
         tokio::time::sleep(Duration::from_millis(FAULT_PHASE_MS + CONVERGENCE_MS + 1_000)).await;
         let all_caught_up = || nodes.iter().all(|node| checker.lock().check_caught_up(node).is_empty());

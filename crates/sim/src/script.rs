@@ -26,7 +26,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
 type ClusterAction = Box<dyn FnOnce(&mut Cluster)>;
 
-/// A script's handle to the simulated brokers, which are identified by a zero-based index.
+/// A handle through which a test controls the simulated brokers. Brokers are identified by a zero-based index.
 #[derive(Clone, Default)]
 pub struct Brokers {
     actions: Rc<RefCell<VecDeque<ClusterAction>>>,
@@ -112,8 +112,8 @@ async fn connect_with_retry<T, F: Future<Output = io::Result<T>>>(
         .unwrap_or_else(|_| panic!("timed out waiting for {name} to accept connections"))
 }
 
-/// Runs `script` against `brokers` brokers with empty disks and returns the trace. The run is deterministic for given
-/// arguments.
+/// Runs the test steps in `script` against `brokers` simulated brokers with empty disks, and returns the log of
+/// simulation events. The same arguments always produce the same run.
 ///
 /// # Errors
 ///
@@ -133,8 +133,8 @@ where
     run(options, disks, Rc::new(make_env), script).map(|((), trace)| trace)
 }
 
-/// Runs a script like [`simulate`], but with the given disks and environment factory. Returns the script's result and
-/// the trace.
+/// Runs the test steps in `script` like [`simulate`], but with the given disks and environment factory. Returns the
+/// result of `script` and the simulation's trace.
 pub(crate) fn run<T, F>(
     options: Options<'_>,
     disks: Vec<SimDisk>,

@@ -1,5 +1,5 @@
-//! The simulated implementation of `Env`: turmoil's clock and network, a simulated disk, and single-threaded task
-//! execution.
+//! The simulated implementation of `Env`: the clock and network of the `turmoil` simulator crate, a simulated disk, and
+//! single-threaded task execution.
 
 use std::io;
 use std::net::SocketAddr;

@@ -91,8 +91,8 @@ where
     run(disk, &[], Rc::new(slow), script)
 }
 
-/// A clock whose monotonic time advances by 5 ms on every read. After two appends, a connection has then run long
-/// enough that it must yield to other connections.
+/// A test clock whose monotonic time advances by 5 ms on every read. This makes a connection use up its time slice
+/// after two appends, so it must yield to other connections.
 #[derive(Default)]
 struct SlowClock(AtomicU64);
 

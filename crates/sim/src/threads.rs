@@ -21,7 +21,7 @@ use crate::settings;
 /// the next few.
 pub const WORKERS: usize = 4;
 
-/// A script's handle to a broker that runs on real threads.
+/// A test's handle to a broker that runs on real threads.
 pub struct Threaded {
     /// The running broker.
     pub broker: Arc<Broker>,
@@ -62,13 +62,13 @@ impl Threaded {
     }
 }
 
-/// Runs `script` against a broker on real threads and returns the script's result. `overrides` extend or replace the
-/// simulator's default settings. The script runs on the calling thread, so it makes progress while broker threads are
-/// blocked.
+/// Starts a broker on real OS threads, runs the async test body `script` against it, and returns the result.
+/// `overrides` extend or replace the simulator's default broker settings. `script` runs on the calling thread, so it
+/// makes progress while broker threads are blocked.
 ///
 /// # Panics
 ///
-/// Panics if the broker fails to start or the script panics.
+/// Panics if the broker fails to start or `script` panics.
 pub fn on_threads<T, F>(disk: &SimDisk, overrides: &[(&str, &str)], script: impl FnOnce(Threaded) -> F) -> T
 where
     F: Future<Output = T>,

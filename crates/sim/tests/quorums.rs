@@ -69,11 +69,11 @@ fn no_records_lost_with_clock_jumps_or_slow_or_unreadable_disks() {
     assert_invariants_hold(&seeds(DEGRADED_SEEDS, 1), chronik_sim::quorum::run_degraded);
 }
 
-/// One broker loses data through a wiped disk, a disk that ignores fsync, or a power loss with unflushed records
-/// (KIP-966). Only seeds without partition reassignments are used.
+/// No records are lost when one broker loses data through a wiped disk, a disk that ignores fsync, or a power loss with
+/// unflushed records (KIP-966). Only seeds without partition reassignments are used.
 ///
-/// In seed 0, an offset commit waits for a broker to start. It must not take effect after its client has moved to
-/// another coordinator.
+/// Seed 0 is also a regression test: an offset commit reaches a broker that is still starting, and waits there. The
+/// client moves on to another coordinator, so the waiting commit must not take effect later.
 #[test]
 fn no_records_lost_when_one_broker_loses_data() {
     assert_invariants_hold(&seeds(DATA_LOSS_SEEDS, REASSIGNMENT_PERIOD), chronik_sim::quorum::run_data_loss);
@@ -117,9 +117,11 @@ fn assert_invariants_hold(all: &[(usize, u64)], run: fn(u64, usize) -> Simulatio
     );
 }
 
-/// Checks that the simulation detects each deliberately injected bug. Uses only seeds that reassign partitions and
-/// recreate topics, and stops at the first seed that detects the bug. If `CHRONIK_INJECTED_FAULT_SEEDS` is set to N,
-/// runs N / 100 seeds and counts all detections.
+/// Checks that the simulation detects each deliberately injected bug. It tries only RNG seeds whose workload reassigns
+/// partitions and recreates topics, and stops at the first seed that detects the bug.
+///
+/// If the environment variable `CHRONIK_INJECTED_FAULT_SEEDS` is set to N, it instead tries N / 100 seeds per bug and
+/// prints how many detect it.
 #[test]
 fn each_injected_fault_is_detected() {
     let requested = env_number("CHRONIK_INJECTED_FAULT_SEEDS").map(|runs| (runs / 100).max(1));

@@ -119,8 +119,8 @@ fn find_corrupt_epoch(
 }
 
 impl CorruptEpoch {
-    /// Writes the correct epoch into the batch header. The write is not flushed, because the corruption is detected
-    /// again if a crash loses it.
+    /// Overwrites the corrupt leader epoch in the batch header with the correct one. The write is not flushed: if a
+    /// crash loses it, the corruption is simply detected again.
     fn repair(self, shared: &Shared) -> io::Result<()> {
         let CorruptEpoch { file, position, header, epoch } = self;
         file.write_all_at(&[&epoch.to_be_bytes()], position + LEADER_EPOCH_POSITION)?;

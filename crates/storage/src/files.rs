@@ -29,7 +29,7 @@ struct Inner {
     pool: BlockPool,
     open: Mutex<ClockCache>,
     indexes: Mutex<ClockCache>,
-    /// The number of files and directories that are kept open until their next fsync.
+    /// The current number of files and directories that are open because they are waiting for an fsync.
     unsynced: Arc<AtomicU64>,
     open_files: u64,
 }

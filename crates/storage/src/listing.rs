@@ -32,8 +32,10 @@ pub(crate) struct Listing {
     /// The base offsets that have a `.timeindex` file.
     pub time_indexes: Vec<i64>,
     /// The base offsets that have an index file but no `.log` file. These segments were lost, because a normal deletion
-    /// removes the indexes first. Unless they precede the first remaining segment, their index files are kept until the
-    /// loss is recorded in the `damaged-ranges` file.
+    /// removes the indexes first.
+    ///
+    /// Their index files are kept as evidence until the loss is recorded in the `damaged-ranges` file. Segments lost
+    /// from the start of the log need no such record, because the log then starts after them.
     pub lost: Vec<i64>,
     /// Whether the directory has a `damaged-ranges` file, which lists the corrupt or missing parts of the log.
     pub has_corrupt_ranges: bool,
@@ -45,8 +47,8 @@ impl Listing {
     /// The maximum size of a producer snapshot file in bytes.
     pub const MAX_SNAPSHOT_BYTES: u64 = 1 << 30;
 
-    /// Lists the directory, completes any interrupted reset or segment swap, and deletes temporary files. Returns
-    /// `None` if the directory does not exist.
+    /// Lists the partition directory and deletes temporary files. Also completes any interrupted operation that was
+    /// emptying the log or swapping in a compacted segment. Returns `None` if the directory does not exist.
     pub fn read(shared: &Shared) -> Result<Option<Listing>, OpenError> {
         let entries = match shared.files.disk().list(&shared.dir) {
             Ok(entries) => entries,

@@ -49,8 +49,9 @@ pub struct Log {
     pub(crate) appendable: bool,
     /// The maximum timestamp of the first batch in the active segment, or `None` if it has not been read yet.
     pub(crate) first_timestamp: Option<i64>,
-    /// Whether the active segment starts after an offset gap and must stay empty until the producer snapshot at its
-    /// base offset is durable.
+    /// Whether a producer snapshot must be flushed before the next append. This is set when a new segment starts beyond
+    /// the end of the previous one. Without the snapshot, crash recovery would mistake the skipped offsets for lost
+    /// records.
     gap_needs_sync: bool,
     dir_exists: bool,
     pub(crate) failed: bool,
@@ -312,13 +313,14 @@ impl Log {
         }
     }
 
-    /// Schedules the leader epoch checkpoint to be written by the next flush if it lacks an epoch. Returns whether a
-    /// write was scheduled.
+    /// Makes the next flush write the leader epoch checkpoint file, if the log has an epoch that the file lacks.
+    /// Returns whether a write was scheduled.
     ///
-    /// Call this before advancing the recovery point, because repairing a corrupt range requires its leader epochs.
-    /// Appends do not wait for the checkpoint: writing it takes three times as long as flushing a record, and a broker
-    /// failure starts a new epoch on thousands of partitions simultaneously. Recovery rebuilds the active segment's
-    /// epochs from its batches.
+    /// Call this before advancing the recovery point, because repairing corrupt records requires their leader epochs.
+    ///
+    /// Appends do not wait for this file, because writing it takes three times as long as flushing a record, and a
+    /// broker failure starts new epochs on thousands of partitions. After a crash, recovery rebuilds the active
+    /// segment's epochs from its batches.
     pub fn checkpoint_epochs(&mut self) -> bool {
         self.has_new_epoch.then(|| self.write_epochs()).is_some()
     }
@@ -477,10 +479,11 @@ impl Log {
         Ok(segment)
     }
 
-    /// Creates a segment after an offset gap that is too large for 32-bit relative offsets.
+    /// Starts a new segment at `offset`, after an offset gap that is too large for 32-bit relative offsets.
     ///
-    /// Recovery treats a gap between segments as a torn tail unless a producer snapshot lies beyond it, so a snapshot
-    /// must be durable before the first batch is written.
+    /// Crash recovery could mistake the gap for lost writes and truncate the log there. To prevent that, this also
+    /// schedules a producer snapshot at `offset`: recovery treats everything below a snapshot's offset as flushed. The
+    /// snapshot must be durable before the new segment's first batch is written.
     fn roll_across_gap(&mut self, offset: i64, now_ms: i64) -> io::Result<Arc<Segment>> {
         let segment = self.create_segment(offset, now_ms)?;
         self.shared.set_end(offset);

@@ -70,10 +70,10 @@ pub(crate) fn decode(bytes: &[u8], expiration_ms: i64) -> Option<ProducerStates>
     Some(producers)
 }
 
-/// Applies one snapshot entry to `producers`. Returns `None` if the entry is invalid.
+/// Applies one entry of a producer snapshot file to `producers`. Returns `None` if the entry is invalid.
 ///
-/// An entry without a batch stores the time at which the broker last saw a producer. `seen` holds the producer ID of
-/// the latest such entry, so that the batch entries after it do not overwrite that time.
+/// An entry describes either one of a producer's batches or the time at which the broker last saw the producer. `seen`
+/// is the producer whose last-seen time was read most recently, so that its batch entries do not overwrite that time.
 fn load_entry(producers: &mut ProducerStates, entry: &[u8], seen: &mut Option<i64>) -> Option<()> {
     let mut at = 0;
     let mut take = |len: usize| -> i64 {

@@ -1,6 +1,6 @@
 //! The state of a partition's idempotent producers (KIP-98, KIP-360), including the last five batches of each producer.
 //!
-//! This module performs no I/O and reads no clock. [`crate::producer_snapshot`] persists the state across restarts.
+//! This module performs no I/O and reads no clock. `producer_snapshot` persists the state across restarts.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,9 +17,10 @@ pub enum SequenceCheck {
     New,
     /// The batch is a retry of a batch that is already in the log.
     Duplicate {
-        /// The base offset of the original batch.
+        /// The base offset of the batch already in the log that the producer's retry duplicates.
         base_offset: i64,
-        /// The maximum timestamp of the original batch, in milliseconds.
+        /// The maximum timestamp, in milliseconds, of the batch already in the log that the producer's retry
+        /// duplicates.
         timestamp: i64,
     },
 }
@@ -202,8 +203,8 @@ impl ProducerStates {
         });
     }
 
-    /// Applies a batch that was restored out of order by a repair, but only if it is its producer's latest batch.
-    /// Returns whether it was applied.
+    /// Updates the producer state with a batch that was fetched again from another replica to replace corrupt data.
+    /// Does nothing if the producer already has a later batch. Returns whether the state was updated.
     pub(crate) fn update_if_latest(&mut self, header: &BatchHeader, last_seen_ms: i64) -> bool {
         let latest_batch = self.states.get(&header.producer_id).and_then(|state| state.batches.back());
         let is_newest =

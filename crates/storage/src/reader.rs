@@ -236,8 +236,8 @@ pub struct BatchSlice {
     pub next_offset: i64,
 }
 
-/// The minimum average batch size for a [`BatchSlice`], in bytes. For smaller batches, one bulk read is cheaper than
-/// reading each header separately.
+/// The minimum average batch size, in bytes, for sending batches directly from the segment file as a [`BatchSlice`].
+/// That requires reading each batch header separately, so smaller batches are cheaper to read into memory in bulk.
 const MIN_AVG_BATCH_BYTES: usize = 8 * 1024;
 /// The minimum size of a [`BatchSlice`], in bytes.
 const MIN_SLICE_BYTES: usize = 64 * 1024;

@@ -117,8 +117,8 @@ pub(crate) fn recover(
     Ok((opened, recoverer.report))
 }
 
-/// Verifies that the directory belongs to `topic_id`. Returns whether `partition.metadata` exists, after creating it
-/// for a log that has segments.
+/// Verifies that the directory belongs to `topic_id`. Creates `partition.metadata` if it is missing and the log has
+/// segments. Returns `false` only if the directory has neither that file nor any segments.
 fn check_topic_id(shared: &Shared, topic_id: TopicId, listing: &Listing) -> Result<bool, OpenError> {
     let (disk, dir) = (shared.files.disk(), &shared.dir);
     match partition_metadata::read(disk, dir)? {
@@ -269,8 +269,9 @@ impl Recoverer<'_> {
                 let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MIN, &[]);
                 scan.seek(range.from_position, segment_file.base_offset);
                 while let ScanItem::Batch { header, .. } = scan.next().map_err(OpenError::io(&path))? {
-                    // A batch outside the offsets recorded as missing shows that this record is wrong. The range is
-                    // then dropped so that it hides no valid batches.
+                    // An interrupted repair appends only batches whose offsets are within the missing `range`. A batch
+                    // with other offsets means that `range` is wrong. In that case `range` is discarded and the batches
+                    // are kept.
                     range_is_valid &= range.from_offset <= header.base_offset && header.last_offset() < range.to_offset;
                 }
                 if range_is_valid {
@@ -282,8 +283,10 @@ impl Recoverer<'_> {
         Ok(())
     }
 
-    /// Returns whether the segment at index `at` contains records at or after `offset`. If so, an index file for base
-    /// offset `offset` without a `.log` file does not mean that a segment was lost.
+    /// Returns whether the segment at index `at` contains records at or after `offset`.
+    ///
+    /// Recovery calls this when it finds an index file with base offset `offset` but no matching `.log` file. If the
+    /// preceding segment covers that offset, no segment was lost.
     fn extends_past(&self, at: usize, offset: i64) -> Result<bool, OpenError> {
         let segment_file = self.listing.segments[at];
         let path = self.shared.dir.join(names::log(segment_file.base_offset));

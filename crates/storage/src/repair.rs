@@ -75,8 +75,8 @@ impl Log {
         }
         let written = segment.file(&self.shared).and_then(|file| file.write_all_at(&[batches], range.from_position));
         if written.as_ref().is_err_and(is_unreadable) {
-            // A partial page write makes the kernel read the rest of the page, which fails on a bad sector. The range
-            // stays marked as corrupt, so readers never see a partial write.
+            // Writing part of a page makes the kernel read the rest of it, which fails on a bad sector. The repair is
+            // then abandoned. The range stays marked as corrupt, so readers never see the half-written data.
             return Ok(false);
         }
         written

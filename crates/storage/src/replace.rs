@@ -155,8 +155,8 @@ pub(crate) fn resume(shared: &Shared, segments: &mut Vec<SegmentFile>, swap: Seg
 
 /// Returns the offset after the last valid batch in a segment file.
 ///
-/// For a compacted `.swap` file, this can be below the end of the segments that it replaces. Those that start at or
-/// after this offset contain only superseded records.
+/// A compacted `.swap` file can end earlier than the old segments that it replaces. An old segment that starts at or
+/// after the returned offset contains only records that compaction discarded.
 pub(crate) fn scan_end_offset(shared: &Shared, path: &Path, segment_file: SegmentFile) -> io::Result<i64> {
     let file = shared.files.disk().open(path, OpenMode::Read)?;
     let mut scan = Scan::new(file, segment_file.len, segment_file.base_offset, i64::MAX, i64::MAX, &[]);

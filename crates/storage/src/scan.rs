@@ -50,8 +50,8 @@ pub(crate) struct Scan {
     leader_epoch: Option<i32>,
     /// The offset below which the scan does not check that leader epochs never decrease.
     epochs_from: i64,
-    /// An offset that was once the log end offset. A batch is invalid if an offset gap before or inside it spans this
-    /// offset.
+    /// An offset at which the log once ended, so a record must have been appended there. If the scan finds a gap in the
+    /// offsets at this point, it treats the batch as corrupt.
     previous_end: Option<i64>,
     resync_budget: u64,
 }
@@ -97,8 +97,9 @@ impl Scan {
         self.expected = offset.max(self.base_offset);
     }
 
-    /// Moves to the batch at `position`, which ends at `last_offset` according to the index. If the header agrees, its
-    /// base offset is trusted even if an offset gap precedes it.
+    /// Moves the scan to the batch at `position`. `last_offset` is that batch's last offset according to the index. If
+    /// the batch header has the same last offset, the scan accepts the header's base offset, even after a gap in the
+    /// offsets.
     pub fn seek_batch(&mut self, position: u64, last_offset: i64) -> io::Result<()> {
         let header = self.window.header(position, HEADER_CHUNK)?;
         let indexed =
@@ -117,8 +118,9 @@ impl Scan {
         self.leader_epoch = Some(epoch);
     }
 
-    /// Makes the scan reject a batch if an offset gap before or inside it spans `offset`, which was once the log end
-    /// offset. Compaction can create such a gap, but never in the last segment.
+    /// Tells the scan that `offset` was once the log end offset, so it cannot lie in an offset gap. The scan rejects a
+    /// batch that would leave a gap there. Use this only for the last segment, because compaction can leave valid gaps
+    /// in the others.
     pub fn set_previous_end(&mut self, offset: i64) {
         self.previous_end = Some(offset);
     }
@@ -168,9 +170,11 @@ impl Scan {
         self.window.get(position, size as usize, VERIFY_CHUNK)?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Returns whether an offset gap before a batch is really a corrupt base offset, which the CRC does not cover. This
-    /// is assumed if the following batch, at position `next`, starts before this batch's end but continues correctly
-    /// from the previous batch.
+    /// Returns whether the batch with `header` has a corrupt base offset, which its CRC cannot reveal.
+    ///
+    /// A jump in offsets may be a real gap or corruption. It counts as corruption if the following batch, at file
+    /// position `next`, jumps back: it starts before this batch ends, but not before the offset at which this batch was
+    /// expected.
     fn has_corrupt_base_offset(&mut self, header: &BatchHeader, next: u64) -> io::Result<bool> {
         if header.base_offset == self.expected {
             return Ok(false);
@@ -251,8 +255,10 @@ impl Scan {
     }
 }
 
-/// Returns whether `end` can once have been the log end offset, given this batch. It cannot if an offset gap before or
-/// inside the batch spans `end`.
+/// Returns whether the batch is plausible, given that `end` was once the log end offset.
+///
+/// A batch was appended at `end`, so that offset cannot lie in a gap. Returns `false` if the batch starts after `end`,
+/// or if it straddles `end` and has offsets without records.
 fn is_consistent_with_end(header: &BatchHeader, end: i64) -> bool {
     header.base_offset <= end && (header.last_offset() < end || header.base_offset == end || is_dense(header))
 }

@@ -30,10 +30,12 @@ pub(crate) struct Segment {
     size: AtomicU64,
     /// The position below which reads have verified all CRCs.
     verified_to: AtomicU64,
-    /// The file position from which all bytes were written by this broker process, rather than before its start.
+    /// The file position at which the current run of the broker started writing. Earlier bytes were already in the
+    /// file.
     written_from: u64,
     file: ArcSwapOption<OpenFile>,
-    /// Whether compaction or a reset replaced this segment, so that its file name may refer to a different file.
+    /// Whether this segment was replaced, by compaction or by restarting the log empty at a new offset. If so, its file
+    /// name may refer to a different file.
     replaced: AtomicBool,
     file_used: AtomicBool,
     indexes_used: AtomicBool,

@@ -47,7 +47,9 @@ pub(crate) struct Shared {
     /// A counter that is incremented whenever the log is partly or fully truncated, to invalidate compactions in
     /// progress.
     generation: AtomicU32,
-    /// The value of the truncation counter `generation` when compaction found corruption, or 0 if it found none.
+    /// The value of the log's truncation counter (`generation`) when compaction found corruption. Compaction is
+    /// disabled while the counter still has this value. It is 0 if no corruption was found or the log has been
+    /// repaired.
     uncleanable: AtomicU32,
 }
 
@@ -112,12 +114,14 @@ impl Shared {
         (!*abandoned).then(f)
     }
 
-    /// Returns a guard that prevents compaction and resets from replacing the log's files.
+    /// Returns a guard that keeps the log's files from being replaced, whether by compaction or by resetting the log to
+    /// empty.
     pub fn lock_names_shared(&self) -> RwLockReadGuard<'_, bool> {
         self.abandoned.read()
     }
 
-    /// Returns a guard that prevents other threads from accessing the log's files by name.
+    /// Takes the exclusive lock on the log's file names. While the returned guard is held, no other thread can access
+    /// the log's files by path.
     pub fn lock_names_exclusive(&self) -> RwLockWriteGuard<'_, bool> {
         self.abandoned.write()
     }
@@ -163,8 +167,10 @@ impl Shared {
         Ok(f(summaries.get_or_insert_default()))
     }
 
-    /// Returns a segment's index checksums and maximum timestamp from the `index-summaries` file, if they were recorded
-    /// for a segment of `size` bytes. The file is cached only if the log has more than one segment.
+    /// Returns a segment's index checksums and maximum timestamp from the `index-summaries` file. Returns `None` if the
+    /// file has no entry for the segment, or if the entry was written when the segment's size was not `size`.
+    ///
+    /// If the log has several segments, the file's contents are kept in memory for later calls.
     pub fn summary(&self, base_offset: i64, size: u64) -> io::Result<Option<Summary>> {
         let find = |all: &Summaries| all.get(&base_offset).filter(|summary| summary.log_size == size).copied();
         let mut summaries = self.summaries.lock();

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use crate::files::{FileCache, UnsyncedHandle};
 use crate::shared::Shared;
 
-/// The maximum number of uncompleted flush jobs tracked per log. On overflow, all are invalidated except the oldest,
-/// which may be running.
+/// The maximum number of uncompleted flush jobs tracked per log. At the limit, the log forgets all but the oldest job,
+/// which may be running. The writes of the forgotten jobs stay pending until a later flush.
 const MAX_TICKETS: usize = 4096;
 
 /// A flush job that makes all records below an offset durable. At most one such job per log may run at a time.
@@ -55,8 +55,8 @@ impl AuxFileOp {
 struct PendingOp {
     change: u64,
     op: AuxFileOp,
-    /// The sequence number of the latest operation performed on this file, or `CANCELED`. All pending operations on the
-    /// file share it, so that a slow, older flush job cannot overwrite a newer version.
+    /// The sequence number of the latest operation performed on this file, or `CANCELED`. Every pending operation on
+    /// the file checks this shared counter, so that a slow, older flush job cannot overwrite a newer version.
     applied: Arc<AtomicU64>,
 }
 
@@ -68,14 +68,14 @@ impl SyncTicket {
         self.end_offset
     }
 
-    /// Flushes the log data, then writes the index, snapshot and checkpoint files. Blocks until all are durable. If the
-    /// disk is full or the open file limit is reached, writing those files is deferred to the next flush.
+    /// Flushes the log data and blocks until it is durable. Then durably writes the index, snapshot and checkpoint
+    /// files. If the disk is full or the open file limit is reached, this second step is left to the next flush and is
+    /// not an error.
     ///
     /// # Errors
     ///
     /// Returns an error if an fsync or write fails or a segment file was deleted externally. The state on disk is then
-    /// unknown, so the caller must call [`crate::Log::mark_failed`]. The open file limit cannot cause an error, because
-    /// the files to flush are already open.
+    /// unknown, so the caller must call [`crate::Log::mark_failed`].
     pub fn run(&self) -> io::Result<()> {
         if self.shared.is_abandoned() {
             // The log is being deleted, so its data does not need to be durable.
@@ -98,8 +98,9 @@ impl SyncTicket {
             if file.is_linked()? {
                 continue;
             }
-            // Retention and compaction also unlink files. That is not an error, and is recognizable: they first remove
-            // the segment from the log's segment list, or they put a new file at the same path.
+            // The segment file has been unlinked. That is expected if retention or compaction did it: either the
+            // segment is no longer in the log's segment list, or a new file exists at the same path. Otherwise the file
+            // was deleted externally.
             let segments = self.shared.segments.load();
             let Some(segment) = segments.iter().find(|segment| segment.base_offset == *base_offset) else { continue };
             let path = segment.path(&self.shared);

@@ -87,8 +87,9 @@ fn discard(disk: &dyn Disk, dir: &Path, removed: SegmentFile, keep: bool) -> io:
     Ok(kept)
 }
 
-/// Copies the byte range `from..to` of `file` to a new file and returns its path. Reuses an identical copy left by an
-/// interrupted recovery. Returns `None` if `MAX_COPIES_PER_OFFSET` different copies already exist.
+/// Backs up the bytes that recovery is about to truncate (`from..to` of `file`) to a new file, and returns its path.
+/// Reuses an identical backup left by an interrupted recovery. Returns `None` if `MAX_COPIES_PER_OFFSET` different
+/// backups already exist for this offset.
 fn save_tail(
     disk: &dyn Disk,
     dir: &Path,

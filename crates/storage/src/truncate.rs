@@ -1,7 +1,8 @@
 //! Log truncation, used by a follower whose log has diverged from the leader's (KIP-101, KIP-279).
 //!
-//! The files written before the truncation are valid for both the old and the truncated log. A crash therefore leaves
-//! the log ending at its old end, its new end, or a batch boundary between them.
+//! The producer snapshot and the leader epoch checkpoint are written before the segments are truncated, and are valid
+//! for both the old and the truncated log. After a crash, the log ends at its old end, its new end, or a batch boundary
+//! between them.
 
 use std::io;
 use std::sync::Arc;
@@ -77,9 +78,9 @@ impl Log {
         if offset < log_start_offset {
             return Err(ChangeError::BelowLogStart { offset, log_start_offset });
         }
-        // After all records are deleted, the last leader epoch is empty: it starts at the log end offset. Removing that
-        // epoch must also remove the old segment files. Otherwise, new batches could follow old batches that have a
-        // higher epoch.
+        // Even if no record is removed, the truncation must run when it removes an empty leader epoch. An epoch can be
+        // empty because all records were deleted, while their batches are still on disk. The truncation removes those
+        // batches, so that a new batch cannot follow one with a higher epoch.
         let has_empty_epoch = self.epochs.entries().last().is_some_and(|entry| entry.start_offset >= offset);
         if offset < self.shared.end() || has_empty_epoch {
             self.truncate(offset).inspect_err(|error| self.failed |= !is_resource_exhausted(error))?;
@@ -147,14 +148,16 @@ impl Log {
     fn truncation_point_in(&self, segment: usize, offset: i64) -> io::Result<TruncationPoint> {
         let (segments, corrupt_ranges) = (self.shared.segments.load(), self.shared.corrupt_ranges.load());
         let last = &segments[segment];
-        // The scan starts at a retained batch, because the new log end offset is the end of the last such batch.
+        // The scan starts before `offset`, because it must find the last batch that survives the truncation. The end of
+        // that batch is the new log end offset.
         let mut scan = scan_from(&self.shared, last, offset - 1, &corrupt_ranges)?;
         loop {
             let end = scan.expected_offset();
             match scan.next()? {
                 ScanItem::Batch { header, .. } if header.last_offset() < offset => {}
                 ScanItem::Batch { position, .. } => {
-                    // Corrupt ranges before the truncation point are retained and count toward the log end offset.
+                    // So far, `end` accounts only for valid batches. Corrupt batches before the truncation point also
+                    // stay in the log, so `end` is raised to include their offsets.
                     let is_retained =
                         |range: &&CorruptRange| range.segment == last.base_offset && range.to_position <= position;
                     let end =

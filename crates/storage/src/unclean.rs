@@ -21,8 +21,8 @@ use crate::partition_metadata::{decode_id, encode_id};
 pub const FILE_NAME: &str = "unclean-partitions";
 
 const VERSION: &str = "0\n";
-/// The maximum size of the `unclean-partitions` file in bytes, enough for more than a million partitions. A larger file
-/// is treated as invalid.
+/// The maximum size in bytes of the `unclean-partitions` file, which lists the partitions to recover after a crash. It
+/// is enough for more than a million partitions. A larger file is treated as invalid.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// A set of partitions, identified by topic ID and partition index.
@@ -32,8 +32,8 @@ pub type Partitions = BTreeSet<(TopicId, PartitionId)>;
 pub struct UncleanPartitions {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The open `unclean-partitions` file. `None` if it was rewritten and could not be reopened, for example at the
-    /// open file limit.
+    /// The open `unclean-partitions` file, which lists the partitions that need recovery after a crash. `None` if it
+    /// was rewritten and could not be reopened, for example at the open file limit.
     file: Option<Arc<dyn File>>,
     len: u64,
     marked: Partitions,

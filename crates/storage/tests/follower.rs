@@ -140,8 +140,8 @@ fn offset_gap_may_exceed_segment_offset_range() {
     }
 }
 
-/// Recovery needs only a producer snapshot's file name, not its contents, to tell a legitimate offset gap from lost
-/// records.
+/// Recovery uses the offset in a producer snapshot's file name to tell a legitimate large offset gap from lost records.
+/// This must work even if the snapshot's contents are corrupt.
 #[test]
 fn corrupt_snapshot_still_validates_large_gap() {
     let disk = disk();
@@ -189,8 +189,8 @@ fn append_after_large_gap_requires_durable_snapshot() {
     assert_eq!(read_all(&reopened).concat(), [fetched(&[(0, 0)]), next].concat());
 }
 
-/// Each append that fails on a full disk has already finalized the active segment in order to roll it. A retry must
-/// still succeed.
+/// A follower append that needs a new segment closes the active segment first. If creating the new segment then fails
+/// repeatedly because the disk is full, a later retry must still succeed.
 #[test]
 fn append_after_large_gap_succeeds_after_repeated_enospc() {
     for first in [vec![], vec![(0, 0)]] {

@@ -282,8 +282,8 @@ fn on_disk(disk: &SimDisk) -> Vec<Vec<u8>> {
 #[test]
 fn out_of_order_leader_epoch_is_repaired() {
     let anywhere = (0..60).flat_map(|bad| [(bad, 0, 7), (bad, 1, 0), (bad, 3, 4)]);
-    // These batches are in closed segments, because recovery treats a decreasing leader epoch in possibly unflushed
-    // data as a torn tail.
+    // The batches corrupted here are in closed segments. In data that may be unflushed, recovery would treat a
+    // decreasing leader epoch as an incomplete write and truncate the log there.
     let within_an_epoch = [7, 18, 30].into_iter().flat_map(|bad| (0..4).map(move |bit| (bad, 3, bit)));
     for (bad, byte, bit) in anywhere.chain(within_an_epoch) {
         for (last_shutdown, recovery_point) in

@@ -204,7 +204,7 @@ fn open_watched(
     (opened.map(|(log, _)| log), largest.load(Ordering::Relaxed))
 }
 
-/// The maximum size of any unmutated file, in bytes.
+/// The maximum size in bytes of any of the log's files before the test corrupts them.
 const MAX_ORIGINAL_FILE_BYTES: usize = 4000;
 
 #[test]

@@ -164,8 +164,9 @@ fn producer_state_matches_model_across_restarts() {
                 }
             };
             if batches[0].2 == -1 {
-                // A new producer has a placeholder batch in the model, used only to pick a sequence number. It is
-                // removed, because a producer's first batch may start at any sequence.
+                // This producer has not written anything yet. Its entry in the reference model is a placeholder that
+                // the code above used to generate a sequence number. Remove it, so that the model treats the producer
+                // as new and accepts any sequence number.
                 model.remove(&producer);
             }
             let expected = model_check(&model, producer, epoch.max(0), sequence, records);

@@ -23,8 +23,8 @@ struct Replica {
     /// The batches that the log must contain.
     batches: Vec<Vec<u8>>,
     log_start: i64,
-    /// A lower bound on the log end offset. It is set when a crash loses a batch that follows a large offset gap, but
-    /// keeps the empty segment that was rolled for that batch.
+    /// A lower bound on the expected log end offset. A large offset gap rolls a new segment. If a crash loses that
+    /// segment's first batch but keeps the empty file, the log ends at the segment's base offset, which is stored here.
     min_end: i64,
     /// The offset at or above which a crash may lose records.
     synced: i64,

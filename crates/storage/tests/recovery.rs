@@ -42,7 +42,8 @@ fn flip(disk: &SimDisk, name: &str, position: u64) {
     disk.corrupt(&dir().join(name), |bytes| bytes[position as usize] ^= 0x40).expect("modify the file");
 }
 
-/// Asserts that reads within `range` report its file and position, and that all other offsets are readable.
+/// Asserts that reading any offset in the corrupt `range` fails with an error that names the file and byte position of
+/// the corruption, and that all other offsets are readable.
 fn assert_only_corrupt(log: &Log, batches: &[Vec<u8>], range: &CorruptRange) {
     assert_eq!(read_range(log, log.log_start_offset(), range.from_offset), batches[..range.from_offset as usize]);
     assert_eq!(read_range(log, range.to_offset, log.log_end_offset()), batches[range.to_offset as usize..]);

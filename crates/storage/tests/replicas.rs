@@ -64,7 +64,8 @@ impl Broker {
         self.update_high_watermark();
     }
 
-    /// Lowers the checkpointed offsets to at most `end`, before a truncation or reset.
+    /// Lowers the checkpointed recovery point and log start offset to at most `end`. The test calls this before it
+    /// truncates the log or restarts it empty.
     fn lower_checkpoints(&mut self, end: i64) {
         let CheckpointedOffsets { log_start_offset, recovery_point } = self.checkpointed;
         self.checkpointed = CheckpointedOffsets {

@@ -624,8 +624,8 @@ fn open_files_stay_within_limit() {
     sync(&mut log);
     assert!(log_names(&disk).len() > 5);
     let batches = read_all(&log);
-    // A deleted file uses disk space until it is closed. The space that deleting the segments does not free therefore
-    // shows how many are still open.
+    // A deleted file uses disk space until it is closed. The test deletes all segment files and measures the space that
+    // is still in use, to find out how many of them are open.
     let space = |disk: &SimDisk| disk.space(&dir()).expect("query disk space").free_bytes;
     let lens: u64 = log_names(&disk).iter().map(|name| contents(&disk, name).len() as u64).sum();
     let before = space(&disk);

@@ -4,7 +4,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::asn1_rs::{Any, Class, FromDer as _, Sequence};
 use x509_parser::certificate::X509Certificate;
 
-/// The DER-encoded object identifier `id-ecPublicKey` (1.2.840.10045.2.1).
+/// The object identifier `id-ecPublicKey` (1.2.840.10045.2.1) in DER, without its tag and length.
 const EC_PUBLIC_KEY_OID: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
 const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;

@@ -18,8 +18,8 @@ pub(crate) fn is_jks(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
-/// Parses a JKS file. The checksum is verified only if `password` is given, and the private key is decrypted only if
-/// either password is given.
+/// Parses a JKS file. The checksum is verified only if `password` is given. The private key is decrypted only if
+/// `key_password` or `password` is given.
 pub(crate) fn read(
     bytes: &[u8],
     password: Option<&str>,

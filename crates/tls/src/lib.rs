@@ -54,7 +54,10 @@ use chronik_config::TlsVersions;
 ///
 /// `ring` has no post-quantum key exchange, but Kafka clients do not use one yet and the alternative provider takes
 /// minutes to build.
-#[expect(deprecated, reason = "the ring provider has no post-quantum key exchange")]
+#[expect(
+    deprecated,
+    reason = "the `ring` cryptography library has no post-quantum key exchange, but Kafka clients do not use one yet"
+)]
 fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
     if !cipher_suites.is_empty() {

@@ -97,8 +97,8 @@ impl TlsServer {
         TlsServer::build(config, StoreBytes::read(config, disk)?)
     }
 
-    /// Rereads the stores and returns a new server if their contents or the settings have changed. Returns `None` if
-    /// nothing has changed.
+    /// Rereads the keystore and truststore, and returns a new server if their contents or the TLS settings have
+    /// changed. Returns `None` if nothing has changed.
     ///
     /// # Errors
     ///

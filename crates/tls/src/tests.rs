@@ -161,8 +161,8 @@ async fn unusable_stores_report_the_cause() {
         let whole = chronik_env::fs::read_file(&RealDisk, &path, 1 << 20)
             .expect("store file should be readable")
             .expect("store file should exist");
-        // A store that is truncated at any point must be rejected without a panic. A truncated PEM file may still be
-        // valid.
+        // A truncated JKS or PKCS#12 keystore must be rejected without a panic, wherever it ends. A truncated PEM file
+        // may still be valid.
         for end in 0..whole.len() - 1 {
             let store = file(name);
             assert!(crate::store::identity(&store, &whole[..end]).is_err() || name == "broker.pem", "{name} {end}");
@@ -312,8 +312,8 @@ async fn trusted_leaf_certificate_cannot_act_as_a_ca() {
         round_trip(&impostor, &trusting(alice.truststore()), "localhost").await.is_err(),
         "a broker certificate signed by a non-CA should be rejected"
     );
-    // A certificate signed by a trusted non-CA certificate is also rejected if the truststore contains a real CA as
-    // well.
+    // Adding a real CA to the truststore changes nothing: a certificate signed by a trusted non-CA certificate is still
+    // rejected.
     let authority = TestCa::new("ours");
     let both = pem(format!("{}{text}", authority.0));
     let broker = TlsConfig { truststore: Some(both), ..broker };

@@ -18,8 +18,9 @@ const SLOW_TEST_TIMEOUT: Duration = Duration::from_secs(1200);
 /// Name prefixes of the tests that spend most of their time waiting.
 const SLOW_TESTS: [&str; 4] = ["0045", "0081", "0105", "0113"];
 const BUILD_TIMEOUT: Duration = Duration::from_secs(1800);
-/// The suites and the broker settings that each one assumes: the partition count of auto-created topics and, for
-/// librdkafka, Kafka's default initial rebalance delay, which lets two consumers join the same first rebalance.
+/// The client libraries' test suites, each with the broker settings that it assumes. `num.partitions` sets the
+/// partition count of auto-created topics. librdkafka also needs Kafka's default initial rebalance delay, so that two
+/// consumers can join the same first rebalance.
 const SUITES: [(&str, &[&str]); 4] = [
     ("librdkafka", &["--set", "num.partitions=4", "--set", "group.initial.rebalance.delay.ms=3000"]),
     ("rdkafka", &["--set", "num.partitions=3"]),
@@ -29,8 +30,9 @@ const SUITES: [(&str, &[&str]); 4] = [
 /// The name of the suite that reruns some librdkafka tests against brokers that require authentication, because they
 /// then cover more cases. Each test starts its own brokers.
 const SECURED: &str = "librdkafka-secured";
-/// The secured tests as (test number, security protocol, subtest). An empty subtest runs the whole test. Subtests run
-/// separately because a test stops at its first failing subtest.
+/// The librdkafka tests to rerun against brokers that require authentication, as (test number, security protocol,
+/// subtest). An empty subtest runs the whole test. Subtests run separately because a test stops at its first failing
+/// subtest.
 const SECURED_TESTS: &[(&str, &str, &str)] = &[
     ("0081", "SASL_SSL", ""),
     ("0097", "SASL_SSL", ""),

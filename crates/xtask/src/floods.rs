@@ -6,9 +6,11 @@ use std::process::{Command, Stdio};
 use crate::run::{self, Failed, root, target_dir};
 use crate::{clients, compat};
 
-/// Runs the test script's subcommand `name` with `args`. Builds a broker unless `args` contains `--broker`.
+/// Runs `tests/floods/main.py` with the subcommand `name` and `args`. Builds a broker unless `args` contains
+/// `--broker`.
 ///
 /// # Errors
+///
 /// Fails if a build or installation fails, or if a check fails. The script prints the details.
 pub fn run(name: &str, args: &[String]) -> Result<(), Failed> {
     let (source, dir) = (root().join("tests").join("floods"), target_dir().join("floods"));

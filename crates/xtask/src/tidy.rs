@@ -162,8 +162,8 @@ fn dependencies(manifest: &str) -> Vec<String> {
         .collect()
 }
 
-/// Checks that every resolved setting is read somewhere. An unread setting would be documented as supported but have no
-/// effect.
+/// Checks that the source code reads every public field of the broker, topic and group config structs. An unread
+/// setting would be documented as supported but have no effect.
 fn check_unused_settings(files: &[PathBuf], problems: &mut Vec<String>) -> Result<(), Failed> {
     let is_in_src = |path: &&PathBuf| path.components().any(|part| part.as_os_str() == "src");
     let texts = files.iter().filter(is_in_src).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;

@@ -11,10 +11,11 @@ use chronik_metadata::{Image, Record, entry, snapshot};
 use super::split_control;
 use crate::budget;
 
-/// Memory budget per input byte. Two bytes can decode to an empty endpoint, or to a partition with its index entries in
-/// the metadata image.
+/// The bytes of memory that decoding may use per byte of fuzz input. It is high because just two input bytes can decode
+/// to a whole endpoint struct, or to a partition and its index entries in the metadata image.
 const PER_BYTE: usize = 512;
-/// Fixed memory budget. A snapshot is encoded in 256 KiB chunks, which are then concatenated.
+/// The bytes of memory that a fuzz run may use regardless of input size. It allows for the 256 KiB chunks that encoding
+/// even a small snapshot allocates.
 const FIXED: usize = 1024 * 1024;
 const CRC_LEN: usize = 4;
 

@@ -22,11 +22,13 @@ const FIXED: usize = 1536 * 1024;
 /// Memory budget per input byte. The streaming record reader does not retain record data, but LZ4 can expand one byte
 /// to 255 within a block.
 const PER_BYTE: usize = 256;
-/// Fixed memory budget for the record reader `iterate`, which returns complete records. Two input bytes can decode to a
-/// record header that takes 64 bytes, in a vector that doubles as it grows.
+/// The fixed part of the memory budget for decoding records with `iterate`. It allows for a batch that decompresses to
+/// `MAX_DECOMPRESSED` bytes. Every two of those bytes can become a 64-byte record header, stored in a vector that
+/// doubles as it grows.
 const ITERATE_FIXED: usize = FIXED + 96 * MAX_DECOMPRESSED;
 
-/// Flag in the first input byte: recompute the batch checksum and, by default, set a valid length and magic byte.
+/// Flag in the first input byte: recompute the batch checksum. Also sets a valid length and magic byte, unless the
+/// `KEEP_LENGTH` flag is set.
 const FIX_HEADER: u8 = 1;
 const KEEP_LENGTH: u8 = 2;
 const ROUND_TRIP: u8 = 4;

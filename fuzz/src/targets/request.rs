@@ -35,8 +35,8 @@ pub(super) fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
 pub(super) enum Encoded {
     /// The version does not support one of the message's fields.
     Unsupported,
-    /// The encoder counted an unknown tagged field in the size but did not write it, which happens if the tag does not
-    /// fit in 31 bits. Such a message can only be received and is never forwarded.
+    /// The encoder wrote fewer bytes than the message's computed size, because it skipped an unknown tagged field whose
+    /// tag does not fit in 31 bits. The broker is not affected, because it never forwards such a message.
     Partial,
     Complete(Bytes),
 }

@@ -28,7 +28,8 @@ use baseline::{Baseline, DATA_DIR, NOW_MS, TOPIC_ID, log_dir, options};
 /// Memory budget per input byte. It covers the simulated disk's two copies of the file, the rewritten file and the read
 /// buffer.
 const PER_BYTE: usize = 8;
-/// Fixed memory budget. It covers the other files, the 256 KiB scan and copy buffers, and pooled blocks.
+/// The part of the memory budget that does not depend on the input size. It covers the log's files that the fuzz input
+/// does not replace, the 256 KiB scan and copy buffers, and pooled I/O buffers.
 const FIXED: usize = 4 * 1024 * 1024;
 
 /// Flag in the second input byte: open the log as after an unclean shutdown.
@@ -334,7 +335,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         for mode in modes {
             seeds.push([&[at as u8, mode, 0, 0], &contents[..]].concat());
         }
-        // This seed has recovery point 20 and log start offset 3.
+        // This initial fuzz input opens the log with recovery point 20 and log start offset 3.
         seeds.push([&[at as u8, UNCLEAN, 20, 3], &contents[..]].concat());
     }
     seeds

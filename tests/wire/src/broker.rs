@@ -19,7 +19,8 @@ pub const BINARY_VARIABLE: &str = "CHRONIK_BIN";
 /// Environment variable with the address (`IP:PORT`) of a running Apache Kafka broker to test instead of starting
 /// Chronik. Running the tests against Kafka validates their expectations.
 pub const BOOTSTRAP_VARIABLE: &str = "CHRONIK_WIRE_BOOTSTRAP";
-/// The equivalent of [`BOOTSTRAP_VARIABLE`] for tests that need a broker with users and an authorizer.
+/// Environment variable with the address of a running Apache Kafka broker that has users and an authorizer. Tests that
+/// need those use it instead of starting Chronik.
 pub const SECURED_VARIABLE: &str = "CHRONIK_WIRE_SECURED";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -235,8 +236,8 @@ impl Broker {
     /// Resets the peak resident set size to the current one, if the kernel supports that (`clear_refs`, Linux 4.0).
     pub fn reset_peak_rss(&self) {
         if let Some(process) = &self.process {
-            // If resetting the peak RSS fails, an earlier peak is also attributed to later test cases, but the memory
-            // limit is still checked.
+            // A failure is ignored. Later test cases then see an earlier peak RSS, which only makes their memory check
+            // stricter.
             let _ = std::fs::write(format!("/proc/{}/clear_refs", process.child.id()), "5");
         }
     }

@@ -16,7 +16,7 @@ pub enum DecError {
     /// A length is negative, or a varint is too long.
     #[error("invalid length {length} at position {position}")]
     Length {
-        /// Position of the length.
+        /// The byte position of the invalid length field in the data being decoded.
         position: usize,
         /// The decoded value.
         length: i64,

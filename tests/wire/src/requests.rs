@@ -440,7 +440,7 @@ pub struct Acl<'a> {
     pub principal: &'a str,
     /// Client IP address, or `*`.
     pub host: &'a str,
-    /// Operation code.
+    /// Kafka's numeric code for the operation that the ACL allows or denies, such as 3 for READ.
     pub operation: i8,
     /// Permission type code.
     pub permission: i8,

@@ -11,7 +11,8 @@ use crate::section::start::{first_ack, stop};
 
 const FILL_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// Fills one data directory per Chronik configuration and starts the broker on it twice per round.
+/// Measures startup time with many partitions. For each Chronik configuration, writes records to many partitions, then
+/// repeatedly times a start after a clean shutdown and a start after a kill.
 pub fn run(bench: &mut Bench) {
     for broker in bench.brokers.clone() {
         if !broker.is_chronik() {

@@ -15,7 +15,8 @@ pub const IDLE_DELAY: Duration = Duration::from_secs(1);
 const READY_TIMEOUT: Duration = Duration::from_secs(130);
 const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Starts every broker with an empty data directory, and brokers with persistent storage also with existing topics.
+/// Benchmarks the startup of each broker with an empty data directory. Brokers that store data on disk are also
+/// measured with existing topics.
 pub fn run(bench: &mut Bench) {
     let mut filled = Vec::new();
     for broker in bench.brokers.clone() {

@@ -96,7 +96,8 @@ macro_rules! allowed {
     };
 }
 
-/// Like `allowed!`, but for requests that modify state: also records the changes in the audit log.
+/// Authorizes and handles a request, as the `allowed!` macro does, and also records its changes in the audit log. Used
+/// for requests that modify state.
 macro_rules! audited {
     ($call:ident, $services:expr, |$cx:ident, $request:ident| $handled:expr) => {
         allowed!($call, $services, |$cx, $request| {
@@ -194,7 +195,9 @@ impl Api {
             return Ok(());
         }
         let caught_up = self.controller.catch_up().await;
-        caught_up.map_err(|error| format!("quorum read of the cluster metadata failed: {error}"))
+        caught_up.map_err(|error| {
+            format!("cannot confirm with the controller that this broker's cluster metadata is up to date: {error}")
+        })
     }
 
     async fn dispatch(&self, call: &ApiCall, body: RequestBody) -> Reply {
@@ -390,7 +393,8 @@ impl Api {
     }
 }
 
-/// Returns whether the request reads cluster metadata and is therefore subject to `metadata.read.quorum`.
+/// Returns whether the request reads cluster metadata. With `metadata.read.quorum=true`, such a request first confirms
+/// with a majority of voters that this node's metadata is up to date.
 fn reads_metadata(body: &RequestBody) -> bool {
     matches!(
         body,

@@ -92,8 +92,9 @@ impl RequestMemory {
         mid_frame && claim_slot().map_or_else(|other| other == connection_id, |_| true)
     }
 
-    /// Releases the connection's exclusive right to finish reading a request while `queued.max.request.bytes` is
-    /// reached, if it has that right. Called when the request is complete or the connection pauses reading.
+    /// When `queued.max.request.bytes` is reached, only one connection at a time may finish reading a partially
+    /// received request. If that is this connection, lets another one take its turn. Called when the request is
+    /// complete or the connection pauses reading.
     pub(crate) fn release_slot(&self, connection_id: u64) {
         let released = self.finishing.load(Ordering::Relaxed) == connection_id
             && self.finishing.compare_exchange(connection_id, 0, Ordering::AcqRel, Ordering::Acquire).is_ok();

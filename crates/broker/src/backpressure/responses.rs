@@ -54,7 +54,7 @@ impl ResponseMemory {
         if !self.zero_copy_disabled.swap(true, Ordering::Relaxed) {
             warn!(
                 "failed to read a segment file while sending a Fetch response; zero-copy fetches are disabled until \
-                 restart, so the next fetch of these records reports the affected partition: {error}"
+                 restart. If the read fails again, the client gets an error for the affected partition: {error}"
             );
         }
     }

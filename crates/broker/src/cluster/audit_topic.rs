@@ -38,7 +38,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// Number of consecutive failed writes at which a warning is logged. Fewer failures are normal during a leader change.
 const WARN_AFTER_FAILURES: u64 = 20;
-/// Interval at which the writer checks whether the topic needs more replicas while there are no events to write.
+/// How often the audit log writer checks whether the audit topic needs more replicas, while it has no events to write.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Configuration of the audit topic, independent of the broker's topic defaults. Retention is 90 days or 4 GiB.
 const CONFIGS: [(&str, &str); 5] = [
@@ -116,7 +116,7 @@ impl AuditTopicWriter {
         }
         let image = self.controller.image();
         let topic = image.topic_by_id(AUDIT_TOPIC_ID).ok_or("the topic does not exist yet")?;
-        let leader = topic.partition(0).ok_or("the topic has no partition 0")?.leader;
+        let leader = topic.partition(0).ok_or("the audit log topic has no partition 0")?.leader;
         let (mut batch, now_ms) = (BatchBuilder::new(), self.env.clock.wall_ms());
         events.iter().for_each(|event| batch.push(now_ms, None, Some(event), &[]));
         let batch = batch.build()?;

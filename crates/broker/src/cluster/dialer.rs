@@ -38,12 +38,12 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Creates a dialer for an inter-node listener.
+    /// Creates a dialer, which opens connections to other nodes on an inter-node listener.
     ///
     /// # Errors
     ///
-    /// Fails if the keystore or truststore cannot be loaded, or if other nodes would authorize this node only as an
-    /// ordinary client.
+    /// Fails if the keystore or truststore cannot be loaded, or if other nodes would treat this node's principal as a
+    /// client instead of a cluster node.
     pub(super) fn new(env: &Env, config: &BrokerConfig, node_listener: &NodeListener) -> Result<Arc<Self>, StartError> {
         let listener = &config.listeners[node_listener.index];
         let tls = connector(env, listener);

@@ -25,8 +25,8 @@ pub(crate) async fn create_initial_users<'a>(
     max_wait: Duration,
 ) -> Result<(), StartError> {
     let image = controller.image();
-    // A non-empty salt secret means that the cluster has had a SCRAM credential or delegation token before, because the
-    // secret is stored together with the first one.
+    // Initial users are created only if the cluster has never had a SCRAM credential or delegation token. Creating the
+    // first credential or token also sets `salt_secret`, so a non-empty value means that one has existed.
     if !image.salt_secret().is_empty() {
         return Ok(());
     }
@@ -50,7 +50,11 @@ pub(crate) async fn create_initial_users<'a>(
     };
     for (user, result) in results.map_err(|e| error(e.to_string()))? {
         result.map_err(|e| error(format!("{user}: {e}")))?;
-        info!(user, "the initial SCRAM user from sasl.jaas.config exists");
+        info!(
+            user,
+            "finished the initial SCRAM user setup: created this user from sasl.jaas.config, unless another node had \
+             already set up the cluster's first users"
+        );
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use super::peers::Peers;
 use crate::directory::DataDir;
 use crate::error::StartError;
 
-/// Interval between rounds of discovery requests while this node waits to join or form a cluster.
+/// How often this node asks its peers for their identity and cluster state while it waits to join or form a cluster.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before the first warning that this node is still waiting for other nodes.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub(crate) struct JoiningNode {
     /// ID of this node's cluster if its local metadata log is missing or was discarded as corrupt. Such a node must
     /// fetch the metadata from the other members and must not bootstrap a new cluster.
     pub(crate) lost_log_cluster_id: Option<String>,
-    /// Whether an earlier process ran as a broker on this data directory.
+    /// Whether this node has run as a broker on this data directory before the current start.
     pub(crate) has_served: bool,
     /// Whether the data directory contains partition logs, regardless of the state of the metadata log.
     pub(crate) has_records: bool,
@@ -81,9 +81,11 @@ impl JoiningNode {
         }
     }
 
-    /// Contacts every quorum member and returns whether this node is isolated. It is isolated if it cannot reach a
-    /// majority of the members, or if another member knows of an active controller. Call this only while this node
-    /// knows of no active controller.
+    /// Contacts every quorum member and returns whether this node is isolated. Call this only while this node knows of
+    /// no active controller.
+    ///
+    /// The node is isolated if it cannot reach a majority of the members. It is also isolated if another member knows
+    /// of an active controller, because this node is then cut off from that controller.
     ///
     /// # Errors
     ///
@@ -147,9 +149,9 @@ pub(crate) async fn resolve_membership(
         announce_member(node, member_id, opened.image(), peers).await?;
         return Ok(Membership::Member { member_id, known_members: Vec::new() });
     }
-    // A record of this node's removal stops it only if it has run as a broker before. Otherwise it may have crashed
-    // after joining but before replicating the metadata, in which case the record is outdated and the node may join
-    // again.
+    // If the local metadata says that this node was removed from the cluster, startup fails, but only if the node has
+    // run as a broker before. Otherwise the node may have crashed while joining, before its copy of the metadata was up
+    // to date, so it may try to join again.
     if let Some(reason) = node.removal_reason(opened.image()).filter(|_| node.has_served) {
         return Err(StartError::RemovedFromCluster(reason));
     }
@@ -233,12 +235,12 @@ async fn discover_and_join(
 ) -> Result<Membership, StartError> {
     let had_quorum = opened.had_quorum() || node.lost_log_cluster_id.is_some();
     let mut own_info = node.discovery_info(opened.image().cluster_id().or(node.lost_log_cluster_id.as_deref()));
-    // This node answers discovery requests only once its own discovery information is set. It is set before contacting
-    // other nodes, so that two starting nodes do not wait for each other.
+    // Other starting nodes ask this node for its identity and cluster state, and get no response until `own_info` is
+    // set. It is set before contacting them, so that two starting nodes do not wait for each other.
     peers.set_discovery_info(own_info.clone());
     let mut warn_at = Instant::now() + FIRST_WARNING_DELAY;
-    // A node ID conflict may be caused by this node's own previous process. By this deadline, that process's broker
-    // session has expired.
+    // A node ID conflict may be caused by this node's own broker session from before its restart. By this deadline,
+    // that session has expired.
     let new_deadline = || Instant::now() + node.session_timeout + WARNING_INTERVAL;
     let mut duplicate_id_deadline = None;
     loop {
@@ -250,8 +252,9 @@ async fn discover_and_join(
         let seen = responders().filter(|response| response.cluster_id.is_none()).map(|response| response.directory_id);
         own_info.visible_nodes = seen.chain([node.directory_id]).collect();
         if responses.iter().any(|(_, response)| response.is_none()) {
-            // A node that did not respond may have an existing cluster's metadata. While waiting for it, this node
-            // reports that it sees no nodes, which prevents the others from bootstrapping a new cluster.
+            // A peer that did not respond may hold an existing cluster's metadata. A new cluster is bootstrapped only
+            // if all nodes report the same set of reachable nodes, so reporting an empty set prevents that until the
+            // peer responds.
             own_info.visible_nodes.clear();
         }
         peers.set_discovery_info(own_info.clone());

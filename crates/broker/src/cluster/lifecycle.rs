@@ -29,8 +29,8 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that controlled shutdown waits for a controller to respond, and that a transfer of quorum leadership
 /// waits for the new leader to take over. It is short because there is no controller when all nodes stop together.
 const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time without an active controller after which this node checks whether it is isolated or was removed, and the
-/// interval between such checks. It is longer than an election takes.
+/// How long this node goes without an active controller before it checks whether it is isolated or was removed from the
+/// cluster. The check then repeats at the same interval. The value is longer than an election takes.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Manager of this broker's session with the controller, like Kafka's `BrokerLifecycleManager`.
@@ -127,9 +127,9 @@ impl BrokerLifecycle {
         }));
     }
 
-    /// Waits until the metadata records that this node was removed from the cluster, and then raises a fatal error. A
-    /// removal from before the node last joined cannot trigger this, because the local metadata already includes the
-    /// node's current registration.
+    /// Waits until the metadata shows that this node was removed from the cluster, and then raises a fatal error. If
+    /// the node was removed earlier and has rejoined, that old removal has no effect, because the local metadata
+    /// already includes the new registration.
     async fn watch_for_removal(&self) {
         let mut images = self.controller.subscribe();
         let removed = images.wait_for(|image| self.node.removal_reason(image).is_some()).await;
@@ -141,8 +141,9 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Checks for isolation whenever no active controller is known. Raises a fatal error if the other members have
-    /// removed this node, which would otherwise wait for a controller forever.
+    /// Whenever no active controller is known, checks whether this node is cut off from the rest of the cluster. Raises
+    /// a fatal error if the node was removed from the cluster, because it would otherwise wait for a controller
+    /// forever.
     async fn watch_for_isolation(&self) {
         let mut leader = self.controller.log().subscribe_leader();
         loop {
@@ -159,14 +160,15 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Polls the other members every `ISOLATION_TIMEOUT` and updates the isolation flag. Returns the reason once they
-    /// report that this node is no longer a member. The caller cancels it when a controller is known again.
+    /// While no controller is known, polls the other quorum members every `ISOLATION_TIMEOUT` and records whether this
+    /// node is cut off from the cluster. Returns only if a member reports that this node was removed from the cluster;
+    /// the result is the reason to stop. The caller cancels it when a controller is known again.
     async fn poll_members(&self) -> String {
         loop {
             sleep(ISOLATION_TIMEOUT).await;
             // A broker that was fenced for a full or failed disk turns clients away so that they use other brokers.
-            // Without a controller it is unknown whether other brokers still serve its partitions, so that state is
-            // cleared.
+            // Without a controller, it cannot know whether other brokers still serve its partitions, so it stops
+            // turning clients away.
             self.is_fenced_for_disk.send_if_modified(std::mem::take);
             let is_isolated = match self.node.is_isolated(&self.controller.image(), &self.peers).await {
                 Ok(is_isolated) => is_isolated,

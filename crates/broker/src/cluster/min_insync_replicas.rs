@@ -12,8 +12,8 @@ use tracing::warn;
 /// Writes `static_value` as the cluster-wide `min.insync.replicas` unless a cluster-wide value exists, and warns about
 /// values that have no effect. `static_value` is `None` if the startup configuration does not set the key.
 ///
-/// Until the write is committed, leaders require more in-sync replicas than the controller assumes, which cannot lose
-/// data.
+/// Until the write is committed, the controller assumes 1 while leaders already enforce `static_value`. Leaders are
+/// then the stricter of the two, so no data can be lost.
 pub(crate) async fn publish_min_insync_replicas(
     controller: &ControllerHandle,
     node_id: BrokerId,
@@ -39,8 +39,8 @@ pub(crate) async fn publish_min_insync_replicas(
             let resources = vec![ResourceChanges { resource: ConfigResource::Broker(None), changes, replace: false }];
             if let Err(e) = controller.set_configs(SetConfigs { resources, validate_only: false }).await {
                 warn!(
-                    "cannot publish {MIN_INSYNC_REPLICAS}={static_value} as the cluster-wide default, so it may \
-                     apply only to this broker; the next start retries: {e}"
+                    "cannot store {MIN_INSYNC_REPLICAS}={static_value} as the cluster-wide default, so other brokers \
+                     might use a different value. This broker tries again at its next start: {e}"
                 );
             }
         }

@@ -68,7 +68,8 @@ impl Reconciler {
             }
             if affects_partitions(&old_image, &new_image) {
                 let (reconciler, old_image, new_image) = (self.clone(), old_image, new_image.clone());
-                // Applying the image blocks while logs are being opened, written or closed.
+                // This runs on a blocking thread, because applying a metadata change must wait for logs that are being
+                // opened, written or closed.
                 if blocking(tasks, move || reconciler.apply_changes(&old_image, &new_image)).await.is_none() {
                     error!(
                         "applying a metadata change was aborted, so the change may not be in effect on this broker; \

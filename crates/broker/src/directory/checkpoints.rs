@@ -159,7 +159,8 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Removes all entries of a partition. The next [`Checkpoints::write`] persists the removal.
+    /// Removes a partition's checkpointed offsets, such as its recovery point and high watermark. The next
+    /// [`Checkpoints::write`] persists the removal.
     pub(crate) fn remove(&self, topic: &str, index: PartitionId) {
         let name = (topic.to_owned(), index);
         let mut entries = self.entries.lock();
@@ -264,7 +265,11 @@ pub(crate) mod tests {
             let disk = SimDisk::new(1);
             let dir = data_dir(&disk);
             let open = || Checkpoints::open(dir.clone()).expect("the checkpoints load");
-            assert_eq!(open().high_watermark("events", 0), 0, "a missing file means high watermark 0");
+            assert_eq!(
+                open().high_watermark("events", 0),
+                0,
+                "the high watermark should be 0 if the checkpoint file is missing"
+            );
             replace_file(&disk, &Path::new(DIR).join("replication-offset-checkpoint"), contents)
                 .expect("the file is written");
             let checkpoints = open();

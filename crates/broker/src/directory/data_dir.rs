@@ -149,7 +149,7 @@ pub(crate) struct DataDir {
     identity: ArcSwap<Identity>,
     /// The layout version that the directory had when it was opened.
     format: u32,
-    /// Whether the previous process shut down cleanly.
+    /// Whether the broker's previous run ended with a clean shutdown.
     was_clean: bool,
     unclean: UncleanTracker,
     failed: AtomicBool,
@@ -273,7 +273,7 @@ impl DataDir {
         &self.unclean
     }
 
-    /// Returns whether the previous process shut down cleanly or uncleanly.
+    /// Returns whether the broker's previous run ended with a clean or an unclean shutdown.
     pub(crate) fn last_shutdown(&self) -> LastShutdown {
         if self.was_clean { LastShutdown::Clean } else { LastShutdown::Unclean }
     }
@@ -326,7 +326,7 @@ impl DataDir {
         }
     }
 
-    /// Records that a write failed for lack of disk space or file descriptors. Blocks.
+    /// Records that a write failed for lack of disk space or file descriptors. Blocks the calling thread.
     pub(crate) fn record_write_error(&self, error: &io::Error) {
         self.disk_space
             .record_write_error(error, || self.env.disk.space(&self.path).map_or(0, |space| space.free_bytes));
@@ -469,7 +469,8 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<(Identity, u32)>
     };
     let format = value("chronik.format")
         .ok_or_else(|| invalid("chronik.format is missing, so the file was not written by Chronik"))?;
-    let found = format.parse().map_err(|_| invalid("chronik.format is not a number"))?;
+    let found =
+        format.parse().map_err(|_| invalid("the directory's format version (chronik.format) is not a number"))?;
     if found > FORMAT {
         return Err(DataDirError::UnsupportedFormat { dir: path.display().to_string(), found });
     }

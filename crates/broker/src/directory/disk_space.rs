@@ -7,8 +7,8 @@ use chronik_env::fs::is_disk_full;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-/// Number of bytes by which free space must grow before the disk stops counting as full. It covers one batch of the
-/// default `message.max.bytes` and the accompanying files.
+/// Number of bytes by which free space must grow before the disk stops counting as full. It is enough for one batch of
+/// the default `message.max.bytes`, with space to spare for the log's other files.
 const RESUME_FREE_BYTES: u64 = 2 << 20;
 /// Time in milliseconds without a failed write after which the disk stops counting as full, provided that at least
 /// `RESUME_FREE_BYTES` are free. This lets the broker resume when the cause was an inode or quota limit, which free
@@ -54,7 +54,8 @@ impl DiskSpace {
         state.free_at_failure.is_some() || state.full_period.is_some()
     }
 
-    /// Updates the state from the current free space and logs any transition. Call this periodically.
+    /// Updates whether the disk counts as full, given the current free space, and logs any change. Call this
+    /// periodically.
     pub(crate) fn poll(&self, free_bytes: u64, now_ms: u64) {
         let mut state = self.0.lock();
         if let Some(failure_free_bytes) = state.free_at_failure.take() {
@@ -117,8 +118,9 @@ mod tests {
         assert!(!space.is_full());
     }
 
-    /// Free space must be sampled when the write fails, not at the next poll. Otherwise a briefly full disk looks like
-    /// an inode or quota limit, and the broker stays fenced until no write has failed for `QUIET_PERIOD_MS`.
+    /// If a disk fills up and space is freed before the next free space check, the broker must resume promptly. This
+    /// requires measuring free space when the write fails. A later measurement would show plenty of space, so the
+    /// broker would suspect an inode or quota limit and wait for `QUIET_PERIOD_MS`.
     #[test]
     fn disk_full_only_between_polls_recovers_at_next_poll() {
         let space = DiskSpace::default();

@@ -41,9 +41,11 @@ pub(crate) const STRAY_TOPIC_ID: &str = "stray.topic.id";
 pub(crate) struct Stray {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
-    /// The log's recovery point and log start offset when its directory was moved to `stray/`.
+    /// The log's recovery point and log start offset at the time when the broker moved the partition's directory to
+    /// `stray/`, because the metadata did not assign the partition to this broker.
     pub(crate) checkpointed: CheckpointedOffsets,
-    /// The log's checkpointed high watermark when its directory was moved to `stray/`.
+    /// The log's checkpointed high watermark when its directory was set aside in `stray/` because the partition was not
+    /// assigned to this broker.
     pub(crate) high_watermark: Offset,
 }
 
@@ -94,8 +96,9 @@ impl Strays {
         Ok(())
     }
 
-    /// Reads the checkpoint files that are kept with a topic's partitions in `stray/`. An unreadable file is treated as
-    /// empty. A log without a recovery point is scanned in full when it is restored.
+    /// Reads the checkpoint files of a topic whose partitions were set aside in `stray/` because they were not assigned
+    /// to this broker. An unreadable file is treated as empty. A log without a recovery point is scanned in full when
+    /// it is restored.
     fn read_checkpoints(&self, dir: &Path) -> [Offsets; 3] {
         CHECKPOINTS.map(|name| {
             let read = checkpoint::read_offsets(&**self.dir.disk(), &dir.join(name));
@@ -146,8 +149,9 @@ impl Strays {
         let found = match (id, topics.len()) {
             (_, 0) => {
                 return Err(format!(
-                    "there are no stray partitions of topic '{name}' on this broker: its stray/ directory holds \
-                     nothing to restore the topic from"
+                    "there are no stray partitions of topic '{name}' on this broker, so the topic cannot be \
+                     restored; stray partitions are partition directories that the broker moved to stray/ because \
+                     the metadata did not assign them to it"
                 ));
             }
             ("", 1) => topics.pop_first(),
@@ -161,8 +165,8 @@ impl Strays {
         };
         let (topic_id, min_partitions) = found.ok_or_else(|| {
             format!(
-                "no stray topic named '{name}' has the ID {id} (in this broker's stray/ directory); available topic \
-                 IDs: {ids}"
+                "cannot restore topic '{name}': none of its partitions set aside in this broker's stray/ directory \
+                 has the topic ID {id}; available topic IDs: {ids}"
             )
         })?;
         match num_partitions {
@@ -247,8 +251,9 @@ impl Strays {
         Ok(())
     }
 
-    /// Forgets the partitions of a deleted topic that were moved to `stray/`. Returns their directory for the caller to
-    /// delete, or `None` if the topic has none there.
+    /// Stops tracking a deleted topic's partitions in `stray/`, the directory for partitions that the metadata does not
+    /// assign to this broker. Returns the topic's subdirectory for the caller to delete, or `None` if the topic has no
+    /// partitions there.
     pub(crate) fn forget(&self, topic_id: TopicId) -> Option<PathBuf> {
         let mut partitions = self.partitions.lock();
         let before = partitions.len();

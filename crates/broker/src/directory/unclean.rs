@@ -1,5 +1,5 @@
-//! Tracks unclean partitions, whose logs need recovery after a crash: those that the previous process was writing to
-//! when it exited, and those that this process is writing to.
+//! Tracks unclean partitions, whose logs need recovery after a crash: those that the broker was writing to when its
+//! previous run ended, and those that it is writing to now.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,10 +15,11 @@ use chronik_protocol::types::PartitionKey;
 pub(crate) struct UncleanTracker {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// Partitions that need crash recovery because the previous process was writing to them. `None` means that this is
-    /// unknown, so every partition needs recovery.
+    /// Partitions that need crash recovery because the broker was writing to them before it restarted. `None` means
+    /// that this is unknown, so every partition needs recovery.
     left_unclean: Option<Partitions>,
-    /// State that is set when startup recovery has finished.
+    /// The list of partitions that would need recovery after a crash, and the partitions that startup could not
+    /// recover. Set when startup recovery has finished.
     recovered: OnceLock<RecoveredState>,
 }
 
@@ -29,8 +30,8 @@ struct RecoveredState {
 }
 
 impl UncleanTracker {
-    /// Reads the list of partitions that the previous process was writing to, which need crash recovery. The list is
-    /// ignored after a clean shutdown.
+    /// Reads the list of partitions that the broker was writing to before it restarted, which need crash recovery. The
+    /// list is ignored after a clean shutdown.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: PathBuf, was_clean: bool) -> io::Result<Self> {
         let left_unclean = if was_clean { Some(Partitions::new()) } else { UncleanPartitions::read(&*disk, &dir)? };
         Ok(UncleanTracker { disk, dir, left_unclean, recovered: OnceLock::new() })
@@ -62,7 +63,9 @@ impl UncleanTracker {
     }
 
     fn recovered_state(&self) -> io::Result<&RecoveredState> {
-        self.recovered.get().ok_or_else(|| io::Error::other("startup recovery has not finished"))
+        self.recovered
+            .get()
+            .ok_or_else(|| io::Error::other("the broker has not finished recovering its partition logs at startup"))
     }
 
     /// Records on disk that a partition's log will need recovery if this process crashes. Call this before the first

@@ -43,7 +43,8 @@ pub(crate) struct GroupDescription {
 enum PendingResponse<T> {
     /// The response is known and is sent as soon as the group's state is durable.
     AwaitingDurability(T, Option<oneshot::Receiver<Result<(), ErrorCode>>>),
-    /// The classic group produces the response, possibly only when the rebalance advances.
+    /// The response is not known yet. The classic group sends it on this channel, possibly only after the other members
+    /// have joined or the leader has sent the assignment.
     AwaitingRebalance(oneshot::Receiver<ClassicResponse>),
 }
 

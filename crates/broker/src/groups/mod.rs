@@ -107,8 +107,8 @@ pub(crate) struct GroupListing {
 enum LoadGroupError {
     /// This broker is not the group's coordinator.
     NotCoordinator,
-    /// The group does not exist and was not created: either the operation does not create groups, or too many new
-    /// groups are not in the metadata log yet ([`MAX_UNSTORED_GROUPS`]).
+    /// The group does not exist and was not created. Either this operation never creates groups, or
+    /// [`MAX_UNSTORED_GROUPS`] new groups are already waiting to be written to the metadata log.
     NotFound,
 }
 
@@ -308,7 +308,7 @@ impl Groups {
                         let cause = match timeout {
                             MemberTimeout::Session => "session timeout expired",
                             MemberTimeout::Rebalance => {
-                                "it did not revoke its partitions or rejoin within the rebalance timeout"
+                                "the member did not revoke its partitions or rejoin within the rebalance timeout"
                             }
                         };
                         info!(group = loaded.id, member_id, "removed member from consumer group: {cause}");

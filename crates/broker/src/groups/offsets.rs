@@ -109,8 +109,8 @@ impl Groups {
         let result = tokio::select! {
             biased;
             result = queued => result,
-            // The client does not wait for the offset commit to be written. The write is already queued and proceeds
-            // even if its future is dropped.
+            // Offset commits are configured to be acknowledged before they are stored, so respond now. The write is
+            // already queued and proceeds even if its future is dropped.
             () = std::future::ready(()), if acks == CommitAcks::None => return Ok(rejected),
         };
         match result {
@@ -149,7 +149,8 @@ impl Groups {
         }
     }
 
-    /// Deletes an empty group and its offsets. The first attempt is submitted before the returned future is polled.
+    /// Deletes an empty group and its offsets. The deletion starts during this call, without waiting for the returned
+    /// future to be polled.
     pub(crate) fn delete(self: &Arc<Self>, group_id: &str) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
         /// Backoff between attempts to delete a group while a metadata log write for it, such as the last member
         /// leaving, is in progress. After the last attempt the client gets `COORDINATOR_LOAD_IN_PROGRESS`.
@@ -209,8 +210,8 @@ impl Groups {
                 Ok(other) => unreachable!("unexpected controller response to RemoveGroups: {other:?}"),
                 Err(e) => Err(e.code()),
             };
-            // Failing to clear the group's write-in-progress flag is harmless: the group may have moved to another
-            // coordinator.
+            // This fails only if the group is no longer loaded on this broker. There is then no `storing` flag to
+            // clear, so the error is ignored.
             let _ = groups.with_group(&group_id, false, |state, _, _| state.storing = false);
             // The send fails only if the client has disconnected.
             let _ = done.send(result);
@@ -239,8 +240,8 @@ impl Groups {
             let topic =
                 |(topic_id, partitions): (TopicId, _)| TopicPartitions { topic_id: topic_id.into(), partitions };
             let topics = topics.into_values().map(topic).collect();
-            // The write is queued under the group lock so that no member can subscribe between the check and the
-            // deletion.
+            // Offsets must not be deleted for a topic that a group member subscribes to. The deletion is queued under
+            // the group lock, so that no member can subscribe after the subscriptions were checked.
             Ok((subscribed, self.queue_deletion(state.coordinator_offset, group_id, topics, i64::MAX)))
         });
         let (subscribed, queued) = queued.map_err(|load_error| load_error.error(ErrorCode::GroupIdNotFound))??;

@@ -128,8 +128,9 @@ async fn write(
     }
 }
 
-/// Submits a write and retries it a limited number of times while the controller is overloaded. Retrying is safe
-/// because a `Busy` write was not applied, and dropping the write would make departed members reappear.
+/// Submits a change of group state to the controller, retrying a limited number of times while the controller is
+/// overloaded (`Busy`). Retrying is safe because a `Busy` request was not applied. Dropping the change instead would
+/// make departed members reappear.
 async fn submit_with_retries(groups: &Groups, since: Offset, request: Request) -> Result<Response, SubmitError> {
     retry_while_busy(|| groups.submit(since, request.clone()), BUSY_RETRY_BACKOFF).await
 }

@@ -69,7 +69,8 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Creates a meter. `quotas` holds the configured limits and `usage` tracks each client's consumption.
+    /// Starts the quota accounting for one request. `quotas` holds the configured limits and `usage` tracks each
+    /// client's consumption.
     pub(crate) fn new(quotas: Arc<Quotas>, usage: Arc<ClientQuotas>, clock: Arc<dyn Clock>) -> Self {
         Meter {
             quotas,

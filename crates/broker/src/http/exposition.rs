@@ -1,5 +1,5 @@
-//! A writer for the Prometheus and OpenMetrics text formats. It renders the metrics whose names must match other
-//! exporters and those that are not kept in a `prometheus_client` registry.
+//! A writer for the Prometheus and OpenMetrics text formats. It is used for metrics that are not kept in a
+//! `prometheus_client` registry, and for metrics whose names must match those of other exporters.
 
 use std::fmt::{Display, Write as _};
 

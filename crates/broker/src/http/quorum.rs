@@ -57,7 +57,7 @@ fn write_raft_metrics(text: &mut Exposition, log: &dyn MetadataLog, image: &Imag
     for (name, description, latency) in latencies {
         let (average, longest) = latency.recent().unzip();
         for (suffix, statistic, duration) in [("avg", "Average", average), ("max", "Longest", longest)] {
-            let help = format!("{statistic} recent time in milliseconds {description}");
+            let help = format!("{statistic} time in milliseconds {description}, over recent samples");
             text.family(&format!("kafka_server_raftmetrics_{name}_latency_{suffix}"), MetricType::Gauge, &help);
             if let Some(duration) = duration {
                 text.sample(&[], duration.as_secs_f64() * 1e3);
@@ -142,7 +142,8 @@ fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
     text.family(
         "chronik_quorum_elections",
         MetricType::Counter,
-        "Number of metadata quorum elections that this node started or caused by resigning, by reason",
+        "Number of metadata quorum elections that this node triggered, either by becoming a candidate or by \
+         resigning as leader. The reason label gives the cause",
     );
     let elections = &metrics.elections;
     let reasons = [

@@ -156,8 +156,8 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
     );
     gauge(
         "metrics_omitted",
-        "Number of partitions and committed offsets omitted from this scrape because of metrics.max.partitions or \
-         the limit on lag_seconds lookups",
+        "Number of partitions and committed offsets with metrics omitted from this scrape. A scrape is limited by \
+         metrics.max.partitions, and computes consumer lag in seconds for at most 1000 offsets",
         snapshot.omitted,
     );
     gauge("response_bytes", "Bytes of responses waiting to be sent to clients", broker.responses.bytes() as u64);

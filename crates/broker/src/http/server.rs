@@ -30,8 +30,9 @@ const MAX_CONNECTIONS: usize = 128;
 const MAX_CONNECTIONS_PER_IP: usize = 8;
 /// The maximum size of an HTTP request line and headers. Requests have no body.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// The time limit from the first byte of a request to the first byte of its response, and from there to the next
-/// request. It exceeds `SCRAPE_TIMEOUT`, so that a slow scrape gets a 503 response instead of a disconnect.
+/// The HTTP connection timeout. It limits the time from a request's first byte to its response's first byte. It also
+/// limits the time from then until the next request. It exceeds `SCRAPE_TIMEOUT`, so that a slow scrape gets a 503
+/// response instead of a disconnect.
 const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the accept loop. Never returns.
@@ -77,8 +78,9 @@ pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listene
                 served = serve(incoming, caller, routes) => served.unwrap_or_else(|e| debug!(%peer, "HTTP connection lost: {e}")),
             }
         });
-        // Serve the HTTP connection on a worker thread. The control thread must stay free for controller elections, and
-        // the thread for TLS and SASL handshakes may be flooded through another listener.
+        // Serve the HTTP connection on a worker thread. The thread that runs the controller and the metadata quorum
+        // must stay free for elections. The thread for TLS and SASL handshakes may be overloaded by clients of another
+        // listener.
         network.env.tasks.spawn_on(0, served);
     }
 }

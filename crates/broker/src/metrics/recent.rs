@@ -7,7 +7,8 @@ use std::time::Duration;
 /// The length of one histogram window. Quantiles cover the current and the previous window.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 
-/// The number of linear buckets per power of two microseconds. A reported quantile is at most 1/8 too high.
+/// The number of equal-width histogram buckets between one power of two and the next, such as 64 µs and 128 µs. A
+/// reported quantile is at most 12.5% too high.
 const SUB_BUCKETS: usize = 8;
 /// The number of buckets, enough for durations up to 2³¹ µs (about 36 minutes).
 const BUCKETS: usize = 32 * SUB_BUCKETS;

@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use tokio::time::{Duration, Instant};
 
-/// The time that each connection that closes without authenticating adds to its IP address's leaky bucket, which drains
-/// in real time. The address is rate-limited once the bucket holds `MAX_BACKLOG`. This allows a burst of 1,000
-/// connections and then 100 per second.
+/// The penalty for a connection that closes without authenticating. Penalties accumulate per IP address and drain in
+/// real time (a leaky bucket). An address is rate-limited once its total reaches `MAX_BACKLOG`. This allows a burst of
+/// 1,000 connections and then 100 per second.
 const COST_PER_CONNECTION: Duration = Duration::from_millis(10);
 const MAX_BACKLOG: Duration = Duration::from_secs(10);
 /// The maximum number of tracked addresses. When it is reached, the state of all addresses is cleared.

@@ -38,14 +38,15 @@ use crate::time_slice::{TimeSlice, defer_wake};
 /// How long a connection may be inactive before it is closed, if it holds memory that other connections need or is
 /// already waiting to close.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval for rechecking a connection that is inactive beyond `STALL_TIMEOUT` but was left open. Memory can
-/// become contended again at any time.
+/// How often to recheck a connection that has been inactive for longer than `STALL_TIMEOUT`. Such a connection stays
+/// open until other connections need the memory that it holds, which can happen at any time.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest that a slow but active client may tie up request memory while other connections wait for it.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a connection's SASL credential and TLS certificate are checked for expiry and revocation.
 const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a client connection must have been open before it is closed because this node is isolated from the cluster.
+/// A node that is isolated from the cluster disconnects its clients. A connection is exempt until it has been open for
+/// this long.
 const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The idle timeout used for `connections.max.idle.ms=-1` (never). A century is long enough and does not overflow the
 /// timer.
@@ -56,7 +57,8 @@ const SLOW_CLIENT_REASON: &str = "queued.max.request.bytes is exhausted and this
 
 /// The reason that a connection's event loop stopped.
 enum StopReason {
-    /// The client has authenticated. The connection stays open and moves from the handshake thread to a worker.
+    /// The client has authenticated. The connection stays open and moves to a worker from the thread reserved for TLS
+    /// and SASL handshakes.
     Authenticated,
     /// This node is isolated from the cluster, or fenced because its disk is full, so the client is disconnected to
     /// make it use other brokers. The cause is logged once elsewhere, not per connection.
@@ -142,7 +144,8 @@ impl Connection {
         })
     }
 
-    /// Serves the connection on the handshake thread until the client has authenticated, then moves it to `worker`.
+    /// Serves the connection on the low-priority thread reserved for TLS and SASL handshakes until the client has
+    /// authenticated, then moves it to `worker`.
     pub(super) async fn authenticate_and_hand_off(mut self: Box<Self>, worker: usize, mut chain: ClientChain) {
         self.is_on_handshake_thread = true;
         match self.run(&mut chain).await {
@@ -155,7 +158,9 @@ impl Connection {
             // worker's runtime.
             self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
             if let Err(e) = self.stream.move_to_current_runtime() {
-                debug!(peer = %self.origin.peer, "failed to move the socket to a worker thread; the handshake thread keeps polling it: {e}");
+                debug!(peer = %self.origin.peer,
+                    "failed to move the socket to a worker thread. The connection still works but may be slower, \
+                     because its I/O events are handled by the low-priority thread for TLS and SASL handshakes: {e}");
             }
             self.serve(chain).await;
         };
@@ -316,13 +321,14 @@ impl Connection {
         }
     }
 
-    /// Returns whether to read from the socket, and updates the stall and memory contention timestamps.
+    /// Returns whether to read from the socket. Restarts the client's inactivity timer when reading resumes, and tracks
+    /// since when the client has held request memory that other connections are waiting for.
     fn update_read_interest(&mut self, cx: &Context<'_>) -> bool {
         let reading = if self.may_read() {
             self.has_memory(cx)
         } else {
             // When request memory is exhausted, connections take turns to finish reading a partial request. This
-            // connection is not reading, so it gives up its turn.
+            // connection is not reading, so it yields its turn.
             self.network.requests.release_slot(self.origin.connection_id);
             false
         };
@@ -397,8 +403,8 @@ impl Connection {
 
     fn may_read(&self) -> bool {
         // While an earlier request blocks later ones from starting, read from the socket only once, to detect a
-        // disconnect. The rest of a partly read request stays in the socket. Otherwise the client could hold that
-        // memory for as long as it keeps the earlier request waiting.
+        // disconnect. Reading more would buffer the next request in broker memory, which the client could then tie up
+        // for as long as its earlier request waits.
         let can_buffer = self.input.buffered_bytes() == 0 || !self.requests.is_blocked();
         self.closing.is_none()
             && self.end_of_input.is_none()
@@ -464,8 +470,8 @@ impl Connection {
         expired
     }
 
-    /// Starts the next buffered request if it may start, or begins closing if the input has ended and no requests
-    /// remain. Returns whether it did either.
+    /// Starts handling the next buffered request, if that is allowed now. If no requests remain and the client's input
+    /// has ended, starts closing the connection instead. Returns whether it did either.
     fn start_next_request(&mut self, cx: &mut Context<'_>) -> bool {
         if self.closing.is_some() {
             return false;
@@ -587,8 +593,8 @@ impl Connection {
     fn stall_reason(&mut self) -> Option<StopReason> {
         let is_behind_delayed_request = self.charged_bytes > 0 && self.requests.is_behind_delayed_request();
         if (self.is_pinning_memory() || is_behind_delayed_request) && self.network.requests.is_contended() {
-            let pipelined_reason = "queued.max.request.bytes is exhausted and this client is tying up request memory with requests \
-                 pipelined behind a long-running request";
+            let pipelined_reason = "queued.max.request.bytes is exhausted, so this connection is closed to free memory. Its requests \
+                 were holding memory while they waited for an earlier, long-running request to finish";
             return Some(StopReason::Rejected(
                 if is_behind_delayed_request { pipelined_reason } else { SLOW_CLIENT_REASON }.into(),
             ));

@@ -79,7 +79,7 @@ pub(super) struct ConnectionGuard {
 }
 
 impl Connections {
-    /// Creates empty counts. `open_files` is the process's file descriptor limit.
+    /// Creates the broker's connection counters, all at zero. `open_files` is the process's file descriptor limit.
     pub(crate) fn new(open_files: u64, config: &BrokerConfig) -> Self {
         let open_files = usize::try_from(open_files).unwrap_or(usize::MAX);
         // Logs open their files on demand and can work with few descriptors, so they get at most half of the limit.

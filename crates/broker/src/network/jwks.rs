@@ -139,7 +139,9 @@ impl IdentityProvider {
 
     /// Reloads the keys. A failed load keeps the previous keys, but a JWKS without usable keys revokes all of them.
     async fn refresh(&self) -> Result<(), JwksError> {
-        let read = timeout(LOAD_TIMEOUT, self.read()).await.unwrap_or_else(|_| Err("timed out after 5 seconds".into()));
+        let read = timeout(LOAD_TIMEOUT, self.read())
+            .await
+            .unwrap_or_else(|_| Err("the request for the JWKS timed out after 5 seconds".into()));
         let keys = read.as_ref().map_or_else(|_| self.keys(), |keys| Arc::new(keys.clone()));
         if self.keys.send_replace(keys.clone()) != keys {
             info!(listener = self.listener, "loaded a changed set of OAUTHBEARER signing keys from the JWKS endpoint");

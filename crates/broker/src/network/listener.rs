@@ -88,8 +88,8 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
-    /// Whether this node is isolated from the rest of the cluster. While it is, this channel notifies its receivers
-    /// again every few seconds.
+    /// Whether this node is isolated from the rest of the cluster. The value `true` is sent again every few seconds, so
+    /// that a new connection notices it once its grace period has ended.
     pub(crate) is_isolated: watch::Receiver<bool>,
     /// Whether this broker is fenced because its disk is full. Its metadata image cannot advance without disk space, so
     /// clients are disconnected instead of being left to wait for metadata or records that never arrive.
@@ -184,7 +184,8 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
     let worker = origin.connection_id as usize;
     let pool = pools[worker % pools.len()].clone();
     let shared = network.clone();
-    // Inter-node connections bypass the handshake thread, so that a flood of client handshakes cannot delay elections.
+    // Inter-node connections bypass the shared thread that runs clients' TLS and SASL handshakes, so that a flood of
+    // those cannot delay elections.
     let use_handshake_thread = attempt.is_unauthenticated && !attempt.is_inter_node;
     let served = Box::pin(async move {
         let stream = match incoming.into_stream() {

@@ -24,7 +24,8 @@ const MAX_SLICES: usize = 64;
 
 /// The write side of one connection.
 pub(super) struct ResponseWriter {
-    /// The responses that are not completely written. Each counts with its full size until it is.
+    /// The responses that are not completely written. A partly written response still counts toward `unsent_bytes` with
+    /// its full size.
     responses: VecDeque<Outgoing>,
     /// The total size of `responses` in bytes.
     unsent_bytes: usize,

@@ -14,7 +14,7 @@ use super::Partitions;
 impl Partitions {
     /// Applies the changes between two metadata images: updates the role, ISR and log start offset of open partitions,
     /// and deletes the replicas of deleted topics and of partitions that moved to other brokers. A closed partition
-    /// picks up its state when it is opened. Blocks.
+    /// picks up its state when it is opened. Blocks the calling thread.
     pub(crate) fn apply_image(&self, old_image: &Image, new_image: &Image) {
         for topic_id in new_image.deleted_since(old_image.offset()) {
             if let Some(topic) = old_image.topic_by_id(topic_id) {
@@ -102,7 +102,7 @@ impl Partitions {
 
     /// Applies changed topic configurations to open partitions. Closed partitions read their configuration when they
     /// are opened. If `broker_config_changed` is set, every topic is updated because it may inherit broker defaults.
-    /// Blocks.
+    /// Blocks the calling thread.
     pub(crate) fn reconfigure(&self, old_image: &Image, new_image: &Image, broker_config_changed: bool) {
         let changed = new_image.reconfigured_topics(old_image);
         // A partition whose topic is not in `new_image` was opened with a newer image and is skipped.

@@ -8,7 +8,7 @@ use crate::partitions::Partition;
 
 impl Partitions {
     /// Compacts the open partitions whose `cleanup.policy` includes `compact`. Closed logs can be skipped because an
-    /// idle log is not closed while it has data to compact. Blocks.
+    /// idle log is not closed while it has data to compact. Blocks the calling thread.
     pub(crate) fn compact(&self) {
         let keys: Vec<_> = self.all_open().iter().map(|partition| partition.key).collect();
         for key in keys {

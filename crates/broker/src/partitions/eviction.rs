@@ -26,7 +26,7 @@ impl Drop for ClosingGuard<'_> {
 
 impl Partitions {
     /// Flushes all open logs, closes those that have not been used since the previous call, and writes the checkpoint
-    /// files. Blocks.
+    /// files. Blocks the calling thread.
     pub(crate) fn checkpoint(&self) {
         for partition in self.all_open() {
             if self.is_stopping() {
@@ -55,8 +55,8 @@ impl Partitions {
         if let Err(e) = self.checkpoints.write() {
             return warn!("cannot write the checkpoint files: {e}");
         }
-        // Only closed partitions are removed from the list of logs that need recovery after a crash. A partition counts
-        // as open before it is added to that list, so this cannot undo a concurrent addition.
+        // Closed partitions no longer need crash recovery, so they are removed from the list of those that do. Another
+        // thread may be adding a partition to the list. That partition is kept, because it is marked as open first.
         match self.dir.unclean().retain(|key| self.open.read().is_open(&key)) {
             Ok(()) => {}
             Err(e) if is_resource_exhausted(&e) => {
@@ -72,7 +72,7 @@ impl Partitions {
     }
 
     /// Applies retention to an idle partition and closes its log. Returns `false` if the log stays open because it is
-    /// in use or cannot be closed now. Blocks.
+    /// in use or cannot be closed now. Blocks the calling thread.
     pub(super) fn evict(&self, partition: &Arc<Partition>) -> bool {
         // An idle partition has exactly two `Arc` references: one in the map of open partitions and one held by the
         // caller.
@@ -120,7 +120,7 @@ impl Partitions {
     }
 
     /// Closes every open log. Returns whether all data is durable, which a clean shutdown requires. Call
-    /// [`Partitions::set_stopping`] first. Blocks.
+    /// [`Partitions::set_stopping`] first. Blocks the calling thread.
     pub(crate) fn close(&self) -> bool {
         // The lock is held throughout, so that no other thread closes or deletes a log before this function knows
         // whether it closed cleanly.
@@ -143,14 +143,19 @@ impl Partitions {
     }
 
     /// Updates the metadata log's recovery point and writes the checkpoint files, so that the next start can detect
-    /// missing metadata. Returns whether the write succeeded. Blocks.
+    /// missing metadata. Returns whether the write succeeded. Blocks the calling thread.
     pub(crate) fn checkpoint_metadata(&self) -> bool {
         self.update_metadata_checkpoint();
-        self.checkpoints.write().inspect_err(|e| error!("cannot write the checkpoint files: {e}")).is_ok()
+        self.checkpoints
+            .write()
+            .inspect_err(|e| {
+                error!("cannot write the checkpoint files, so the metadata log's recovery point is not saved: {e}")
+            })
+            .is_ok()
     }
 
-    /// Updates the in-memory copy of the metadata log's entries in the checkpoint files. If the metadata log ends
-    /// before the checkpointed recovery point at the next start, it is treated as incomplete.
+    /// Updates the metadata log's recovery point and log start offset in the in-memory copy of the checkpoint files. At
+    /// the next start, a metadata log that ends before this recovery point is treated as incomplete.
     fn update_metadata_checkpoint(&self) {
         self.checkpoints.set_offsets(
             META,

@@ -33,7 +33,8 @@ impl Partitions {
             .map_or(Ok(()), |earlier_topic_id| self.remove(topic.as_str(), [key.index], earlier_topic_id))
             .map_err(io)?;
         if self.dir.has_failed() && self.dir.unclean().start_mode(key) == LastShutdown::Unclean {
-            // After a directory failure, an fsync during recovery cannot be trusted to make the log durable.
+            // This log needs crash recovery, but the data directory is marked as failed, for example after a write or
+            // fsync error. An fsync can then no longer be trusted to make the recovered log durable.
             return Err(io(io::Error::other("the data directory has failed")));
         }
         let config = Arc::new(self.topic_config(image, topic.as_str()));
@@ -62,10 +63,10 @@ impl Partitions {
         report_recovery(topic, key.index, &recovery);
         if log.latest_epoch() > log.options().max_leader_epoch {
             warn!(topic = %topic, partition = key.index, epoch = log.latest_epoch(),
-                "the log ends in a leader epoch that is newer than the metadata's, and accepts no records until the \
-                 metadata reaches that epoch. Only if other replicas are in sync: stop this broker, remove the \
-                 partition's directory, and restart the broker to replicate it again. See \"Recover a replica that \
-                 lost files\" in the recovery guide");
+                "the log ends in a leader epoch that is newer than the metadata's. This replica accepts no records \
+                 until the cluster metadata reaches that epoch. To fix this, first make sure that other replicas are \
+                 in sync. Then stop this broker, remove the partition's directory, and restart the broker to \
+                 replicate the partition again. See \"Recover a replica that lost files\" in the recovery guide");
         }
         if recovery.lost_start {
             // The loss of the log's first segment files is recorded in the checkpoint files immediately, because the
@@ -73,16 +74,17 @@ impl Partitions {
             self.checkpoints.set_lost_before(topic.as_str(), key.index, log.log_start_offset());
             if let Err(e) = self.checkpoints.write() {
                 warn!(topic = %topic, partition = key.index,
-                    "cannot record yet that the log's first segment files are missing; retrying at the next \
-                     checkpoint: {e}");
+                    "cannot write the checkpoint files to record that this log's first segment files are missing; \
+                     retrying at the next checkpoint: {e}");
             }
         }
         let lost_before = self.checkpoints.lost_before(topic.as_str(), key.index);
         if log.log_start_offset() <= lost_before {
             error!(topic = %topic, partition = key.index, offset = lost_before,
-                "segment files are missing: this replica has lost the records before this offset. Only if other \
-                 replicas are in sync: stop this broker, remove the partition's directory, and restart the broker to \
-                 replicate it again. Otherwise see \"Recover a replica that lost files\" in the recovery guide");
+                "segment files are missing: this replica has lost the records before the offset in the `offset` \
+                 field. If other replicas are in sync, stop this broker, remove the partition's directory, and \
+                 restart the broker to replicate it again. If none is in sync, keep the directory and see \"Recover \
+                 a replica that lost files\" in the recovery guide");
         }
         let high_watermark = self.checkpoints.high_watermark(topic.as_str(), key.index);
         let params = PartitionParams { key, topic: topic.clone(), log, config, metadata, high_watermark, lost_before };

@@ -18,14 +18,15 @@ use super::Partitions;
 use super::opening::report_recovery;
 use crate::directory::Stray;
 
-/// The work that remains for startup recovery after the log directories of unassigned partitions have been deleted or
-/// moved to `stray/`.
+/// The logs that still need recovery after the startup cleanup. That cleanup handles the directories of partitions that
+/// are not assigned to this broker: it deletes them or moves them to `stray/`.
 pub(crate) struct SweepResult {
-    /// Partitions whose logs need recovery: those that were not closed cleanly, and those in `stray/` that are assigned
-    /// to this broker again.
+    /// Partitions whose logs need recovery: those that were not closed cleanly, and those that are assigned to this
+    /// broker again after their data was set aside in the `stray/` directory.
     pub(crate) to_recover: Vec<(TopicName, PartitionId)>,
-    /// Logs that need crash recovery but are not assigned to this broker and could not be moved to `stray/`. They must
-    /// be recovered if their partition is assigned to this broker later.
+    /// Logs that need crash recovery but were skipped because their partitions are not assigned to this broker. Such
+    /// logs normally move to the `stray/` directory, but these could not be moved. They must be recovered if their
+    /// partition is assigned to this broker later.
     pub(crate) unrecovered: unclean::Partitions,
 }
 
@@ -33,7 +34,8 @@ pub(crate) struct SweepResult {
 enum Orphan {
     /// The topic was deleted, so the directory must be deleted.
     Deleted(PartitionKey),
-    /// The topic is not known to be deleted, so the directory is moved to `stray/` to keep its data.
+    /// The topic is not known to be deleted, so its data is kept: the log directory is set aside under `stray/` in the
+    /// data directory.
     Stray(Stray),
     /// The directory has no readable topic ID.
     NoTopicId,
@@ -43,7 +45,7 @@ enum Orphan {
 
 impl Partitions {
     /// At startup, finds the log directories that belong to no partition on this broker and deletes them or moves them
-    /// to `stray/`. Returns the partitions that need log recovery. Blocks.
+    /// to `stray/`. Returns the partitions that need log recovery. Blocks the calling thread.
     pub(crate) fn sweep(&self, image: &Image) -> io::Result<SweepResult> {
         let _opening = self.opening.lock();
         self.directories.resume_removals()?;
@@ -172,13 +174,15 @@ impl Partitions {
             );
         }
         self.strays.prepare(strays)?;
-        // The partitions' entries in the checkpoint files are removed before their directories move to `stray/`,
-        // because a new topic with the same name may then reuse the entries.
+        // The partitions' checkpointed offsets must be removed before their directories move to `stray/`. In the
+        // opposite order, a new topic with the same name could be created in between and inherit the old offsets.
         strays.iter().for_each(|stray| self.checkpoints.remove(stray.topic.as_str(), stray.key.index));
         self.checkpoints.write()?;
         let not_moved = self.strays.set_aside(strays);
         for (Stray { key, topic, checkpointed, high_watermark }, e) in &not_moved {
-            warn!(topic = %topic, partition = key.index, "cannot move the partition to stray/; leaving its directory in place: {e}");
+            warn!(topic = %topic, partition = key.index,
+                "cannot move the partition to stray/ (where partitions not assigned to this broker are kept); \
+                 leaving its directory in place: {e}");
             let CheckpointedOffsets { recovery_point, log_start_offset } = *checkpointed;
             self.checkpoints.set_offsets(topic.as_str(), key.index, recovery_point, log_start_offset);
             self.checkpoints.set_high_watermark(topic.as_str(), key.index, *high_watermark);

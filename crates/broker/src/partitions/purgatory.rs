@@ -13,11 +13,12 @@ use tokio::sync::Notify;
 /// The receiver of partition change notifications for one fetch or fetch session. Only one fetch may use it at a time.
 #[derive(Default)]
 pub(crate) struct Waiter {
-    /// The caller-assigned IDs of the watched partitions that changed. The list has at most one ID per subscription,
-    /// counting subscriptions that were dropped since the last `take_changed`.
+    /// The partitions that changed since the last call to `take_changed`, identified by the IDs that the fetch chose
+    /// when it subscribed to them. An ID stays in the list even if the fetch unsubscribes from that partition.
     changed: Mutex<Vec<u64>>,
     woken: Notify,
-    /// Number of fetches that have used this receiver of partition change notifications.
+    /// The number of fetches that have started with this waiter. A fetch session reuses one waiter, so an unchanged
+    /// count means that the session has been idle.
     fetch_count: AtomicU64,
     is_fetching: AtomicBool,
 }
@@ -29,8 +30,7 @@ impl Waiter {
         self.is_fetching.store(true, Ordering::Relaxed);
     }
 
-    /// Marks the end of a fetch. This receiver of partition change notifications can be reused by the fetch session's
-    /// next fetch.
+    /// Marks the end of a fetch.
     pub(crate) fn end_fetch(&self) {
         self.is_fetching.store(false, Ordering::Relaxed);
     }
@@ -54,15 +54,15 @@ pub(crate) struct Watch {
     token: u64,
     /// Whether the waiting fetch has been notified of a change to this partition and has not called `rearm` since.
     is_notified: AtomicBool,
-    /// The number of fetches that the watching fetch session had started when the partition last checked whether it is
-    /// idle.
+    /// The fetch session's count of started fetches, saved when the broker last checked whether this partition is idle.
+    /// If the count is the same at the next check, the session has not fetched in between.
     fetch_count: AtomicU64,
 }
 
 impl Watch {
     /// Re-enables change notifications for this partition, which stop after the first one. Call this before reading the
-    /// partition. Returns `false` if this subscription is not in `watched`, the subscriber list of the currently open
-    /// partition instance.
+    /// partition. `watched` is the partition's current list of watchers. Returns `false` if this watch was registered
+    /// with a different list, for example because the partition has since been reopened.
     pub(crate) fn rearm(&self, watched: &Arc<Watches>) -> bool {
         self.is_notified.swap(false, Ordering::AcqRel);
         self.watched.as_ptr() == Arc::as_ptr(watched)

@@ -49,8 +49,9 @@ impl Readable {
         }
     }
 
-    /// Returns a counter that increases as data becomes readable: [`Partition::readable_bytes`] for a topic partition,
-    /// and the high watermark for the metadata log, which underestimates the bytes.
+    /// Returns a counter that increases as data becomes readable. For a topic partition, it is
+    /// [`Partition::readable_bytes`]. For the metadata log, it is the high watermark, which counts records and so grows
+    /// more slowly than the bytes.
     pub(crate) fn progress(&self) -> u64 {
         match self {
             Readable::Data(partition) => partition.readable_bytes(),

@@ -28,7 +28,7 @@ use crate::error::StartError;
 
 impl Partitions {
     /// Recovers one partition's log and closes it again. On failure, logs the error and returns the partition's key.
-    /// Startup continues, and only requests for that partition fail. Blocks.
+    /// Startup continues, and only requests for that partition fail. Blocks the calling thread.
     fn recover_partition(&self, image: &Image, name: &TopicName, index: PartitionId) -> Result<(), PartitionKey> {
         let topic = image.topic(name.as_str());
         let Some((topic, metadata)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
@@ -49,7 +49,7 @@ impl Partitions {
     }
 
     /// Writes the checkpoint files and marks startup log recovery as finished. The `unrecovered` partitions are
-    /// recovered when they are next opened. Blocks.
+    /// recovered when they are next opened. Blocks the calling thread.
     fn finish_recovery(&self, unrecovered: unclean::Partitions) -> io::Result<()> {
         self.checkpoints.write()?;
         self.dir.unclean().finish_recovery(unrecovered)
@@ -65,8 +65,11 @@ impl Partitions {
     }
 
     /// Returns the partitions that were not closed cleanly and whose ISR contains this broker and at least one other.
-    /// `was_flushed` selects those with `flush.mode=sync` if true, and those with `async` if false. Even an fsynced log
-    /// can lose records, because recovery treats corruption at its end as an incomplete write and truncates it.
+    /// If `was_flushed` is true, only partitions with `flush.mode=sync` are returned; otherwise only those with
+    /// `flush.mode=async`.
+    ///
+    /// Even an fsynced log can lose records, because recovery treats corruption at its end as an incomplete write and
+    /// truncates it.
     fn unclean_in_shared_isr(&self, image: &Image, was_flushed: bool) -> Vec<PartitionKey> {
         let is_shared =
             |metadata: &Partition| metadata.isr().contains(&self.settings.node_id()) && metadata.isr().len() > 1;
@@ -75,9 +78,11 @@ impl Partitions {
         })
     }
 
-    /// Returns the partitions with `flush.mode=sync` that this broker leads and that were not closed cleanly. They may
-    /// have lost records that clients have seen, because the mode may have been `async` when the records were written.
-    /// Partitions without files are included, because a power loss may have removed the files.
+    /// Returns the partitions with `flush.mode=sync` that this broker leads and that were not closed cleanly.
+    ///
+    /// These partitions fsync before acknowledging, but a crash can still lose records that were written while the
+    /// topic used `flush.mode=async`. Partitions without files are included, because a power loss may have removed the
+    /// files.
     fn unclean_sync_leaders(&self, image: &Image) -> Vec<PartitionKey> {
         let node_id = self.settings.node_id();
         self.unclean_keys_where(image, |topic, metadata| metadata.leader == node_id && !self.is_async(image, topic))
@@ -178,7 +183,8 @@ async fn leave_shared_isrs(
         }
         if Instant::now() >= deadline {
             return Err(StartError::LeaderEpochBump(format!(
-                "timed out after {} ms waiting for the other ISR members to register or be fenced",
+                "timed out after {} ms waiting for the other ISR members to register or be fenced. This broker \
+                 crashed, so it cannot start until the controller decides which replicas stay in the ISR",
                 max_wait.as_millis()
             )));
         }
@@ -230,9 +236,9 @@ pub(crate) async fn recover(
     // The ISR and leader epoch changes are sent to the controller before log recovery is marked as finished, so that
     // after a crash in between, the next start sends them again.
     let max_wait = Duration::from_millis(queue.partitions.settings.config().initial_broker_registration_timeout_ms);
-    // After a crash, leadership first moves to other in-sync replicas. Leader epochs are then bumped for the partitions
-    // that this broker still leads. An offline ISR member is removed only when its session expires, so the time limit
-    // is at least two session timeouts.
+    // After a crash, this broker first hands leadership to other in-sync replicas, then bumps the leader epochs of the
+    // partitions that it still leads. The handover may take at least two session timeouts before it times out, because
+    // an offline ISR member is removed only when its session expires.
     let two_session_timeouts = Duration::from_millis(2 * queue.partitions.settings.config().broker_session_timeout_ms);
     leave_shared_isrs(&queue.partitions, controller, max_wait.max(two_session_timeouts)).await?;
     for chunk in queue.partitions.unclean_async_replicas(&queue.image).chunks(PARTITIONS_PER_REQUEST) {

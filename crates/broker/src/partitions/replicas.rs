@@ -13,7 +13,7 @@ use super::partition::Partition;
 
 impl Partitions {
     /// Returns the partition if it is open, and otherwise opens it as a follower. Returns `None` if this broker is not
-    /// a follower of the closed partition or the log cannot be opened. Blocks.
+    /// a follower of the closed partition or the log cannot be opened. Blocks the calling thread.
     pub(crate) fn get_follower(&self, key: PartitionKey) -> Option<Arc<Partition>> {
         let open = self.open.read().get(&key).cloned();
         open.or_else(|| self.open_replica(key, false).ok())

@@ -7,8 +7,8 @@ use tracing::{info, warn};
 use super::{Partition, Partitions};
 
 impl Partitions {
-    /// Applies retention to every partition that has a directory, and cleans up orphaned directories. A closed log that
-    /// this broker leads is opened temporarily if it may have expired segments. Blocks.
+    /// Applies retention to all open partitions, and cleans up orphaned directories. If this broker leads a partition
+    /// whose log is not open and may have expired segments, the log is opened temporarily. Blocks on disk I/O.
     pub(crate) fn apply_retention(&self, image: &Image) {
         if self.dir.has_failed() {
             return;

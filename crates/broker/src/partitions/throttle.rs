@@ -42,7 +42,8 @@ impl LeakyBucket {
         *self = LeakyBucket { bytes: (self.bytes - elapsed_secs * rate as f64).max(0.0), at: now };
     }
 
-    /// Returns the time until the bucket is empty, capped at `MAX_THROTTLE_DELAY`.
+    /// Returns how long replication must pause for the bytes transferred in excess of `rate` to be paid off, capped at
+    /// `MAX_THROTTLE_DELAY`.
     fn time_until_empty(&self, rate: i64) -> Duration {
         let wait = Duration::try_from_secs_f64(self.bytes / rate.max(1) as f64);
         wait.map_or(MAX_THROTTLE_DELAY, |wait| wait.min(MAX_THROTTLE_DELAY))

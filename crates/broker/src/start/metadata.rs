@@ -41,10 +41,10 @@ pub(super) struct StartedMetadata {
     pub(super) node: JoiningNode,
 }
 
-/// Returns the configured addresses of the nodes to contact.
+/// Returns the configured addresses of the quorum nodes that this node contacts at startup.
 ///
-/// The result is empty if the only address is this machine's host name with the port of one of its controller
-/// listeners. Single-node Kafka configurations list the node itself, and that name may not resolve until the node is
+/// The result is empty if the only address is this node itself: this machine's host name and the port of a controller
+/// listener. Single-node Kafka configurations list such an address, and its name may not resolve until the node is
 /// ready.
 fn seed_addresses(env: &Env, config: &BrokerConfig) -> Vec<HostPort> {
     let host_name = env.net.host_name();
@@ -97,8 +97,9 @@ async fn open_log(
     Ok((open(0).await?, true))
 }
 
-/// Waits up to `CONTROLLER_WAIT_TIMEOUT` for the other nodes to keep an active controller without this node's vote,
-/// which proves that they have all committed metadata. Returns whether they did.
+/// Waits until the other nodes have reported an active controller continuously for `STABLE_CONTROLLER_PERIOD`. This
+/// proves that they have a majority without this node, so no committed metadata exists only on this node. Returns
+/// `false` after `CONTROLLER_WAIT_TIMEOUT`.
 async fn wait_for_stable_controller(cluster_id: &str, peers: &Peers, seeds: &[HostPort]) -> bool {
     let stable = async {
         let mut since = Instant::now();
@@ -128,7 +129,7 @@ pub(super) async fn open(
     };
     let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
     let seeds = seed_addresses(env, config);
-    // All metadata below this offset was durable when the previous process wrote its checkpoints.
+    // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
     let (opened, has_lost_log) = open_log(env, config, dir, peers, &seeds, recovery_point).await?;
     let mut node = JoiningNode {
@@ -166,7 +167,8 @@ pub(super) async fn open(
             let log = opened.run_standalone(node.node_id, peers.clone());
             let controller = chronik_quorum::start(env, log.clone(), activate, controller_options, forward).await?;
             peers.set_log(log, controller.clone());
-            // Discovery now reports this node's cluster ID, so other nodes can request to join.
+            // From now on, this node answers discovery requests from other nodes with its cluster ID, so they can ask
+            // to join the cluster.
             peers.set_discovery_info(discovery_info);
             Ok(StartedMetadata { controller, is_behind, node })
         }
@@ -192,8 +194,8 @@ pub(super) async fn open(
                     node.address
                 );
             }
-            // A quorum member never has to start with lost metadata, because it fetches missing metadata log entries
-            // from the other members.
+            // `is_behind` reports lost metadata log entries. It is always false for a quorum member, which fetches any
+            // missing entries from the other members.
             Ok(StartedMetadata { controller, is_behind: false, node })
         }
     }

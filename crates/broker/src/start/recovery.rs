@@ -83,7 +83,8 @@ pub struct LeaderlessPartition {
     pub has_replica: bool,
 }
 
-/// A quorum member that the recovery removes.
+/// A member that forced quorum recovery removes from the metadata quorum. Forced recovery is used after a majority of
+/// voters is permanently lost.
 #[derive(Debug)]
 pub struct RemovedMember {
     /// Node ID of the member.
@@ -92,8 +93,8 @@ pub struct RemovedMember {
     pub address: String,
     /// Whether the member is a voter rather than an observer.
     pub is_voter: bool,
-    /// Whether the quorum member is running, which means that it responds to this node's requests. It knows of no
-    /// active controller, or the recovery would have been refused.
+    /// Whether the member responded to this node's request. Forced quorum recovery is refused if a responding member
+    /// knows of an active controller.
     pub is_running: bool,
 }
 
@@ -181,8 +182,8 @@ fn address_of(member: &QuorumMember) -> HostPort {
     HostPort { host: member.host.clone(), port: u16::try_from(member.port).unwrap_or(0) }
 }
 
-/// Fails if a responding member reports an active controller or has a metadata log that is more up to date than
-/// `own_position`.
+/// Checks that it is safe to force a new metadata quorum from this node. Fails if another quorum member reports an
+/// active controller, or has a metadata log that is more up to date than this node's (`own_position`).
 fn check_members<'a>(
     own_position: LogPosition,
     mut members: impl Iterator<Item = &'a DiscoveryInfo>,

@@ -56,7 +56,7 @@ impl TestBroker {
         request::decode_response::<R>(response.into(), version).expect("the response decodes").1
     }
 
-    /// Runs a future on the broker's control runtime and blocks until it completes.
+    /// Runs a future on one of the broker's async runtimes and blocks until it completes.
     pub(crate) fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
         self.tasks.run(future).expect("the future does not panic")
     }

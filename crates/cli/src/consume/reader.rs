@@ -319,7 +319,8 @@ impl<'a> Reader<'a> {
         }
         self.warned.retain(|tp| unavailable.contains_key(tp));
         let is_new = |tp: &PartitionId, unavailability: &Unavailability| {
-            // With `--exit-at-end`, partitions that have timed out are listed in the final error instead.
+            // With `--exit-at-end`, no warning is printed for a partition that has timed out, because the final error
+            // lists it.
             let is_abandoned = self.options.exit_at_end && self.has_timed_out(unavailability);
             !self.warned.contains(tp) && !is_abandoned && unavailability.since.elapsed() >= UNAVAILABLE_GRACE_PERIOD
         };

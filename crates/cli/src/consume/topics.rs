@@ -48,8 +48,8 @@ impl Subscription {
         }
     }
 
-    /// Returns the current partitions of the subscribed topics, and applies the missing topic policy to topics that do
-    /// not exist.
+    /// Returns the current partitions of the subscribed topics. `on_missing` determines whether a topic that does not
+    /// exist causes an error, is waited for, or is auto-created.
     pub async fn partitions(&self, client: &mut Client) -> Result<Vec<(String, i32)>, CliError> {
         let names = self.names(client).await?;
         if names.is_empty() {

@@ -31,7 +31,7 @@ pub struct Args {
     alter: bool,
     #[command(flatten)]
     entity: EntityArgs,
-    /// Set these configs, as key=value,key=[value,value]. Enclose values that contain commas in brackets
+    /// Set these configs, as `key=value,key=[value,value]`. Enclose values that contain commas in brackets
     #[arg(long, conflicts_with = "add_config_file")]
     add_config: Option<String>,
     /// Set the configs listed in this properties file

@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::replicas::{ReplicaPlanner, log_sizes};
 use crate::report::{Output, Report};
 
-/// The interval between checks of the drain's progress.
+/// How often the command checks the progress of moving the replicas off the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A topic name, a partition index, and the error with which the controller rejected that partition's reassignment.
@@ -25,7 +25,7 @@ type RejectedReassignment = (String, i32, ApiError);
 
 #[derive(Debug, Args)]
 pub struct Drain {
-    /// ID of the node to drain
+    /// ID of the node to move replicas and partition leadership away from
     #[arg(value_name = "NODE")]
     id: i32,
     /// Return the node to service, and cancel unfinished reassignments away from it
@@ -92,8 +92,8 @@ impl Drain {
             let time = Duration::try_from_secs_f64(bytes as f64 / rate).ok().filter(|_| bytes > 0);
             let time = time.map(|time| format!(" (about {} remaining)", HumanDuration(time))).unwrap_or_default();
             let reason = format!(
-                "{moving_count} partitions are still being copied to other nodes, and {} are left{time}; run the \
-                 same command again to keep waiting",
+                "{moving_count} partitions are still being copied to other nodes, and {} of data are left to \
+                 copy{time}; run the same command again to keep waiting",
                 HumanBytes(bytes)
             );
             report.add_failure(vec![json!(id)], &reason);
@@ -165,7 +165,8 @@ impl Drain {
             report.add_failure(partition_cells(id, topic, partition.index), reason);
         }
         if follower_count > 0 && !self.keep_replicas {
-            let kept = format!("keeps {follower_count} follower replicas: no other node is available to host them");
+            let kept =
+                format!("the node keeps {follower_count} follower replicas: no other node is available to host them");
             report.add_row(vec![json!(id), Value::Null, Value::Null, json!(kept)]);
         }
     }
@@ -200,8 +201,9 @@ impl Drain {
         partitions(metadata).filter(move |(_, partition)| partition.replicas.contains(&id))
     }
 
-    /// Returns whether the drain can still make progress: the node is the controller of a multi-broker cluster, leads a
-    /// replicated partition, or has a replica that is being moved.
+    /// Returns whether the drain command should keep waiting. It waits while a replica is being moved off the node, or
+    /// while the node has a role that another node could take over: active controller, or leader of a replicated
+    /// partition.
     fn is_in_progress(&self, metadata: &Metadata, moving: &BTreeSet<(String, i32)>) -> bool {
         let is_controller = metadata.controller_id == self.id && metadata.brokers.len() > 1;
         let is_moving = |topic: &str, partition: &PartitionInfo| moving.contains(&(topic.to_owned(), partition.index));

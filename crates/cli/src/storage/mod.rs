@@ -186,7 +186,12 @@ fn check_partition(
                 }
                 Err(invalid) => (invalid.position, invalid.reason),
             };
-            let location = format!("{} at byte {}: {}", segment.path.display(), problem.0, problem.1);
+            let location = format!(
+                "invalid record batch in segment {} at byte {}: {}",
+                segment.path.display(),
+                problem.0,
+                problem.1
+            );
             // After an unclean shutdown, invalid data in the last segment beyond the recovery point may be a torn
             // write. Log recovery handles it at the next startup, so it is not reported as corruption.
             let is_tail = index + 1 == partition.segments.len() && end >= recovery_point && !dir.clean;

@@ -21,9 +21,9 @@ pub use offsets::query_offsets;
 
 /// The DescribeConfigs source ID of a config that is set on the topic itself.
 pub const DYNAMIC_TOPIC_CONFIG: i8 = 1;
-/// The Chronik-specific CreateTopics config that restores a topic missing from the cluster metadata, using its
-/// partition data on disk. The value is the ID of that topic, and may be empty if only one such topic has the requested
-/// name.
+/// A Chronik-specific config key for CreateTopics. It restores a topic whose partition data is still on disk but which
+/// is missing from the cluster metadata. Its value is the ID of the topic to restore, and may be empty if only one such
+/// topic has the requested name.
 const STRAY_TOPIC_ID: &str = "stray.topic.id";
 
 #[derive(Debug, ClapArgs)]
@@ -87,7 +87,7 @@ struct Restore {
     /// same name. Run `chronik storage info` to list the IDs
     #[arg(long, default_value = "", hide_default_value = true)]
     id: String,
-    /// Set a topic config. The topic's previous configs are not restored
+    /// Set a config on the restored topic. Restoring recovers the topic's records but not the configs that it had
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     configs: Vec<(String, String)>,
     /// Validate the request without restoring the topics

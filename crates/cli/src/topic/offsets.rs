@@ -25,7 +25,7 @@ pub struct Offsets {
 #[derive(Debug, ClapArgs)]
 #[command(group(clap::ArgGroup::new("where").required(true)))]
 pub struct Trim {
-    /// Topics or partitions to trim
+    /// Topics or partitions from which to delete the oldest records
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     partitions: Vec<String>,
     /// Delete the records below this offset

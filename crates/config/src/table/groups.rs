@@ -141,10 +141,11 @@ pub(super) const KEYS: &[Key] = &[
         "How long the coordinator waits for a heartbeat before it removes a member from a streams group."),
     broker("offset.commit.acks", String, Some("all"), OneOf(&["all", "leader", "none"]), Medium, ClusterWide,
         "Determines when the broker acknowledges an offset commit. With `all`, it waits until the commit is durable \
-         on a majority of voters. With `leader`, it waits until the active controller has accepted the commit. With \
-         `none`, it responds as soon as the group coordinator has validated the commit. With `leader` and `none`, a \
-         crash of that node within a few milliseconds can lose the commit, so the group consumes those records \
-         again, and an offset fetch immediately after the commit can return the previous offset.").is(Extension),
+         on a majority of voters. With `leader`, it waits until the active controller (the quorum leader) has \
+         accepted the commit. With `none`, it responds as soon as the group coordinator has validated the commit. A \
+         commit can be lost if the controller (with `leader`) or the coordinator (with `none`) crashes within a few \
+         milliseconds. The group then consumes those records again. In both of these modes, an offset fetch \
+         immediately after the commit can return the previous offset.").is(Extension),
     broker("offset.metadata.max.bytes", Int, Some("4096"), Any, High, ReadOnly,
         "Maximum size of the metadata string that a client can attach to a committed offset.").is(Supported),
     broker("offsets.commit.required.acks", String, None, Any, Low, ReadOnly,

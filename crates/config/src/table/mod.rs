@@ -23,7 +23,7 @@ use crate::key::{ConfigType, Importance, Key, Scope, SupportStatus, UpdateMode, 
 
 /// A section of related broker settings in the configuration reference.
 pub struct Section {
-    /// Heading of the section.
+    /// Heading of this group of related settings, such as "Network".
     pub title: &'static str,
     /// The section's settings, sorted by name.
     pub keys: &'static [Key],

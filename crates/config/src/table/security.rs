@@ -173,9 +173,10 @@ pub(super) const KEYS: &[Key] = &[
         "The enabled TLS cipher suites, by their Java names. An empty list enables all supported suites. Unsupported \
          names are ignored, but at least one name must be supported.").is(Supported),
     broker("ssl.client.auth", String, Some("none"), OneOf(&["required", "requested", "none"]), Medium, PerBroker,
-        "Whether TLS clients must present a certificate (`required`), can present one (`requested`) or are not asked \
-         for one (`none`). On an `SSL` listener, the certificate's subject determines the principal. A `SASL_SSL` \
-         listener uses this setting only if it has the listener's prefix (KIP-684).").is(Supported),
+        "Whether TLS clients must present a certificate (`required`), can present one (`requested`) \
+         or are not asked for one (`none`). On an `SSL` listener, the certificate's subject \
+         determines the principal. For a `SASL_SSL` listener, only the prefixed form \
+         `listener.name.NAME.ssl.client.auth` applies (KIP-684).").is(Supported),
     broker("ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), Distinct, Medium, PerBroker,
         "The enabled TLS versions: `TLSv1.2`, `TLSv1.3` or both.").is(Supported),
     broker("ssl.endpoint.identification.algorithm", String, Some("https"), Any, Low, PerBroker,

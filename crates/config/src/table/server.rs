@@ -35,8 +35,8 @@ pub(super) const KEYS: &[Key] = &[
     broker("kafka.metrics.reporters", List, Some(""), Distinct, Low, ReadOnly,
         "Java classes that report Kafka's legacy (Yammer) metrics."),
     broker("metric.reporters", List, Some(""), Distinct, Low, ClusterWide,
-        "Java classes that report metrics. Kafka's default is its JMX reporter. Chronik serves metrics over HTTP \
-         instead; see `http.listener`."),
+        "Java classes that report metrics. Kafka's default is its JMX reporter. Chronik ignores this setting and \
+         serves metrics over HTTP instead; see `http.listener`."),
     broker("metrics.max.partitions", Int, Some("10000"), AtLeast(0), Low, ReadOnly,
         "Maximum number of partitions for which the broker exports per-partition metrics. The same limit applies \
          separately to the committed offsets of groups. The metric `chronik_metrics_omitted` counts the partitions \

@@ -449,8 +449,8 @@ impl Simulation {
         let (current, persisted) = (engine.vote(), disk.vote);
         let is_persisted = match current.voted_for {
             Some(_) => (current.epoch, current.voted_for) == (persisted.epoch, persisted.voted_for),
-            // If the node has not voted in its current epoch, the epoch need not be in the persisted vote, because it
-            // can also be recovered from the last log entry.
+            // The node has not voted in its current epoch. The epoch counts as persisted if it is in either the stored
+            // vote or the last log entry.
             None => {
                 current.epoch <= disk.entries.last().map_or(disk.base.epoch, |last| last.epoch).max(persisted.epoch)
             }

@@ -120,7 +120,7 @@ pub struct ClassicGroup {
     pending: BTreeMap<String, i64>,
     /// When the join phase ends even if some members have not rejoined.
     join_deadline: Option<JoinDeadline>,
-    /// When members that have not sent SyncGroup are removed.
+    /// The deadline in milliseconds for members to send SyncGroup. Members that miss it are removed from the group.
     sync_deadline: Option<i64>,
     /// The leader's assignment by member ID, while it is being written to the metadata log.
     storing: Option<BTreeMap<String, Bytes>>,

@@ -11,8 +11,8 @@ use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, JoinDeadline};
 const MIN_JOIN_EXTENSION_MS: i64 = 1000;
 
 impl ClassicGroup {
-    /// Starts a rebalance unless one is in its join phase, and completes the join phase if all members have joined or
-    /// its deadline has passed.
+    /// Starts a rebalance, unless the group is already waiting for its members to join. Then completes the join phase
+    /// if all members have joined or the join deadline has passed.
     pub(crate) fn start_or_advance_rebalance(&mut self, now_ms: i64, out: &mut Effects) {
         match self.state {
             ClassicState::Empty | ClassicState::CompletingRebalance | ClassicState::Stable => {
@@ -178,8 +178,8 @@ impl ClassicGroup {
         for (members_before, member) in self.members.values().enumerate() {
             for protocol in &member.protocols {
                 let count = supporters.entry(&protocol.name).or_default();
-                // A protocol's count increases only if all earlier members support it too, and only once if a member
-                // lists it twice.
+                // Counts the members that support each protocol. The condition skips a protocol that an earlier member
+                // lacks, and one that this member has already listed.
                 if *count == members_before {
                     *count += 1;
                 }

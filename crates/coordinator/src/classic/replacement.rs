@@ -30,8 +30,9 @@ impl ClassicGroup {
         );
         out.respond(member.awaiting_sync.take(), ClassicResponse::Sync(Err(fenced)));
         let before = match self.take_replacement(&former_id) {
-            // This static member has restarted again before its previous new member ID became durable. The earlier
-            // JoinGroup request is fenced, and its rollback state is kept in case the write fails.
+            // This static member has restarted twice, and the member ID from its first restart is not durable yet. The
+            // JoinGroup request from that restart is fenced. The member's state from before both restarts is kept, so
+            // that it can be restored if writing the group record fails.
             Some(previous) => {
                 out.respond(
                     Some(previous.waiter),
@@ -77,8 +78,9 @@ impl ClassicGroup {
         Some(self.replacements.remove(index))
     }
 
-    /// Answers the JoinGroup requests of restarted static members whose new member IDs are in the group record
-    /// `stored`. If writing that record failed, restores their old member IDs.
+    /// Answers the JoinGroup requests of restarted static members after an attempt to write the group's state. `stored`
+    /// is that state, and only the members in it are answered. If the write failed, they get the error and their old
+    /// member IDs are restored.
     pub(super) fn complete_replacements(
         &mut self,
         stored: &GroupRecord,
@@ -103,8 +105,8 @@ impl ClassicGroup {
             out.respond(Some(replacement.waiter), ClassicResponse::Join(response));
         }
         if has_failed && !self.replacements.is_empty() {
-            // The group record queued for the other restarted static members still contains the member IDs that were
-            // just rolled back, so it must be rebuilt.
+            // The write failed, so the static members in it got their old member IDs back. Another write of the group
+            // is still queued and contains the discarded new IDs, so it is rebuilt from the current state.
             out.store = Some(self.to_record());
         }
     }

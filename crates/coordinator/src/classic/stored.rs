@@ -9,8 +9,8 @@ use super::member::{Member, Protocol};
 use super::{ClassicGroup, ClassicSettings, ClassicState};
 
 impl ClassicGroup {
-    /// Returns the group's record. The group ID and the timestamp are left unset and are filled in when the record is
-    /// written.
+    /// Returns the metadata log record that stores this group and its members. The group ID and the timestamp are left
+    /// unset and are filled in when the record is written.
     pub(super) fn to_record(&self) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let member = |(id, member): (&String, &Member)| GroupMember {

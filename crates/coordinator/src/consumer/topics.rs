@@ -106,9 +106,11 @@ impl Subscriptions {
         self.patterns.retain(|pattern, _| is_used(pattern));
     }
 
-    /// Matches the regex subscriptions against the topics again if that is due, and updates the hash of the subscribed
-    /// topics. Returns whether those topics have changed. `names` are the topics subscribed to by name. Set `changed`
-    /// after a subscription change, to force the hash to be recomputed.
+    /// Updates the hash of the group's subscribed topics, and returns whether those topics have changed. Regex
+    /// subscriptions are resolved again first if their refresh is due.
+    ///
+    /// `names` are the topics subscribed to by name. Set `changed` after a subscription change, to force the hash to be
+    /// recomputed.
     pub fn refresh<'a>(&mut self, view: &BrokerView, names: impl Iterator<Item = &'a String>, changed: bool) -> bool {
         let version = view.topics.version();
         let matches_changed = self.resolve_if_due(view, version);
@@ -177,7 +179,7 @@ impl MatchedTopics {
     /// describe.
     fn resolve(pattern: &Pattern, view: &BrokerView) -> Self {
         let may_describe = |name: &&str| view.may_describe.is_some_and(|may_describe| may_describe(name));
-        // Matching comes first so that only matching topics need an ACL check.
+        // Topics are filtered by the regex first, so that only matching topics need an ACL check.
         let matching = view.topics.names().filter(|name| pattern.matches(name));
         MatchedTopics::new(matching.filter(may_describe))
     }

@@ -1,5 +1,6 @@
-//! The threads and signal handling of the process. Each worker, the control plane and the handshake thread run a
-//! single-threaded async runtime. Two small thread pools run blocking I/O and fsync calls.
+//! The threads and signal handling of the process. Three kinds of thread each run a single-threaded async runtime: the
+//! workers, one thread for the controller and the metadata quorum, and one for TLS and SASL handshakes. Two small
+//! thread pools run blocking I/O and fsync calls.
 
 use std::collections::VecDeque;
 use std::future::Future;

@@ -28,7 +28,8 @@ pub enum CrashMode {
     /// The unsynced changes made before a randomly chosen point survive, and the next write is torn: only part of it
     /// survives.
     Torn {
-        /// The granularity of the tear in bytes. The write is split at file positions that are multiples of this value.
+        /// The unit in bytes, such as a disk sector, in which a write that the crash interrupts can partly survive. The
+        /// write is split at file positions that are multiples of this value.
         unit: u64,
     },
     /// Only the unsynced changes made after a randomly chosen point survive, as if the disk had reordered the writes.

@@ -27,8 +27,8 @@ impl SimFile {
         SimFile { disk, path: path.to_owned(), inode, generation, writable }
     }
 
-    /// Calls `run` with the disk locked, after waiting for as long as a test blocks this kind of call. Fails if the
-    /// file was opened before a simulated crash.
+    /// Calls `run` with the simulated disk locked. If a test has paused disk calls of the kind `call`, first waits
+    /// until the test resumes them. Fails if the file was opened before a simulated crash.
     fn with<T>(&self, call: DiskCall, run: impl FnOnce(&mut Inner) -> io::Result<T>) -> io::Result<T> {
         self.with_inner(self.disk.admit(call, &self.path), run)
     }

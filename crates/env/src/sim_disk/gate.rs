@@ -53,8 +53,8 @@ impl SimDisk {
         Gate { disk: self.clone(), id }
     }
 
-    /// Waits until every matching `Gate` (a test's guard that blocks disk calls) has been dropped, and returns the
-    /// locked disk. Gates created after the call arrived are ignored.
+    /// Waits until no test is pausing this kind of disk call on `path`, then locks the simulated disk and returns the
+    /// lock guard. A pause that begins after the call has started does not affect it.
     pub(super) fn admit(&self, call: DiskCall, path: &Path) -> MutexGuard<'_, Inner> {
         let mut inner = self.0.lock();
         let newest = inner.last_gate;

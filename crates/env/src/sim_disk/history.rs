@@ -10,8 +10,8 @@ use super::rng::Rng;
 use super::state::State;
 use super::tree::Tree;
 
-/// The number of consecutive simulated power failures that may yield an already seen disk state before the search for a
-/// new state stops.
+/// The maximum number of simulated power failures to try when searching for a post-crash disk state that has not been
+/// seen yet.
 const RETRIES: usize = 48;
 
 /// The state of a disk when recording started, and the operations performed since.
@@ -75,8 +75,8 @@ impl<'a> Replay<'a> {
     pub fn images(&self, seed: u64, count: usize) -> impl Iterator<Item = (CrashMode, SimDisk)> + use<'_, 'a> {
         let mut seen = BTreeSet::new();
         let mut rng = Rng::new(seed);
-        // Every second simulated power failure uses `CrashMode::Mixed`, because it produces disk states that no other
-        // mode can.
+        // Half of the simulated power failures use `CrashMode::Mixed`, which keeps, loses, tears or zeroes each change
+        // independently. It produces disk states that no other mode can.
         let mut modes = CrashMode::POWER_LOSS.into_iter().flat_map(|mode| [mode, CrashMode::Mixed]).cycle();
         let retries = if self.state.pending.is_empty() { 1 } else { RETRIES };
         std::iter::from_fn(move || {

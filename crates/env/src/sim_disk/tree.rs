@@ -15,7 +15,8 @@ pub(super) enum Node {
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Tree {
-    /// All nodes by inode, including files whose directory entry does not exist yet or has been removed.
+    /// All simulated files and directories by inode, including files whose directory entry does not exist yet or has
+    /// been removed.
     nodes: BTreeMap<Inode, Node>,
 }
 

@@ -92,8 +92,9 @@ impl EntryBuilder<'_> {
         Ok(self.try_add(member_removal.into_iter().chain(unregistered).collect())?)
     }
 
-    /// Returns the record that updates a broker's `state_change_offset` if `configs` turn `broker.drain` on or off for
-    /// it, because that moves group coordinators.
+    /// If `configs` turn `broker.drain` on or off for a broker, returns a record that stores the current metadata
+    /// offset as the broker's last state change. Draining counts as a state change because it moves group coordinators
+    /// to other brokers.
     pub(super) fn drain_change_record(&self, resource: &ConfigResource, configs: &Configs) -> Option<Record> {
         let ConfigResource::Broker(Some(id)) = resource else { return None };
         let broker = self.image.broker(*id).filter(|broker| broker.is_drained != has_drain(configs))?;

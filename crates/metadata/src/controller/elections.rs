@@ -21,8 +21,9 @@ use crate::image::{Broker, Configs, MIN_INSYNC_REPLICAS, Partition, Topic};
 use crate::record::{BrokerList, PartitionChange, Record};
 use crate::request::{AlterPartition, ConfigResource};
 
-/// The value of `min.insync.replicas` assumed if the metadata does not set it. This is safe because a leader's static
-/// config can only be the same or higher.
+/// The value of `min.insync.replicas` that the controller assumes if the cluster metadata does not set it. A leader may
+/// have a higher value in its config file. That is safe, because the leader then requires more in-sync replicas for a
+/// write than the controller expects.
 const DEFAULT_MIN_ISR: usize = 1;
 /// The maximum size of a metadata log entry that changes partitions after brokers are fenced or unfenced. It fits about
 /// 10,000 partition changes.
@@ -164,11 +165,14 @@ impl EntryBuilder<'_> {
         records
     }
 
-    /// Returns the next batch of partition changes for a node that lost its disk. They remove it from the ISR and ELR
-    /// of every partition that has another replica. Returns no records when the removal is complete.
+    /// Returns the next batch of metadata records that remove a node from ISRs and ELRs after it lost data. The batch
+    /// is empty when the removal is complete.
     ///
-    /// If `has_records` is true, the node lost its metadata log but kept its partition data. It then stays in the ISR
-    /// or ELR unless another unfenced replica has all committed records.
+    /// If `has_records` is false, the node lost its whole disk. It is removed wherever the partition has another
+    /// replica.
+    ///
+    /// If `has_records` is true, the node lost only its metadata log. It is removed only where another unfenced replica
+    /// is in the ISR or ELR.
     pub(super) fn isr_removal_records(&self, node_id: BrokerId, has_records: bool) -> Vec<Record> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for topic in self.image.topics() {

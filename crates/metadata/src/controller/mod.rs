@@ -77,8 +77,8 @@ impl Default for ControllerConfig {
 /// The result of handling one request: the records to append to the metadata log and the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The records of one log entry, at most [`Limits::max_entry_bytes`] when encoded. Empty if the request changes
-    /// nothing.
+    /// The metadata records to append as one metadata log entry, at most [`Limits::max_entry_bytes`] when encoded.
+    /// Empty if the request changes nothing.
     pub records: Vec<Record>,
     /// The response. The caller must delay it until all entries produced so far are committed, even if `records` is
     /// empty, because it may depend on uncommitted state.
@@ -102,7 +102,8 @@ pub struct TickResult {
 pub struct Controller {
     pending_image: Image,
     epoch: LeaderEpoch,
-    /// The request that made this node the active controller. It identifies the local node.
+    /// The internal request that made this node the active controller. It is kept because it contains this node's IDs
+    /// and address.
     activation: Activate,
     topic_ids: TopicIdGenerator,
     config: ControllerConfig,

@@ -62,8 +62,9 @@ impl Image {
     /// demoted only after another node has taken over.
     fn voter_to_demote(&self) -> Option<&QuorumMember> {
         let is_member = |id: BrokerId| self.quorum().any(|member| member.node_id == id);
-        // No voter is demoted while a registered broker is missing from the quorum. That broker is about to rejoin, for
-        // example with a new disk, and can then become a voter.
+        // An even number of voters is normally made odd by demoting one. This is skipped while a registered broker is
+        // missing from the quorum: that broker is about to rejoin, for example with a new disk, and can be promoted
+        // instead.
         if self.voters().count() % 2 == 1
             || self.needs_voter_when_all_up()
             || !self.brokers().all(|broker| is_member(broker.id))
@@ -105,8 +106,8 @@ impl EntryBuilder<'_> {
         }
         let existing = self.image.quorum().find(|member| member.directory_id.uuid() == directory_id).cloned();
         if existing.is_none() && has_log {
-            // Only a node that was admitted to the quorum sets `has_log` in its join request. This node is no longer a
-            // member, so it was removed. It can rejoin only as a new member.
+            // `has_log` means that the joining node was once admitted to the quorum. It is not a member now, so it must
+            // have been removed. It can rejoin only as a new member.
             return Err(JoinQuorumError::Removed(requested));
         }
         let node_id = match &existing {

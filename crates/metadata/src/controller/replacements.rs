@@ -50,8 +50,8 @@ struct Replacement {
 #[derive(Default)]
 pub(super) struct Replacements {
     last_scan_ms: Option<u64>,
-    /// The broker states at the last scan for replicas on long-offline brokers, if that scan found no reassignment to
-    /// start and none in progress. Scans are less frequent while these states are unchanged.
+    /// Which brokers were unfenced and which were long offline at the last scan for replicas to reassign. Set only if
+    /// that scan found nothing to do. Scans are less frequent until these sets of brokers change.
     idle_brokers: Option<BrokerStates>,
     started: BTreeMap<(TopicId, PartitionId), Replacement>,
     /// For each partition that is being reassigned away from a long-offline broker, the monotonic time at which this
@@ -59,8 +59,8 @@ pub(super) struct Replacements {
     copying_since_ms: BTreeMap<(TopicId, PartitionId), u64>,
 }
 
-/// The broker states that determine which replicas can be reassigned away from long-offline brokers. While they are
-/// unchanged, a scan that found nothing to do is repeated less often.
+/// A snapshot of which brokers are unfenced and which have been offline long enough to have their replicas reassigned.
+/// If a scan found no replica to reassign, scans are less frequent until this snapshot changes.
 #[derive(PartialEq, Eq)]
 struct BrokerStates {
     lost: BTreeSet<BrokerId>,
@@ -76,8 +76,8 @@ impl BrokerStates {
 }
 
 impl Replacements {
-    /// Returns whether it is time to scan the partitions for reassignments away from long-offline brokers to start or
-    /// cancel. If so, records `now_ms` as the time of the last scan.
+    /// Returns whether the next partition scan is due, and if so records `now_ms` as its time. The scan starts or
+    /// cancels reassignments away from long-offline brokers.
     pub fn try_start_scan(&mut self, now_ms: u64, lost: &BTreeSet<BrokerId>, image: &Image) -> bool {
         let has_elapsed =
             |interval_ms| self.last_scan_ms.is_none_or(|last_scan_ms| now_ms >= last_scan_ms + interval_ms);

@@ -23,8 +23,9 @@ const SESSION_CHECK_INTERVAL_MS: u64 = 100;
 /// in metadata. Some clients lose a partition for up to a second if one metadata response both names a new leader and
 /// omits the old one.
 const HANDOVER_DELAY_MS: u64 = 500;
-/// The number of metadata offsets for which the controller keeps the image hashes that brokers report to detect
-/// diverged metadata. Brokers report the same offset within a few heartbeats of each other.
+/// Brokers report a hash of their metadata at a given offset, so that the controller can detect diverged metadata. This
+/// is the number of offsets for which the controller keeps those hashes. Brokers report the same offset within a few
+/// heartbeats of each other.
 const MAX_FINGERPRINTS: usize = 64;
 
 /// The controller's view of one broker's liveness. Times are monotonic milliseconds.
@@ -255,9 +256,9 @@ impl BrokerSessions {
                 _ => {}
             }
         }
-        // Fencing a broker before its session expires is postponed until every other unfenced broker has sent a
-        // heartbeat or has timed out. After a cluster-wide power loss, one broker can restart before this controller
-        // knows whether the others survived. Fencing that broker could leave only dead brokers in its ISRs.
+        // A broker that has restarted or is unreachable can be fenced before its session expires. This early fencing
+        // waits until every other unfenced broker has sent a heartbeat or timed out. Otherwise, after a cluster-wide
+        // power loss, the first broker to restart could be removed from ISRs whose other members are all dead.
         let is_unknown = |broker: &Broker| {
             !broker.fenced && !transitions.to_fence.contains(&broker.id) && !self.is_alive(image, broker.id)
         };

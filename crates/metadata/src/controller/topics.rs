@@ -212,8 +212,10 @@ impl EntryBuilder<'_> {
     }
 }
 
-/// Returns the name of a topic that equals `name` if `.` and `_` are treated as the same character. The search follows
-/// only prefixes of existing topics, so it takes a few lookups and needs no extra index.
+/// Returns the name of a topic that equals `name` if `.` and `_` are treated as the same character.
+///
+/// The search tries both characters at each such position, from left to right. It abandons a spelling as soon as no
+/// topic name starts with it, so it needs few lookups.
 fn find_colliding_topic(image: &Image, name: &str) -> Option<String> {
     fn search(image: &Image, prefix: &mut String, parts: &[&str]) -> Option<String> {
         let first =

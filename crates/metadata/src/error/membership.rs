@@ -1,4 +1,5 @@
-//! The errors of controller operations on cluster membership: activation, registration, heartbeats and the quorum.
+//! The errors of controller operations on cluster membership: becoming the active controller, broker registration,
+//! heartbeats and quorum changes.
 
 use chronik_protocol::error::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,7 @@ pub enum RegisterBrokerError {
     /// The node has been decommissioned.
     #[error("node {0} was removed from the cluster")]
     Removed(i32),
-    /// The registration would exceed a metadata limit.
+    /// Registering the broker would exceed a cap on the size of the cluster's metadata.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -87,7 +88,9 @@ impl RegisterBrokerError {
 pub enum JoinQuorumError {
     /// The controller was running as a single node and has just created the metadata quorum with itself as the first
     /// voter. The joining node should retry.
-    #[error("the controller was running standalone and is initializing the metadata quorum; retry the join request")]
+    #[error(
+        "the contacted node is converting from a standalone broker to a cluster; the joining node retries automatically"
+    )]
     #[serde(rename = "Beginning")]
     QuorumInitializing,
     /// Another quorum member has this node ID and cannot be replaced: it may still be running, is the only voter, or is
@@ -114,7 +117,7 @@ pub enum JoinQuorumError {
     /// memberships. The node should retry.
     #[error(
         "node {0} is rejoining without its previous data, so its old ISR and quorum memberships are being removed \
-         first; retry the join request"
+         first; the node retries automatically"
     )]
     Replacing(i32),
     /// The node has been decommissioned.
@@ -199,7 +202,8 @@ pub enum UnregisterBrokerError {
         /// The number of voters that would remain after the removal.
         voters: usize,
     },
-    /// The change would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }

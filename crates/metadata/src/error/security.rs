@@ -39,7 +39,8 @@ pub enum AlterQuotasError {
     #[error("the cluster has reached its limit of {0} entities with client quotas")]
     #[serde(rename = "Entities")]
     TooManyEntities(u64),
-    /// The change would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -85,7 +86,8 @@ pub enum AlterScramError {
     #[error("the cluster has reached its limit of {0} SCRAM credentials")]
     #[serde(rename = "Users")]
     TooManyCredentials(u64),
-    /// The change would exceed a metadata limit.
+    /// The credential change would exceed a cap on the size of the cluster metadata, such as the bytes written per
+    /// request.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }
@@ -187,7 +189,8 @@ pub enum AclError {
     /// exceeds the limit.
     #[error("Unable to perform excessively large batch operation.")]
     TooManyFilters,
-    /// The change would exceed a metadata limit.
+    /// The request would exceed a cap on the size of the cluster metadata, such as the bytes of metadata records that
+    /// one request may write.
     #[error("{0}")]
     Limit(#[from] LimitError),
 }

@@ -221,8 +221,9 @@ impl Image {
     }
 
     /// Visits the records that reproduce this image, in canonical order: cluster, features, quorum members, brokers,
-    /// topic tombstones, topics with their partitions, configs, producer IDs, groups with their offsets, quotas, SCRAM
-    /// credentials, delegation tokens, the secret for fake SCRAM salts, and ACLs.
+    /// topic tombstones, topics with their partitions, configs, producer IDs, consumer groups with their offsets,
+    /// quotas, SCRAM credentials, delegation tokens, the secret used to make up SCRAM salts for unknown users, and
+    /// ACLs.
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(&Record)) {
         if let Some(cluster_id) = &self.cluster_id {
             let cluster_id = cluster_id.as_ref().to_owned();

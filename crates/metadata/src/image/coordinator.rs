@@ -18,9 +18,10 @@ impl Image {
         unfenced.max_by_key(|broker| (!broker.is_drained, weight(group, broker.id))).map(|broker| broker.id)
     }
 
-    /// Returns whether a broker is a group's coordinator and has certainly been so without interruption since metadata
-    /// offset `since`. Brokers that have been unregistered are ignored, on the assumption that they were fenced long
-    /// before their removal.
+    /// Returns whether a broker is a group's coordinator and has been so continuously since metadata offset `since`.
+    ///
+    /// Returns `false` if any broker has changed state since then in a way that could have moved the group. Only
+    /// registered brokers are checked. This assumes that an unregistered broker was fenced long before its removal.
     pub fn is_coordinator_since(&self, broker_id: BrokerId, group_id: &str, since: Offset) -> bool {
         let group = hash_of(group_id);
         let (own_weight, is_drained) = (weight(group, broker_id), self.is_drained(broker_id));

@@ -15,8 +15,8 @@ pub struct BrokerLoad {
     pub replicas: u64,
 }
 
-/// The load of each broker that has replicas, sorted by broker ID. A sorted vector is fastest because there are few
-/// brokers and many updates.
+/// The replica and leader counts of each broker that has replicas, sorted by broker ID. A sorted vector is fastest
+/// because there are few brokers and many updates.
 #[derive(Clone, Default)]
 pub(super) struct BrokerLoads(Arc<Vec<(BrokerId, BrokerLoad)>>);
 

@@ -80,7 +80,7 @@ static NO_CONFIGS: Configs = BTreeMap::new();
 pub struct Broker {
     /// The broker ID (`node.id`).
     pub id: BrokerId,
-    /// The broker epoch, which increases each time a new process registers with this ID.
+    /// The broker epoch, which increases each time the broker with this ID restarts and registers again.
     pub epoch: i64,
     /// The random ID of the broker's process.
     pub incarnation_id: Uuid,
@@ -93,7 +93,7 @@ pub struct Broker {
     /// The registration time in milliseconds since the Unix epoch.
     pub registered_ms: i64,
     /// The offset of the last metadata log entry that fenced or unfenced the broker, turned its `broker.drain` config
-    /// on or off, or registered a new process for it. Each of these events can move group coordinators.
+    /// on or off, or registered a new incarnation of it. Each of these events can move group coordinators.
     pub state_change_offset: Offset,
     /// Whether [`DRAIN_CONFIG`] is set. A drained broker receives no new replicas, and leads partitions or coordinates
     /// groups only if no other broker can.
@@ -126,7 +126,8 @@ pub struct Image {
     controller: Option<(BrokerId, i64)>,
     /// The finalized feature levels recorded in the log, by feature name.
     features: OrdMap<Arc<str>, i32>,
-    /// The members of the metadata quorum, by member ID.
+    /// The members of the metadata quorum, keyed by the Raft ID that each was assigned when it joined (not its
+    /// `node.id`).
     quorum: OrdMap<u64, Arc<QuorumMember>>,
     brokers: OrdMap<BrokerId, Arc<Broker>>,
     topics: Topics,
@@ -145,7 +146,7 @@ pub struct Image {
     topics_version: Offset,
     /// The offset of the last entry that changed or deleted an existing partition.
     partitions_version: Offset,
-    /// The offset of the last entry that changed the replicas of an existing partition.
+    /// The offset of the last metadata log entry that changed the replicas of an existing partition.
     replicas_version: Offset,
     loads: BrokerLoads,
     interner: Interner,

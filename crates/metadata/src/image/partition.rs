@@ -151,7 +151,8 @@ impl Interner {
     /// copying the cache stays cheap.
     const LIMIT: usize = 1024;
 
-    /// Returns the shared instance for `lists`, which are in the order of [`ReplicaLists::lists`].
+    /// Returns a shared, deduplicated [`ReplicaLists`] with the given contents. `lists` holds the replicas, ISR, ELR,
+    /// adding replicas and removing replicas, in that order.
     pub fn intern(&mut self, lists: [&[BrokerId]; 5]) -> Arc<ReplicaLists> {
         let search = self.0.binary_search_by(|interned| interned.lists().cmp(&lists));
         let position = match search {

@@ -11,14 +11,15 @@ pub type ScramCredentials = OrdMap<(String, Hash), Credential>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scram {
     pub(super) credentials: ScramCredentials,
-    /// The number of credentials for each combination of mechanism, salt format and iteration count. Unauthenticated
-    /// clients trigger lookups of these combinations, so a lookup must not scan all users.
+    /// The number of credentials for each combination of mechanism, salt format (length and alphabet) and iteration
+    /// count. Every SCRAM login builds a decoy credential that imitates one of these combinations, to hide which users
+    /// exist. These counts avoid scanning all users to do so.
     kinds: OrdMap<(Hash, CredentialKind), usize>,
 }
 
 impl Scram {
-    /// Applies a credential record. An unknown mechanism is ignored, because adding a mechanism requires a new record
-    /// version.
+    /// Applies a SCRAM credential record, or does nothing if its mechanism is unknown. That is not expected to happen:
+    /// a new mechanism requires a new record version, which this build would not decode.
     pub(super) fn set(&mut self, r: &ScramCredentialRecord) {
         let Some(hash) = scram_hash(r.mechanism) else { return };
         self.remove_credential(&r.user, hash);

@@ -10,7 +10,7 @@ const MAX_CHUNK_LEN: usize = 256;
 /// search key. At most one item may compare equal.
 #[derive(Clone, Debug)]
 pub(super) struct SortedList<T> {
-    /// The items in order. No chunk is empty.
+    /// The items in sorted order, split into non-empty chunks so that a change copies only one chunk.
     chunks: Arc<Vec<Arc<Vec<T>>>>,
 }
 

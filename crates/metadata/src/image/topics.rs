@@ -104,8 +104,9 @@ impl Topics {
             .insert(slot, |other| compare_id(&self.slab, other, id))
             .map_err(|other| in_use(&self.slab, other))?;
         if let Err(conflicting) = self.by_name.insert(slot, |other| compare_name(&self.slab, other, name)) {
-            // Undoes the insertion into the ID index. The new topic is not stored in `slab` yet, so its index entry is
-            // matched by slot number instead of by ID.
+            // The name is taken, so the topic is removed from `by_id` again. That index holds only positions in the
+            // topic list, `slab`. The new topic is not in the list yet, so its ID cannot be read there and its entry is
+            // matched by position.
             self.by_id.remove(|other| if *other == slot { Ordering::Equal } else { compare_id(&self.slab, other, id) });
             return Err(in_use(&self.slab, conflicting));
         }

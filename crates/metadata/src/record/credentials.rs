@@ -97,8 +97,9 @@ pub struct DelegationTokenRecord {
     #[serde(skip)]
     #[prost(bytes = "vec", tag = "8")]
     pub hmac_digest: Vec<u8>,
-    /// One SCRAM credential per mechanism, with an empty user name. They are stored because deriving one takes
-    /// milliseconds, a cost that unauthenticated clients could otherwise trigger.
+    /// The SCRAM credentials that authenticate this delegation token, one per mechanism, each with an empty user name.
+    /// They are stored because deriving one takes milliseconds of CPU time, which unauthenticated clients could
+    /// otherwise make the broker spend.
     #[serde(skip)]
     #[prost(message, repeated, tag = "9")]
     pub credentials: Vec<ScramCredentialRecord>,

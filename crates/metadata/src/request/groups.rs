@@ -15,7 +15,7 @@ pub struct StoreGroup {
 /// A request to persist changes to a consumer group atomically (KIP-848).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreConsumerGroup {
-    /// The group ID and the current epochs.
+    /// The consumer group's ID, its group epoch, and the epoch of its target assignment.
     pub epochs: ConsumerGroupRecord,
     /// The IDs of the removed members.
     pub removed: Vec<String>,
@@ -34,7 +34,7 @@ pub struct NewOffset {
     pub offset: Offset,
     /// The leader epoch of the last consumed record, or -1 if the client did not provide it.
     pub leader_epoch: LeaderEpoch,
-    /// The client's metadata string.
+    /// The free-form metadata string that the client commits with the offset.
     pub metadata: String,
 }
 

@@ -77,7 +77,7 @@ impl fmt::Debug for NewCredential {
     }
 }
 
-/// A request to create a [`DelegationTokenRecord`]. The token's HMAC is never sent to the controller.
+/// A request to create a `DelegationTokenRecord`. The token's HMAC is never sent to the controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateDelegationToken {
     /// The randomly generated token ID.

@@ -55,8 +55,8 @@ pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
     }
 }
 
-/// Sends a broker heartbeat, treating all earlier metadata as committed, and then runs the controller's timer-driven
-/// work until none is left.
+/// Sends a broker heartbeat, treating all earlier metadata as committed. Then runs the controller's background work,
+/// such as fencing brokers, until none is left.
 pub fn send_heartbeat(
     controller: &mut Controller,
     now_ms: u64,
@@ -68,8 +68,8 @@ pub fn send_heartbeat(
     response
 }
 
-/// Runs the controller's timer-driven work until none is left. Returns the metadata log entries produced and the time
-/// at which such work is next due.
+/// Runs the controller's background work, such as fencing brokers, until none is left. Returns the metadata log entries
+/// produced and the time at which such work is next due.
 pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>, Option<u64>) {
     let mut entries = Vec::new();
     loop {

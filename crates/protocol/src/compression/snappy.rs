@@ -21,7 +21,8 @@ const XERIAL_HEADER: usize = 16;
 const XERIAL_VERSION: u32 = 1;
 const XERIAL_BLOCK: usize = 32 * 1024;
 
-/// A streaming decoder for both formats, which buffers one decompressed block.
+/// A streaming decoder for raw Snappy and for the xerial framing that Java clients use. It buffers one decompressed
+/// block.
 pub(super) struct Decoder<'a> {
     /// The compressed input that has not been consumed yet.
     rest: &'a [u8],

@@ -122,7 +122,7 @@ pub enum OpenError {
     SnapshotNameMismatch {
         /// The snapshot file.
         file: PathBuf,
-        /// The end offset in the file name.
+        /// The end offset in the snapshot's file name.
         named: Offset,
         /// The epoch in the file name.
         named_epoch: LeaderEpoch,
@@ -141,11 +141,12 @@ pub enum OpenError {
         /// The offset from which the log could not be read.
         offset: Offset,
     },
-    /// Recovery truncated what looked like an incomplete final write, but the removed bytes show that the log had been
-    /// flushed beyond that point.
-    #[error("{}: the metadata log is corrupt at offset {offset}: recovery truncated the log there as a torn tail, but \
-         the removed bytes (saved in this file) show that later data had already been flushed, so acknowledged \
-         metadata may be missing from the log; deleting only this file would hide the loss", file.display())]
+    /// Recovery truncated flushed data from the metadata log, so acknowledged metadata may be lost. The data looked
+    /// like a torn write, but a batch header in it records that the log had been flushed past the truncation point.
+    #[error(
+        "{}: the metadata log is corrupt at offset {offset}, and acknowledged metadata may be missing. Recovery \
+         truncated the log at that offset and saved the removed data in this file. Some of that data had already \
+         been flushed to disk. Do not delete this file to get past the error, because that would only hide the loss", file.display())]
     FlushedDataTruncated {
         /// The file in which recovery saved the removed bytes.
         file: PathBuf,
@@ -206,8 +207,8 @@ pub enum OpenError {
         snapshot_end: Offset,
     },
     /// The log has an epoch above the maximum valid epoch or above the epoch in the `quorum-state` file.
-    #[error("{}: the metadata log or its quorum-state file is corrupt: the log has epoch {epoch}, which exceeds either \
-         the maximum valid epoch (2^30) or the latest epoch recorded in quorum-state", dir.display())]
+    #[error("{}: the metadata log or its quorum-state file is corrupt: epoch {epoch} in the log is too high. A valid \
+         epoch is at most 2^30 and no higher than the epoch in quorum-state", dir.display())]
     InvalidEpoch {
         /// The metadata log directory.
         dir: PathBuf,
@@ -365,8 +366,8 @@ impl MetadataLog for LocalLog {
     }
 
     fn mark_failed(&self, reason: String) {
-        // If the queue is full, the command is dropped. It is sent again the next time that this node's metadata hash
-        // is found to differ from the majority's.
+        // If the queue is full, this command to mark the metadata log as failed is dropped. It is sent again the next
+        // time that this node's metadata hash is found to differ from the majority's.
         let _ = self.commands.try_send(LogCommand::Fail(reason));
     }
 

@@ -22,8 +22,8 @@ use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
 
 /// The maximum size of one log read, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// The maximum size in bytes of a `*.cut-*` file that startup reads to check for lost entries. Log recovery saves the
-/// bytes that it truncates in such files.
+/// Log recovery saves truncated bytes in `*.cut-*` files, and startup searches those for metadata entries that were
+/// already flushed. This is the maximum size of such a file in bytes; a larger one makes startup fail.
 const MAX_TRUNCATED_FILE_BYTES: u64 = 1 << 30;
 
 /// Opens and replays the log of a standalone node, in which every entry is committed. Blocks on disk I/O.
@@ -156,8 +156,8 @@ fn check_recovery(
     Ok(())
 }
 
-/// Returns whether the bytes that recovery truncated from the log contain an intact batch whose header shows that the
-/// log had been flushed beyond `log_end_offset`. If so, flushed data was lost.
+/// Returns whether recovery truncated data that had already been flushed. Each batch header records how far the log was
+/// flushed, so the proof is an intact batch in `truncated` that records an offset beyond `log_end_offset`.
 fn proves_flushed_data_lost(truncated: &Bytes, log_end_offset: Offset) -> bool {
     // Checking the magic byte and the base offset first avoids computing a checksum at most positions.
     let plausible = |at: usize| {

@@ -90,8 +90,8 @@ impl StandaloneWriter {
         }
     }
 
-    /// Processes commands until the log records a quorum, then returns the state for the Raft driver. Returns `None` if
-    /// the log is closed first.
+    /// Processes commands for a single-node metadata log until the node becomes part of a Raft quorum. Then returns the
+    /// state that the Raft driver takes over. Returns `None` if the log is closed first.
     pub async fn run(mut self, inbox: &mut mpsc::Receiver<LogCommand>) -> Option<QuorumHandoff> {
         let done = loop {
             let command = tokio::select! {
@@ -146,8 +146,9 @@ impl StandaloneWriter {
         None
     }
 
-    /// Returns whether the proposal would add a second quorum member before this node has written its `quorum-state`
-    /// file. If it did, a restart would fail, because a quorum member without that file could vote twice in one epoch.
+    /// Returns whether the proposed metadata change would add a second quorum member before this node has written its
+    /// `quorum-state` file. The node could then not restart: a quorum member refuses to start without that file,
+    /// because it could vote twice in one epoch.
     fn adds_member_too_early(&self, proposal: &Proposal) -> bool {
         self.published.image().quorum().next().is_some() && proposal.image.quorum().nth(1).is_some()
     }
@@ -289,12 +290,12 @@ impl StandaloneWriter {
         };
         let (sender, cleanup) = oneshot::channel();
         let (location, now_ms) = (self.location.clone(), self.env.clock.wall_ms());
-        // The deletion runs on the threads used for fsync, because it owns the log and commits are blocked until it
-        // finishes.
+        // No metadata can be committed until this deletion finishes. It therefore runs on the threads reserved for
+        // fsync, where it does not queue behind long-running jobs.
         self.env.tasks.run_sync(Box::new(move || {
             let mut log = log;
             let result = snapshots::delete_covered_log(&location, &mut log, id, now_ms);
-            // The receiver is only dropped when the control plane shuts down.
+            // A send error is ignored, because it only means that the task waiting for the result has shut down.
             let _ = sender.send((log, result));
         }));
         let Ok((log, result)) = cleanup.await else { return self.fail(IO_JOB_LOST.to_owned()) };

@@ -124,8 +124,9 @@ pub(crate) fn open(
             recovery_point: vote.commit_end,
         });
     }
-    // An entry with a higher epoch than the `quorum-state` file is corrupt, and would let this node win elections. The
-    // batch checksum cannot detect this because it does not cover the leader epoch.
+    // A metadata log entry is corrupt if its leader epoch is higher than the epoch in the `quorum-state` file. Such an
+    // entry would let this node wrongly win elections. The batch checksum cannot detect this, because it does not cover
+    // the leader epoch.
     if let Some(entry) = entries.iter().find(|entry| entry.epoch > vote.epoch) {
         return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: entry.epoch });
     }

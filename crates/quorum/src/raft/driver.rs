@@ -105,8 +105,8 @@ pub(crate) struct Driver {
     tick: u64,
     /// Proposals that are waiting to commit, in log order.
     pending_proposals: VecDeque<PendingProposal>,
-    /// Committed log entries that have not been applied yet. Entries that this node proposed together wait here until
-    /// all of them are committed, because one precomputed metadata image covers them all.
+    /// Committed metadata log entries that have not been applied yet. If this node proposed several entries together,
+    /// they wait here until all are committed, because only the metadata image after the last one was computed.
     committed: VecDeque<LogEntry>,
     reads: BTreeMap<u64, PendingRead>,
     last_read: u64,
@@ -466,8 +466,9 @@ impl Driver {
     fn publish_leader(&self, leader: Option<MemberId>, epoch: LeaderEpoch, is_active_leader: bool) {
         let image = self.published.image();
         let controller = leader.and_then(|id| self.membership.find(&image, id)).map(|member| member.node_id);
-        // A controller must not start until the metadata image contains all previously committed entries. Entries that
-        // this node itself proposed are exempt, because they are applied only when their whole proposal has committed.
+        // This node is reported as the active leader only after it has applied all committed entries, so that its
+        // controller starts with complete metadata. The check ignores entries from this node's own pending proposals.
+        // Those are applied only when their whole proposal has committed.
         let first_proposed = self.pending_proposals.front().map(|first| first.proposal.base_offset());
         let is_caught_up =
             self.committed.front().is_none_or(|entry| first_proposed.is_some_and(|first| first <= entry.offset));
@@ -612,9 +613,9 @@ impl Driver {
             self.catch_panic(|driver| driver.on_flush_complete(flushed));
         }
         let Some(mut log) = self.log.take().filter(|_| !self.published.has_failed()) else { return };
-        // The saved commit offset is taken from the metadata image, because only applied entries are certain to be
-        // flushed. The Raft engine's commit offset may cover unflushed entries, and the disk may still hold older,
-        // conflicting entries at those offsets.
+        // The commit offset saved to disk is that of the last applied metadata entry, because only applied entries are
+        // certain to be flushed. The Raft engine's commit offset is not safe to save: it may cover unflushed entries,
+        // for which the disk may still hold older, conflicting ones.
         let vote = Vote { commit_end: self.published.image().offset() + 1, ..self.engine.vote() };
         let location = self.location.clone();
         let (sender, closed) = oneshot::channel();
@@ -624,7 +625,7 @@ impl Driver {
             let _ = sender.send(result);
         }));
         if let Ok(Err(error)) = closed.await {
-            tracing::error!(dir = %self.location.dir.display(), ?error, "cannot close the metadata log cleanly");
+            tracing::error!(dir = %self.location.dir.display(), ?error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
             self.published.fail();
         }
     }

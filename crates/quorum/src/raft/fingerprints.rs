@@ -14,8 +14,9 @@ use crate::published::PublishedState;
 
 /// The minimum number of log entries between two periodic hashes of the metadata image.
 const MIN_INTERVAL: u64 = 1024;
-/// The number of log entries between two hashes of the metadata image, per partition, group and committed offset in the
-/// image. Larger images are hashed less often because hashing reads the whole image.
+/// Scales how often the metadata image is hashed. The number of log entries between two hashes is about this value
+/// times the total number of partitions, consumer groups and committed offsets. Larger images are hashed less often
+/// because hashing reads the whole image.
 const ENTRIES_PER_ITEM: u64 = 4;
 /// The number of Raft ticks without a new log entry after which the latest metadata image is hashed.
 const IDLE_TICKS: u64 = 20;
@@ -48,8 +49,9 @@ impl Fingerprints {
         }
     }
 
-    /// Hashes the metadata image if a hash is due at an offset within `entries`, which this node proposed and which are
-    /// now committed. `before` is the image that precedes `entries`.
+    /// Handles the commit of `entries`, which this node proposed. If one of their offsets is due for a periodic hash,
+    /// hashes the metadata image at that offset. Nodes compare these hashes to detect divergence. `before` is the image
+    /// that precedes `entries`.
     pub fn on_proposal_committed(
         &mut self,
         before: &Image,

@@ -35,7 +35,8 @@ pub enum QuorumStateError {
     Malformed {
         /// The file's path.
         file: PathBuf,
-        /// The missing or invalid key, or `version=1` if the version is wrong.
+        /// The key that is missing or invalid in the `quorum-state` file. This is the text `version=1` if the file has
+        /// the wrong format version.
         key: &'static str,
     },
     /// The file is missing from this directory although the log lists several quorum members.

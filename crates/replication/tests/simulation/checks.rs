@@ -12,8 +12,8 @@ impl Simulation {
         }
         let node = &self.nodes[id];
         let end = node.high_watermark;
-        // The high watermark may decrease among offsets that were already deleted. A log that was wiped may restart
-        // there, and no replica has readable records in that range.
+        // A decrease of the high watermark is allowed if all records below its old value were already deleted, because
+        // no consumer can read them. This can happen when a broker's log is wiped.
         if end < self.last_high_watermarks[id] && self.last_high_watermarks[id] > self.deleted_below {
             return Err(format!(
                 "the high watermark of broker {id} decreased from {} to {end}",

@@ -58,8 +58,8 @@ pub enum Fault {
     RestartedLeaderKeepsEpoch,
     /// Injected bug: the leader epoch is not bumped when a reassignment adds or removes replicas.
     ReassignmentKeepsTheEpoch,
-    /// Injected bug: the leader epoch is not bumped when replicas are added. If a replica is removed and added back,
-    /// the leader then assumes that it still has the log that it is about to delete.
+    /// Injected bug: the leader epoch is not bumped when replicas are added. If a follower is removed and added back,
+    /// the leader keeps that follower's old replication progress, although the follower is about to delete its log.
     AddingReplicaKeepsEpoch,
     /// Injected bug: a broker uses only its local log start offset, and so serves records that were deleted under
     /// another leader.
@@ -110,7 +110,7 @@ enum Message {
     Offsets { request: FetchPosition, start: Offset, end: Offset },
 }
 
-/// A message in transit to one process of a broker. It is dropped if that process has exited.
+/// A message in transit to a broker. It is dropped if the broker stops or restarts before it arrives.
 struct Envelope {
     to: BrokerId,
     process: u32,

@@ -26,7 +26,7 @@ pub struct PendingProduce {
 pub struct Node {
     pub id: BrokerId,
     pub up: bool,
-    /// The number of restarts. Messages addressed to an earlier process are dropped.
+    /// The number of times this broker has restarted. Messages sent to it before its latest restart are dropped.
     pub process: u32,
     pub broker_epoch: i64,
     /// The position, in the controller's list of metadata images, of the first one that contains this broker process's

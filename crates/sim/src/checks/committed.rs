@@ -1,6 +1,6 @@
 //! Reconstructs a cluster's committed metadata log, taking each entry from the first node that publishes it. Uses it to
-//! check that a leader has all committed entries (invariant M3), that voter changes are safe (M11), and that a consumer
-//! group has one coordinator at a time (G4).
+//! check that a leader has all committed entries, that voter changes are safe, and that a consumer group has one
+//! coordinator at a time (invariants M3, M11 and G4 in docs/testing.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,8 +64,7 @@ impl CommittedLog {
         self.0.get(&offset)
     }
 
-    /// Appends the next committed metadata log entry. Returns a violation if it changes the voter set unsafely
-    /// (invariant M11).
+    /// Appends the next committed metadata log entry. Returns a violation if it changes the voter set unsafely.
     pub fn append(&mut self, entry: &Entry) -> Vec<String> {
         let before = self.0.last_key_value().map(|(_, image)| image.clone()).unwrap_or_default();
         let mut image = before.clone();
@@ -75,8 +74,8 @@ impl CommittedLog {
         violations
     }
 
-    /// Checks that the leader of `epoch`, whose current image is `image`, has all entries committed in earlier epochs
-    /// and has committed one of its own (M3). Returns the violations.
+    /// Checks invariant M3: the Raft leader of `epoch` has all entries committed in earlier epochs, and has committed
+    /// one of its own. `image` is the leader's current metadata image. Returns the violations.
     pub fn check_leader(&self, epoch: LeaderEpoch, image: &Image) -> Vec<String> {
         let mut later = self.0.range(image.offset() + 1..);
         let missing = later.find(|(_, committed)| committed.epoch() < epoch).map(|(offset, committed)| {
@@ -85,7 +84,8 @@ impl CommittedLog {
                 committed.epoch()
             )
         });
-        // A single-node quorum is exempt, because its only node always has every committed entry.
+        // The leader of a single-node quorum need not commit an entry in its own epoch first, because it always has
+        // every committed entry.
         let is_early = image.epoch() != epoch && image.quorum().count() > 1;
         let early = is_early
             .then(|| format!("M3: the leader of epoch {epoch} became active before committing an entry in that epoch"));
@@ -93,8 +93,8 @@ impl CommittedLog {
     }
 
     /// Checks that a broker that accepted a request for `group_id` was the group's coordinator at some point after the
-    /// request was sent (invariant G4). `request_offset` is the highest metadata offset published at the time of
-    /// sending. Returns the violation, if any.
+    /// request was sent. `request_offset` is the highest metadata offset published at the time of sending. Returns the
+    /// violation, if any.
     pub fn check_coordinator(&self, broker_id: BrokerId, group_id: &str, request_offset: Offset) -> Option<String> {
         let mut coordinators =
             self.0.range(request_offset..).map(|(_, image)| image.coordinator_of(group_id)).peekable();
@@ -109,8 +109,7 @@ impl CommittedLog {
     }
 }
 
-/// Checks that the voter set changed safely between two consecutive metadata images (invariant M11), and returns the
-/// violations.
+/// Checks that the voter set changed safely between two consecutive metadata images, and returns the violations.
 fn check_voter_change(before: &Image, after: &Image) -> Vec<String> {
     let voters = |image: &Image| -> BTreeSet<_> {
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);

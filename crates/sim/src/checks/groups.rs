@@ -1,5 +1,5 @@
-//! Checks the consumer group invariants by tracking one group's partition assignments and offset commits: no
-//! acknowledged commit is lost (G1), stale generations have no effect (G2), and a partition has at most one owner (G3).
+//! Checks one consumer group's partition assignments and offset commits: no acknowledged commit is lost, stale
+//! generations have no effect, and a partition has at most one owner (invariants G1 to G3 in docs/testing.md).
 
 use std::collections::BTreeMap;
 
@@ -40,8 +40,8 @@ impl GroupHistory {
     ///
     /// # Errors
     ///
-    /// Returns a G3 violation if another member was assigned the partition in the same generation, or if the previous
-    /// owner has not revoked it and that owner's session has not expired.
+    /// Describes the violation if the partition now has two owners: another member was assigned it in the same
+    /// generation, or the previous owner has not revoked it and still has a live session.
     pub fn record_assignment(
         &mut self,
         partition: PartitionId,
@@ -99,7 +99,7 @@ impl GroupHistory {
 ///
 /// # Errors
 ///
-/// Returns a violation of invariant G2 if the commit was accepted.
+/// Describes the violation if the commit was accepted.
 pub fn check_stale_commit(generation: i32, error: i16) -> Result<(), String> {
     if error == 0 {
         Err(format!("G2: an offset commit with stale generation {generation} was accepted"))

@@ -40,21 +40,24 @@ impl AckedWrite {
     }
 }
 
-/// The checker for published metadata images. It holds the observed history of every node and cluster.
+/// The checker for published metadata images. It remembers what every node and cluster has published so far.
 #[derive(Default)]
 pub struct MetadataChecker {
     clusters: BTreeMap<String, ClusterHistory>,
     nodes: BTreeMap<String, NodeState>,
-    /// The partition count requested for each topic name. A name has the same count in every cluster.
+    /// The partition count that the test requested for each topic name. If the test runs several clusters, the count
+    /// applies to all of them.
     requested_partitions: BTreeMap<String, usize>,
 }
 
 struct NodeState {
-    /// The node's start count when it published `image`, which distinguishes its processes across restarts.
+    /// The number of times that the node had been started when it published `image`. A change means that the node
+    /// restarted.
     incarnation: u64,
     cluster_id: String,
     image: Arc<Image>,
-    /// Whether this incarnation has led the metadata log, and so may have seen entries that were never committed.
+    /// Whether the node has led the metadata quorum since it last started. If so, it may have seen metadata log entries
+    /// that were never committed.
     has_led: bool,
 }
 
@@ -68,14 +71,15 @@ struct ClusterHistory {
     /// The IDs of all topics that have ever existed.
     topics: BTreeSet<TopicId>,
     newest: Option<Arc<Image>>,
-    /// The highest acknowledged value of each partition count, topic config and committed offset, and the metadata
-    /// offset from which all images must contain it.
+    /// The highest value acknowledged to a client for each partition count, numeric topic config and committed offset.
+    /// The workloads only increase these values. Each value is paired with a metadata log offset: images at or after
+    /// that offset must not show a lower value.
     acked: BTreeMap<AckedWrite, (i64, Offset)>,
 }
 
 impl MetadataChecker {
     /// Records the partition count that a client is about to request for a new topic, to check later that all its
-    /// partitions appear atomically (invariant M12).
+    /// partitions appear atomically.
     pub fn expect_topic(&mut self, topic: &str, partitions: usize) {
         self.requested_partitions.insert(topic.to_owned(), partitions);
     }
@@ -118,14 +122,15 @@ impl MetadataChecker {
         }
     }
 
-    /// Appends entries to the reconstructed metadata log of a cluster. Returns any violations.
+    /// Adds committed `entries` to the checker's own copy of a cluster's metadata log. Returns a message for each entry
+    /// that changes the voter set unsafely.
     pub fn append_committed(&mut self, cluster_id: &str, entries: &[Entry]) -> Vec<String> {
         let committed = &mut self.clusters.entry(cluster_id.to_owned()).or_default().committed;
         entries.iter().flat_map(|entry| committed.append(entry)).collect()
     }
 
     /// Records that `node` is the active leader of the metadata log in `epoch`, and checks that its last observed
-    /// metadata image contains all committed entries (invariant M3).
+    /// metadata image contains all committed entries.
     pub fn observe_leader(&mut self, node: &str, epoch: LeaderEpoch) -> Vec<String> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.has_led = true;
@@ -141,8 +146,8 @@ impl MetadataChecker {
         cluster.and_then(|cluster| cluster.newest.as_ref()).map_or(-1, |newest| newest.offset())
     }
 
-    /// Checks, in the cluster of `node`, that the broker that accepted a group request was that group's coordinator
-    /// (invariant G4). See [`CommittedLog::check_coordinator`].
+    /// Checks, in the cluster of `node`, that the broker that accepted a consumer group request was that group's
+    /// coordinator. See [`CommittedLog::check_coordinator`].
     pub fn check_coordinator(
         &self,
         node: &str,
@@ -154,7 +159,8 @@ impl MetadataChecker {
         cluster.committed.check_coordinator(broker_id, group_id, request_offset)
     }
 
-    /// Records the image that an incarnation of `node` currently publishes. Returns any violations.
+    /// Records the metadata image that `node` currently publishes, and returns any invariant violations that it
+    /// reveals. `incarnation` distinguishes the node's runs across restarts.
     pub fn observe(&mut self, node: &str, incarnation: u64, image: &Arc<Image>) -> Vec<String> {
         let earlier = self.nodes.get(node).filter(|earlier| earlier.incarnation == incarnation);
         if earlier.is_some_and(|earlier| Arc::ptr_eq(&earlier.image, image)) {
@@ -182,7 +188,7 @@ impl MetadataChecker {
         violations.iter().map(|violation| format!("{violation} (seen on {node}, {image:?})")).collect()
     }
 
-    /// Checks that `node` has caught up with the newest image that any node of its cluster has published (M4). Call
+    /// Checks that `node` has caught up with the newest metadata image that any node of its cluster has published. Call
     /// this after all faults have ended.
     pub fn check_caught_up(&self, node: &str) -> Vec<String> {
         let Some(state) = self.nodes.get(node) else {
@@ -216,8 +222,9 @@ impl MetadataChecker {
 struct EpochControllers(BTreeMap<Option<BrokerId>, (Offset, Offset)>);
 
 impl EpochControllers {
-    /// Records that the image at `offset` names `controller`. Returns whether the controller has changed at most once
-    /// in this epoch.
+    /// Records that the metadata image at `offset` names `controller`. Returns `false` if the images of this epoch
+    /// switch controllers more than once. One switch is allowed, because the first images of an epoch may still name
+    /// the previous epoch's controller.
     fn record(&mut self, offset: Offset, controller: Option<BrokerId>) -> bool {
         let range = self.0.entry(controller).or_insert((offset, offset));
         *range = (range.0.min(offset), range.1.max(offset));
@@ -287,7 +294,8 @@ impl ClusterHistory {
     }
 }
 
-/// Checks the leader and ISR of every partition in `image` (M9) and returns the violations.
+/// Checks that in every partition of `image`, the leader is in the ISR and all ISR members are unfenced replicas.
+/// Returns the violations.
 fn check_isrs(image: &Image) -> Vec<String> {
     let is_fenced = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.fenced);
     let mut violations = Vec::new();

@@ -1,5 +1,5 @@
 //! Checks that the controller rejects delayed requests from a broker's previous incarnation once a new incarnation has
-//! registered (M10).
+//! registered.
 
 use chronik_metadata::Response;
 use chronik_metadata::request::HeartbeatResponse;
@@ -8,7 +8,7 @@ use chronik_metadata::request::HeartbeatResponse;
 ///
 /// # Errors
 ///
-/// Returns an M10 violation if the request was accepted.
+/// Describes the violation if the controller accepted the request.
 pub fn check_stale_response(response: &Response) -> Result<(), String> {
     let is_accepted = match response {
         Response::RegisterBroker(result) => result.is_ok(),
@@ -16,7 +16,8 @@ pub fn check_stale_response(response: &Response) -> Result<(), String> {
         Response::AlterPartition(result) => result.is_ok(),
         Response::RaiseLeaderEpochs(result) => *result != Ok(0),
         Response::CommitOffsets(result) => result.is_ok(),
-        // A broker incarnation sends no other request types on its own behalf, so any other response is a violation.
+        // The simulation sends stale requests only of the types above. A response of any other type is unexpected, so
+        // it fails the check.
         _ => true,
     };
     if is_accepted {
@@ -26,8 +27,7 @@ pub fn check_stale_response(response: &Response) -> Result<(), String> {
     }
 }
 
-/// Returns the violation message for a controller that accepted a heartbeat from a broker's previous incarnation
-/// (invariant M10).
+/// Returns the violation message for a controller that accepted a heartbeat from a broker's previous incarnation.
 pub fn stale_heartbeat_violation(response: &HeartbeatResponse) -> String {
     format!("M10: the controller accepted a heartbeat from a broker's previous incarnation: {response:?}")
 }

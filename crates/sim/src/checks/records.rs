@@ -36,7 +36,7 @@ impl RecordChecker {
     ///
     /// # Errors
     ///
-    /// Returns a D5 violation if the same record was already acknowledged at a different position.
+    /// Returns an invariant violation if the same record was already acknowledged at a different position.
     pub fn record_ack(&mut self, record: RecordId, position: Position) -> Result<(), String> {
         match self.acked.insert(record, position) {
             Some(earlier) if earlier != position => {
@@ -53,7 +53,8 @@ impl RecordChecker {
         acked.max(seen).unwrap_or(0)
     }
 
-    /// Returns the [`Register`] that models which log start offsets a read of `partition` may return.
+    /// Returns the linearizability checker ([`Register`]) for the log start offset of `partition`. It tracks which
+    /// values a read may return.
     pub fn log_start(&mut self, partition: i32) -> &mut Register {
         let new = || Register::new(format!("D8: the log start offset of partition {partition}"), 0);
         self.starts.entry(partition).or_insert_with(new)
@@ -68,7 +69,7 @@ impl RecordChecker {
     ///
     /// # Errors
     ///
-    /// Returns a D8 violation if deleted records have reappeared, or if records are missing that no request deleted.
+    /// Describes the violation if deleted records have reappeared, or if records are missing that no request deleted.
     pub fn check_log_start(&mut self, (partition, offset): Position) -> Result<(), String> {
         let start = self.log_start(partition);
         start.check_read(start.lower_bound(), offset)
@@ -78,8 +79,8 @@ impl RecordChecker {
     ///
     /// # Errors
     ///
-    /// Returns a D2 violation if a different record was read at that position before, or a D12 violation if the
-    /// record's producer never wrote to this topic.
+    /// Describes the violation if a different record was read at that position before, or if the record's producer
+    /// never wrote to this topic.
     pub fn record_read(&mut self, position: Position, record: RecordId) -> Result<(), String> {
         self.check_topic(position, record)?;
         let earlier = *self.seen.entry(position).or_insert(record);
@@ -134,7 +135,7 @@ impl RecordChecker {
         violations
     }
 
-    /// Checks that each producer's acknowledged records are stored in the order in which they were sent (D4).
+    /// Checks that each producer's acknowledged records are stored in the order in which they were sent.
     fn check_order(&self, offsets_by_record: &BTreeMap<(i32, RecordId), Vec<i64>>) -> Vec<String> {
         let mut violations = Vec::new();
         let mut previous: BTreeMap<(i32, u32), (u64, i64)> = BTreeMap::new();
@@ -158,7 +159,7 @@ impl RecordChecker {
     }
 }
 
-/// Checks that the offsets of each partition are consecutive from its log start offset (D3).
+/// Checks that the offsets of each partition are consecutive from its log start offset.
 fn check_gaps(final_read: &BTreeMap<Position, RecordId>, start: impl Fn(i32) -> i64) -> Vec<String> {
     let mut next: BTreeMap<i32, i64> = BTreeMap::new();
     let mut violations = Vec::new();

@@ -175,8 +175,8 @@ fn check_uncommitted_entry() -> Vec<String> {
     checker.observe(NODE, 1, &images[4])
 }
 
-/// Returns the violations found when `broker_id` accepts a group request that was sent at metadata offset
-/// `request_offset`.
+/// Returns the invariant violations that the checker reports if broker `broker_id` acts as the group coordinator for a
+/// request. `request_offset` is the latest metadata log offset when the request was sent.
 fn check_group_request(broker_id: BrokerId, request_offset: Offset) -> Vec<String> {
     let mut checker = checker_with_log(&log());
     images(&log()).iter().for_each(|image| assert_eq!(checker.observe(NODE, 1, image), [""; 0]));

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 use super::{Client, RETRY_BACKOFF, RunContext, topics};
 use crate::checks::metadata::AckedWrite;
 
-/// Creates topics in a loop and checks that the same broker immediately returns each one in a Metadata response (M7).
-/// Adds the names to `created`.
+/// Creates topics in a loop and checks that the same broker immediately returns each one in a Metadata response. Adds
+/// the names to `created`.
 pub async fn create(run: RunContext, created: Rc<RefCell<Vec<String>>>) {
     let mut client = Client::new(&run, "creator");
     let mut count = 0;
@@ -36,8 +36,8 @@ pub async fn create(run: RunContext, created: Rc<RefCell<Vec<String>>>) {
     }
 }
 
-/// Commits increasing offsets for a group that only this client uses, locating the coordinator through the client's own
-/// broker.
+/// Commits increasing offsets for a consumer group that no other client uses. FindCoordinator requests go to the broker
+/// that this simulated client is assigned to.
 pub async fn commit(run: RunContext) {
     let (group_id, topic) = (format!("group-of-{}", run.broker), format!("committed-of-{}", run.broker));
     topics::create(&mut Client::new(&run, "committer"), &topic, 1).await;
@@ -75,7 +75,7 @@ async fn commit_one(client: &mut Client, group_id: &str, topic: &str, offset: i6
     error == Some(0)
 }
 
-/// Checks, after all faults have ended, that this broker knows every topic created through any broker (M4).
+/// Checks, after all faults have ended, that this broker knows every topic created through any broker.
 pub async fn audit(run: &RunContext, created: &[String]) {
     let mut client = Client::new(run, "auditor");
     let response = loop {

@@ -1,4 +1,4 @@
-//! Workloads that repeatedly increase and read a topic's `retention.ms` to check that reads are linearizable (M7).
+//! Workloads that repeatedly increase and read a topic's `retention.ms` to check that reads are linearizable.
 
 use std::time::Duration;
 

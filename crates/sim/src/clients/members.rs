@@ -175,8 +175,8 @@ impl Member {
         Some(error)
     }
 
-    /// Sends a commit with a stale generation, as if it had been delayed in the network, and checks that it is rejected
-    /// (G2).
+    /// Sends an offset commit with a stale group generation, as if it had been delayed in the network, and checks that
+    /// the coordinator rejects it.
     async fn commit_stale(&mut self, generation: i32) {
         if let Some(error) = self.commit(0, 0, generation).await {
             self.run.report(groups::check_stale_commit(generation, error));

@@ -174,8 +174,8 @@ impl Client {
         true
     }
 
-    /// Checks that the broker that just responded was the group's coordinator at some point since `request_offset`, the
-    /// newest metadata offset when the request was sent (G4).
+    /// Checks that the broker that just responded was the group's coordinator at some point since the request was sent.
+    /// `request_offset` is the newest metadata offset at the time of sending.
     fn check_coordinator(&self, group_id: &str, request_offset: Offset) -> Result<(), String> {
         let Some(coordinator) = self.coordinator else { return Ok(()) };
         let violation =

@@ -101,8 +101,7 @@ async fn delete_records(client: &mut Client, partition: i32) {
     }
 }
 
-/// Checks, well after all faults have ended, that each partition has its target replicas, a full ISR and a leader
-/// (liveness invariant L1).
+/// Checks, well after all faults have ended, that each partition has its target replicas, a full ISR and a leader.
 pub async fn audit(run: &RunContext, targets: &[Target]) {
     let mut client = Client::new(run, "mover");
     for (partition, target) in (0..).zip(targets) {

@@ -215,7 +215,8 @@ async fn send_fetch(client: &mut Client, partition: i32, offset: i64, max_wait_m
         Some(id) => (topic.with_topic_id(id), 13),
         None => (topic.with_topic(client.run.topic_name()), 11),
     };
-    // A client that uses a fixed broker sets a rack ID, so that the broker also serves it as a follower (KIP-392).
+    // A client that always fetches from the same broker sets a rack ID, so that this broker serves the fetch even if it
+    // is only a follower of the partition (KIP-392).
     let rack = if client.run.peers.is_empty() { "any" } else { "" };
     let request = FetchRequest::default()
         .with_max_wait_ms(max_wait_ms)
@@ -303,7 +304,7 @@ async fn read_all(client: &mut Client, partition: i32, mut offset: i64) -> BTree
     }
 }
 
-/// Checks that every replica has the same records (D6) and log start offset (D8) as the leader.
+/// Checks that every replica has the same records and log start offset as the leader.
 async fn compare_replicas(run: &RunContext, partition: i32, start: i64, on_leader: &BTreeMap<Position, RecordId>) {
     let info = loop {
         if let Some(info) = topics::partition_info(&mut Client::new(run, "auditor"), partition).await {

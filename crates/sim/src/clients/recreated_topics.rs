@@ -1,5 +1,5 @@
 //! A workload that repeatedly deletes and recreates a topic under the same name, to check that a new topic never
-//! returns records of a deleted one (D12).
+//! returns records of a deleted one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ const UNKNOWN_TOPIC_ID: i16 = 100;
 /// so that records of a deleted topic can be recognized.
 const FIRST_PRODUCER: u32 = 100;
 
-/// Creates, uses and deletes the topic in a loop until the run ends. The last topic is not deleted, and the returned
-/// context refers to it.
+/// Repeatedly creates, uses and deletes a topic with the same name until the simulation ends. The last topic is not
+/// deleted, and the returned context refers to it.
 pub async fn recreate_in_loop(run: RunContext, replicas: i16) -> RunContext {
     let mut client = Client::new(&RunContext { topic: NAME, ..run.clone() }, "namesakes");
     let mut deleted_ids = BTreeSet::new();

@@ -1,5 +1,5 @@
 //! A workload that sends requests to the controller on behalf of a broker's previous incarnation, as if they had been
-//! delayed in the network. They must have no effect (invariant M10).
+//! delayed in the network. They must have no effect.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use tokio::time::{sleep, timeout};
 use super::{REQUEST_TIMEOUT, RunContext};
 use crate::checks::processes;
 
-/// The registration of a broker incarnation, and the last metadata offset at which it was seen to be current.
+/// A broker's registration, and the last metadata log offset at which that registration was observed to be still in
+/// effect.
 type Incarnation = (Broker, Offset);
 
 /// Watches broker registrations until the run ends. When a broker's epoch changes, sends requests on behalf of its

@@ -95,7 +95,8 @@ pub async fn wait_for_topic(run: &RunContext) {
     }
 }
 
-/// Checks, after all faults have ended, that every created topic still exists (M4).
+/// Checks that every topic whose creation was acknowledged still exists. Call this after all injected faults have
+/// ended.
 pub async fn audit(run: &RunContext) {
     let mut client = Client::new(run, "auditor");
     let created = run.history.lock().topics_created.clone();

@@ -1,5 +1,5 @@
-//! Tests of faults during the bootstrap of a new cluster, while its nodes write the metadata that their settings
-//! require, just before they become ready.
+//! Tests that a new cluster starts despite a fault just before its first node becomes ready. At that point, the nodes
+//! are writing their configured `min.insync.replicas` or initial SCRAM user to the metadata log.
 
 use std::cell::Cell;
 use std::rc::Rc;

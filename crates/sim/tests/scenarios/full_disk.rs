@@ -171,9 +171,9 @@ fn broker_fenced_for_disk_logs_each_warning_once() {
     assert_eq!(counts, [1, 1], "{}", trace.join("\n"));
 }
 
-/// A broker is normally fenced when its disk is full, but only if enough other brokers are unfenced. Here the
-/// controller's own disk is full, so it cannot commit a restarted broker's registration and sees too few. It must
-/// resign anyway, or no metadata change could be committed.
+/// A controller whose disk is full must resign, because it cannot commit metadata changes. A broker with a full disk is
+/// fenced only if enough healthy brokers remain, but resigning must not depend on that condition. In this test, the
+/// controller counts too few healthy brokers because it cannot commit a restarted broker's registration.
 #[test]
 fn controller_with_full_disk_resigns_despite_stale_metadata() {
     run_cluster(async |brokers, [full, restarted, other]| {

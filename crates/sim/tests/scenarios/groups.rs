@@ -338,8 +338,9 @@ fn commit_concurrent_with_offset_expiration_is_kept() {
                 assert_eq!(committer.commit("t", 7, "").await, 0);
                 committed.push(tokio::time::Instant::now());
             }
-            // This loop takes longer per group than the first round of commits did. Each group's second commit
-            // therefore arrives slightly later, relative to the expiration of its first, than the previous group's.
+            // Each group commits again at about the time that its first commit expires. This loop is slower than the
+            // one above, so the delay between the two commits grows with each group. The groups thus cover a range of
+            // timings around the expiry.
             for (n, committed) in committed.iter().enumerate().take(GROUPS) {
                 committer.switch_group(group(n));
                 tokio::time::sleep_until(*committed + RETENTION - EARLY + Duration::from_millis(shift_ms)).await;

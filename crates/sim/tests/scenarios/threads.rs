@@ -90,8 +90,8 @@ fn recreated_topic_survives_delayed_removal_of_old_topic() {
         }
         client.produce_all("t", &numbered("new", 0..5)).await;
         drop(guards);
-        // Deleting topic `other` is queued behind removing the old directory of `t`, so that removal is complete once
-        // the deletion returns.
+        // Topic `other` is created and deleted only to wait for the old directory of `t` to be deleted. Deletions run
+        // in order, so that directory is gone when this deletion returns.
         client.create("other", &[]).await;
         client.delete("other").await;
         assert!(exists(&disk_handle, "/data/t-0"));
@@ -112,8 +112,8 @@ fn shutdown_is_clean_only_if_log_being_evicted_can_be_written() {
             let mut client = client(&threaded).await;
             client.create("t", &[]).await;
             let closing = disk_handle.block_calls(DiskCall::Write, "/data/t-0/00000000000000000000.index");
-            // The test writes one large record instead of several, because the broker may close the idle log as soon as
-            // it is large enough to need an index file.
+            // The test blocks the index file write that happens when the broker closes this idle log. Only a large log
+            // gets an index file. One large record is used because the log could close between several small writes.
             client.produce("t", -1, &record_value).await;
             until("the broker evicts the idle partition", || closing.blocked_calls() > 0).await;
             disk_handle.inject_fault(FaultRule {
@@ -191,7 +191,8 @@ fn log_can_be_opened_while_another_is_being_evicted() {
                 client.create(topic, &[]).await;
             }
             let closing = disk_handle.block_calls(DiskCall::Write, path);
-            // A single large record is used, because a small log is closed without writing an index.
+            // The test needs the broker to write an index file when it closes the log. The broker skips that for a
+            // segment of up to 32 KiB, so the record is larger.
             assert_eq!(client.produce("t", -1, &"x".repeat(50_000)).await, (0, 0));
             until("the broker evicts the idle partition", || closing.blocked_calls() > 0).await;
             assert_eq!(client.offset("u", EARLIEST).await, 0);

@@ -35,7 +35,7 @@ async fn create_wide(client: &mut Client) -> FetchRequest {
     request
 }
 
-/// Returns the broker's count of partition checks made by Fetch requests.
+/// Returns how many times Fetch requests have checked a partition for records, according to the broker's metrics.
 async fn partition_checks(broker: &Standalone) -> u64 {
     let mut stream = broker.dial_http(9644).await;
     stream

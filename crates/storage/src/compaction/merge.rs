@@ -7,8 +7,8 @@ use super::offset_map::OffsetMap;
 use super::{CleanedSegment, ClosedSegment, Compaction, CompactionError, CompactionState, closed_below};
 use crate::error::ChangeError;
 
-/// The threshold for merging: adjacent segments smaller than `segment.bytes` divided by this value are merged
-/// immediately. Larger ones are merged by the next compaction, which copies them anyway.
+/// A segment counts as small if its size is below `segment.bytes` divided by this value. Adjacent small segments are
+/// merged immediately. Larger ones are merged by the next compaction, which copies them anyway.
 const SMALL_SEGMENT_DIVISOR: u64 = 8;
 
 impl Compaction {

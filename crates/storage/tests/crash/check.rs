@@ -115,8 +115,8 @@ pub fn check_contents<'a>(observed: &ObservedLog, expected: &'a Expected) -> &'a
         observed.log_start,
         expected.max_log_start
     );
-    // The most recent of the log's possible contents is tried first. Several may match, because they may differ only
-    // below the log start offset, which cannot be read.
+    // The recovered log is compared with each state that it may validly have after the crash, newest first. Several
+    // states may match, because differences below the log start offset cannot be read.
     let version = expected.candidates.iter().rev().find_map(|candidate| matching(observed, candidate));
     let version = version.unwrap_or_else(|| {
         panic!(
@@ -135,8 +135,9 @@ pub fn check_contents<'a>(observed: &ObservedLog, expected: &'a Expected) -> &'a
     version
 }
 
-/// Returns the batches of `candidate` up to the recovered log's end offset, if the last of them equal the recovered
-/// batches.
+/// Checks whether the log recovered after a crash matches `candidate`, one of the batch sequences that it may legally
+/// contain. If so, returns the batches of `candidate` up to the recovered log end offset. Batches below the log start
+/// offset are not compared.
 fn matching<'a>(observed: &ObservedLog, candidate: &'a [Arc<Batch>]) -> Option<&'a [Arc<Batch>]> {
     let count = candidate.partition_point(|batch| batch.header.next_offset() <= observed.log_end);
     let version = &candidate[..count];

@@ -28,7 +28,8 @@ use model::{Expected, Fact, end_of};
 const IMAGES_PER_BOUNDARY: usize = 24;
 /// One in this many post-crash disk images is also tested with a second crash during its recovery.
 const CRASH_RECOVERY_EVERY: usize = 16;
-/// The maximum number of post-crash disk images to check for each point between two disk operations of a log recovery.
+/// The test simulates a second crash between every two disk operations of a log recovery. This is the maximum number of
+/// possible disk states that it checks for each such crash.
 const IMAGES_PER_RECOVERY_BOUNDARY: usize = 3;
 /// A leader epoch higher than any that the workload uses.
 const LATER_EPOCH: i32 = 1000;
@@ -102,8 +103,9 @@ fn check_run(seed: u64, counts: &mut Counts) {
     let mut replay = run.history.replay();
     loop {
         let facts = run.facts.get(&replay.boundary()).map_or(&[][..], Vec::as_slice);
-        // Expectations recorded after the last completed log call belong to the next call, which has not touched the
-        // disk yet. They take effect only after this crash point is checked.
+        // `facts` are the workload's expectations about the log's contents. Those after the last idle marker belong to
+        // the next `Log` call, which has not touched the disk yet. They are applied only after this crash point is
+        // checked.
         let (now, ahead) =
             facts.split_at(facts.iter().rposition(Fact::is_idle).map_or(facts.len(), |last_idle| last_idle + 1));
         now.iter().for_each(|fact| expected.apply(fact));

@@ -15,8 +15,8 @@ pub struct Batch {
 /// The contents of a log starting at offset 0, including batches that have since been deleted from the front.
 pub type Version = Vec<Arc<Batch>>;
 
-/// A statement about the log's expected state. It applies from a given point in the recorded sequence of disk
-/// operations.
+/// An expectation that the crash test checks against the recovered log, such as which records are durable. It applies
+/// from a given point in the recorded sequence of disk operations.
 #[derive(Debug)]
 pub enum Fact {
     /// The log has these contents, or is being changed to have them.
@@ -27,8 +27,8 @@ pub enum Fact {
     Truncating(i64),
     /// The log start offset may have advanced up to this offset.
     LogStart(i64),
-    /// A truncation or reset has become durable, so the log's earlier contents cannot reappear after a crash. The value
-    /// is an upper bound on the log start offset.
+    /// A truncation or reset has become durable, so the log's earlier contents cannot reappear after a crash. Holds the
+    /// log start offset at that moment, which a recovered log's start offset must not exceed.
     Truncated(i64),
     /// The log was closed cleanly.
     Closed,

@@ -1,4 +1,5 @@
-//! A seeded workload that exercises every log operation on a disk that records its history.
+//! A seeded random workload that exercises every log operation. It runs on a simulated disk that records each change
+//! and fsync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -69,7 +70,8 @@ fn partition() -> (String, i32) {
 /// The result of a completed workload run.
 pub struct Run {
     pub history: History,
-    /// The statements about the log's expected state, keyed by the number of disk operations after which they apply.
+    /// Changes to what the log is expected to contain after a crash, keyed by the number of disk operations after which
+    /// they take effect.
     pub facts: BTreeMap<usize, Vec<Fact>>,
     /// The simulated time at the end of the run, in milliseconds.
     pub now_ms: i64,

@@ -110,10 +110,10 @@ fn request(topic: &str) -> Vec<u8> {
     put_string(&mut body, "xtask");
     body.extend((-1_i32).to_be_bytes()); // replica_id
     body.extend(1000_i32.to_be_bytes()); // max_wait_ms
-    body.extend(1_i32.to_be_bytes()); // min_bytes
+    body.extend(1_i32.to_be_bytes()); // The Fetch request's `min_bytes` field.
     body.extend(MAX_BYTES.to_be_bytes());
     body.push(0); // isolation_level
-    body.extend(0_i32.to_be_bytes()); // session_id
+    body.extend(0_i32.to_be_bytes()); // The Fetch request's `session_id` field.
     body.extend((-1_i32).to_be_bytes()); // session_epoch
     body.extend(1_i32.to_be_bytes()); // topic count
     put_string(&mut body, topic);

@@ -93,7 +93,8 @@ fn summary(outcomes: &Outcomes) -> String {
     text
 }
 
-/// Lists the tests that fail on any broker, and those that Apache Kafka passes but Chronik skips.
+/// Returns a Markdown table of the client tests that fail against Chronik or Apache Kafka. It also includes tests that
+/// pass against Kafka but are skipped against Chronik.
 fn failures(outcomes: &Outcomes, reasons: &BTreeMap<&str, &str>) -> String {
     let mut text =
         String::from("| Suite | Test | 1 node | 3 nodes | Apache Kafka | Reason |\n|---|---|---|---|---|---|\n");

@@ -18,8 +18,8 @@ type Line = (&'static str, &'static str, &'static str);
 
 /// The part of the benchmark results page that presents one file of measurements.
 struct Section {
-    /// The base name of the section's measurement file and chart file. It also names the generated block in the results
-    /// page.
+    /// The name of this group of benchmarks. It is the base name of the group's measurement file and chart file, and it
+    /// names the generated block in the results page.
     name: &'static str,
     chart_title: &'static str,
     chart: &'static [Line],

@@ -112,8 +112,8 @@ impl Client {
     pub fn produce_text(&self, topic: &str, items: &[Item], codec: &str) -> TestResult<()> {
         let mut config = self.config.clone();
         config.set("compression.type", codec).set("linger.ms", "30000");
-        // The `rdkafka` crate's `flush` still waits for `linger.ms`, so the batch size is chosen to make the last batch
-        // full too.
+        // The records are split into two full batches, which are sent immediately. A partial batch would wait for
+        // `linger.ms`, even during the `rdkafka` crate's `flush`.
         config.set("batch.num.messages", (items.len() / 2).to_string());
         send(&config, topic, items).map(|_| ())
     }

@@ -23,8 +23,8 @@ use chronik_wire_tests::broker::Broker;
 use chronik_wire_tests::requests::{NewTopic, PRODUCE, Topic, produce_one};
 
 /// Maximum growth of the broker's peak RSS over its initial RSS, in KiB. The broker may buffer 64 MiB of unread
-/// responses, one more response (9 MB here) per worker, and a 24 MiB frame plus the buffer that it outgrew. With the
-/// memory retained by pools and the allocator, about 95 MiB has been observed.
+/// responses, one more response (9 MB here) per worker, and a 24 MiB request. While the request's buffer grows, the old
+/// and new buffers both exist. With the memory retained by pools and the allocator, about 95 MiB has been observed.
 const GROWTH_LIMIT_KIB: u64 = 128 << 10;
 /// If the broker's RSS already exceeds the memory limit before a test case, the case fails only if it raises the RSS by
 /// more than this many KiB.

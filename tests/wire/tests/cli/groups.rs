@@ -80,7 +80,7 @@ fn groups_and_their_offsets_are_deleted() {
     cli.run(0, &["group", "reset", &group, "--topic", &topic, "--to", "latest"]);
     assert_eq!(cli.json(0, &["group", "delete", &group, "--topic", &topic])[0]["result"], "deleted");
     cli.run(0, &["group", "reset", &group, "--topic", &topic, "--to", "latest"]);
-    let results = cli.json(1, &["group", "delete", &group, &cli.name("nobody")]);
+    let results = cli.json(1, &["group", "delete", &group, &cli.name("absent")]);
     assert_eq!(results[0]["result"], "deleted");
     assert_eq!(results[1]["error"]["name"], "GROUP_ID_NOT_FOUND");
     assert!(cli.run(1, &["group", "describe", &group]).err.contains("GROUP_ID_NOT_FOUND"));

@@ -388,7 +388,7 @@ fn configs_offsets_and_deleted_records() {
         offsets(0, &["--topic-partitions", &format!("{topic}:0-1"), "--time", "-2"]).out,
         format!("{topic}:0:0\n")
     );
-    let none = offsets(1, &["--topic", "nobody.*"]).err;
+    let none = offsets(1, &["--topic", "absent.*"]).err;
     assert_eq!(none, "Error occurred: Could not match any topic-partitions with the specified filters\n");
 
     let json = format!(r#"{{"partitions":[{{"topic":"{topic}","partition":0,"offset":1}}],"version":1}}"#);

@@ -48,7 +48,7 @@ fn a_data_directory_is_read_without_a_broker() {
     let verified = cli.run_plain(0, &["meta", "verify", &dir, "--output", "json"]).json();
     assert_eq!((&verified["topics"], &verified["brokers"]), (&json!(1), &json!(1)));
 
-    cli.run_plain(1, &["storage", "check", &dir, "--partition", "nobody-0"]);
+    cli.run_plain(1, &["storage", "check", &dir, "--partition", "absent-0"]);
     cli.run_plain(1, &["storage", "info", "/no/such/dir"]);
     cli.run_plain(1, &["meta", "verify", "/no/such/dir"]);
     cli.run_plain(1, &["storage", "dump", "/no/such/dir"]);

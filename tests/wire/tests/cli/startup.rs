@@ -41,7 +41,7 @@ fn foreign_data_directory_is_a_configuration_error() {
     assert!(other_node.err.contains("belongs to node.id=1"), "{other_node:?}");
     let other_cluster = cli.run_with_env(78, &[("CLUSTER_ID", "another")], &start);
     assert!(other_cluster.err.contains("but cluster ID another is configured"), "{other_cluster:?}");
-    let file = cli.file("letter.txt", "to somebody");
+    let file = cli.file("letter.txt", "unrelated");
     let no_directory =
         cli.run_plain(78, &["start", "--data-dir", &file, "--listen", &address, "--http", "127.0.0.1:0"]);
     assert!(no_directory.err.contains("letter.txt"), "{no_directory:?}");

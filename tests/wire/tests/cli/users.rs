@@ -95,7 +95,7 @@ fn salt_does_not_reveal_whether_a_user_exists() {
     for name in names("user") {
         cli.run_with_input(0, &["user", "add", &name, "--command-config", &admin], "secret\n");
     }
-    for kind in ["user", "nobody"] {
+    for kind in ["user", "absent"] {
         let salts =
             names(kind).into_iter().map(|name| fetch_salt(&broker, &name).try_into().expect("salt should be 16 bytes"));
         let (ones, zeros) =

@@ -310,8 +310,9 @@ fn node_restored_from_old_copy_does_not_cause_data_loss() {
     nodes.kill(id);
     nodes.wipe(id);
     fs::rename(&old_copy, &data).expect("old copy should be restored");
-    // The node was restored from an outdated copy of its data directory. Only the controller that received the node's
-    // later acknowledgments can detect that. If the controller has changed, the node just catches up.
+    // The restored data directory lacks metadata log entries that the node has already acknowledged. Only the
+    // controller that received those acknowledgments can detect the loss. If the controller has changed, the node just
+    // catches up.
     if nodes.try_start(id).is_some() {
         let log = nodes.log(id);
         assert!(log.contains("its data directory is an outdated copy") && !log.contains("panicked"), "{log}");
@@ -362,14 +363,14 @@ fn replica_that_lost_all_records_refetches_them() {
     nodes.start_one(1);
     topic.await_identical_replicas(&nodes, &expected);
 
-    // A replica that lost only its first segment is not truncated. It stays out of the ISR until an operator deletes
-    // the partition directory.
+    // A replica that lost only its first segment keeps its remaining records and does not refetch the lost ones. It
+    // stays out of the ISR until an operator deletes its partition directory, which makes it refetch the whole log.
     topic.crash(&mut nodes, 2);
     fs::remove_file(&topic.segments(&nodes, 2)[0]).expect("path should be removable");
     let remaining = topic.contents(&nodes, 2);
     nodes.start_one(2);
     topic.assert_stable(&nodes, 2, 2, &remaining);
-    assert!(nodes.log(2).contains("segment files are missing: this replica has lost the records before this offset"));
+    assert!(nodes.log(2).contains("segment files are missing: this replica has lost the records before"));
     // After a restart, the replica still knows that it lost its first segment and stays out of the ISR.
     topic.crash(&mut nodes, 2);
     nodes.start_one(2);
@@ -462,8 +463,9 @@ fn corruption_on_all_replicas_is_reported_to_consumers() {
     });
 }
 
-/// A crashed leader loses records because log recovery truncates corrupt data as a torn tail. The followers must keep
-/// those records, even though the node is also the controller and restarts before its session expires.
+/// A leader crashes, and its log recovery truncates corrupt records because they look like an incomplete write. The
+/// followers must keep their copies of those records. This must hold even if the leader is also the controller and
+/// restarts before its broker session expires.
 #[test]
 fn data_lost_by_crashed_leader_is_not_truncated_on_followers() {
     let mut nodes = Nodes::start(3, FAST_SCRUB);

@@ -55,9 +55,9 @@ fn client_cannot_impersonate_a_node() {
         fetch(15, "", id, 0).with_replica_state(state)
     };
     for replica in [1, 2, -2] {
-        assert_eq!(error("nobody", 15, as_replica(replica)), TOPIC_AUTHORIZATION_FAILED, "{replica}");
+        assert_eq!(error("guest", 15, as_replica(replica)), TOPIC_AUTHORIZATION_FAILED, "{replica}");
         let old = fetch(12, "posed", id, 0).with_replica_id(BrokerId(replica));
-        assert_eq!(error("nobody", 12, old), TOPIC_AUTHORIZATION_FAILED, "{replica}");
+        assert_eq!(error("guest", 12, old), TOPIC_AUTHORIZATION_FAILED, "{replica}");
     }
     admin.acl("reader", true, ALL, EVERY_TOPIC);
     assert_eq!(error("reader", 15, fetch(15, "", id, 0)), NONE);
@@ -74,7 +74,7 @@ fn client_cannot_impersonate_a_node() {
     let log = broker.log();
     assert!(
         log.contains("User:reader sent an inter-node request but is not authorized")
-            && log.contains("User:nobody sent an inter-node request but is not authorized"),
+            && log.contains("User:guest sent an inter-node request but is not authorized"),
         "{log}"
     );
 }

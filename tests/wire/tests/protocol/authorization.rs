@@ -18,7 +18,7 @@ use chronik_wire_tests::errors::*;
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 /// The test users, whose passwords equal their names. `admin` is a super user, and the rest depend on ACLs.
-const USERS: [&str; 4] = ["nobody", "reader", "writer", "admin"];
+const USERS: [&str; 4] = ["guest", "reader", "writer", "admin"];
 /// The name of the protected resources, which must not leak to unauthorized users: a topic, a group, and a user with a
 /// password and quotas.
 const NAME: &str = "rights";
@@ -32,7 +32,8 @@ pub fn broker() -> Broker {
         "sasl.enabled.mechanisms=PLAIN",
         "super.users=User:admin",
         "delegation.token.secret.key=secret",
-        // Each denied request would append to the audit topic and change the state that the test compares.
+        // Auditing is off because each denied request would append to the audit topic, and the test checks that denied
+        // requests change nothing.
         "audit.topic.enable=false",
         AUTHORIZER,
         &jaas_config,
@@ -622,8 +623,8 @@ fn metadata_v0_for_unauthorized_topic_lists_no_other_topics() {
     let broker = broker();
     let mut admin = User::authenticate(&broker, "admin");
     admin.create(&["seen".to_owned(), "hidden".to_owned()]);
-    admin.acl("nobody", true, DESCRIBE, (TOPIC, "seen", LITERAL));
-    let mut user = User::authenticate(&broker, "nobody");
+    admin.acl("guest", true, DESCRIBE, (TOPIC, "seen", LITERAL));
+    let mut user = User::authenticate(&broker, "guest");
     let names = |response: &MetadataResponse| {
         let names = response.topics.iter().map(|topic| topic.name.as_ref().map(|name| name.to_string()));
         names.map(|name| name.expect("topic should have a name")).collect::<Vec<_>>()

@@ -266,7 +266,8 @@ fn fetch_session_distinguishes_deleted_and_recreated_topics() {
             if actual == [(0, expected), (7, UNKNOWN_TOPIC_ID)] {
                 return;
             }
-            // Apache Kafka applies a change on its brokers only after responding.
+            // Only Apache Kafka may need a retry here, because it responds to a topic change before its brokers have
+            // applied it.
             assert!(broker.is_apache_kafka() && Instant::now() < deadline, "expected error {expected}, got {actual:?}");
             std::thread::sleep(Duration::from_millis(10));
         }

@@ -125,7 +125,7 @@ fn cached_all_topics_metadata_is_invalidated_by_changes() {
 #[test]
 fn recreated_topic_has_a_new_id_and_no_old_records() {
     let broker = broker();
-    let name = "anew";
+    let name = "recreated";
     let old = topic(&broker, name);
     let mut conn = connect(&broker);
     for _ in 0..3 {

@@ -1,4 +1,5 @@
-//! Tests ApiVersions, and that every advertised version of these APIs gets a response in that version's format.
+//! Tests the version ranges that ApiVersions advertises. For the main client APIs, also tests that every advertised
+//! version gets a response in that version's format.
 
 use chronik_wire_tests::batch::Batch;
 use chronik_wire_tests::broker::Broker;
@@ -9,8 +10,8 @@ use chronik_wire_tests::responses;
 
 use crate::client::*;
 
-/// The advertised (API key, minimum version, maximum version). Produce advertises v0 for compatibility with librdkafka,
-/// but only v3+ is served.
+/// The key, minimum version and maximum version that the broker must advertise for each API tested here. Produce
+/// advertises v0 for compatibility with librdkafka, but only v3+ is served.
 const ADVERTISED: [(i16, i16, i16); 22] = [
     (PRODUCE, 0, 13),
     (FETCH, 4, 18),

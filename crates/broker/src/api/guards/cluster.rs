@@ -21,8 +21,9 @@ const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 /// The first Metadata version with the `allow_auto_topic_creation` field.
 const FIRST_WITH_AUTO_CREATE_FLAG: i16 = 4;
 
-/// Removes the topics that the principal may not describe, or would auto-create without being authorized to, and
-/// returns their error responses. Without `Describe`, the error does not reveal whether a topic name exists.
+/// Removes unauthorized topics from a Metadata request and returns their error responses. A topic is unauthorized if
+/// the principal may not describe it, or if the request would auto-create it without `Create` permission. Without
+/// `Describe` permission, the error does not reveal whether a topic name exists.
 pub(super) fn take_denied_topics(access: &Access, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
     let creates = access.version < FIRST_WITH_AUTO_CREATE_FLAG || request.allow_auto_topic_creation;
     let may_create = |name: &str| {

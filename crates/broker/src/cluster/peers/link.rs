@@ -42,9 +42,11 @@ pub(super) struct Link(mpsc::Sender<QueuedRequest>);
 impl Link {
     /// Spawns the task that maintains a connection to the node at `address`.
     ///
-    /// If the oldest in-flight request gets no response within `request_timeout`, all connections that share the `lost`
-    /// channel are reopened, because a TCP connection can stall for much longer than the network partition lasted.
-    /// `connection_refused` is set to whether the last connection attempt found the port closed.
+    /// If the oldest in-flight request gets no response within `request_timeout`, the task signals `lost`, and every
+    /// connection that shares that channel reconnects. This is needed because a TCP connection can stay stalled long
+    /// after a network partition has healed.
+    ///
+    /// After each connection attempt, the task stores in `connection_refused` whether the port was closed.
     pub fn new(
         env: &Env,
         dialer: Arc<Dialer>,
@@ -127,8 +129,9 @@ impl LinkTask {
                     // effect later.
                     if let Err(error) = stream.discard_unsent_on_close() {
                         debug!(node = %self.address,
-                            "cannot configure the socket to discard unsent data on close; requests reported as lost \
-                             may still be delivered: {error}");
+                            "cannot configure the socket to discard unsent data on close; if the connection drops, \
+                             the other node may still receive requests that this node has already treated as failed: \
+                             {error}");
                     }
                     self.connections += 1;
                     let close_reason = self.run_connection(stream, first).await;

@@ -73,25 +73,29 @@ struct Links {
 /// Client and server of the inter-node protocol. Owns the connections to all other nodes.
 pub(crate) struct Peers {
     env: Env,
-    /// Dialer for discovery, Raft and controller traffic.
+    /// Opens the connections to other nodes that carry cluster discovery, Raft and controller requests.
     controller_dialer: Arc<Dialer>,
-    /// Opener of connections for replication traffic, and the name of the inter-broker listener if it differs from the
-    /// controller listener.
+    /// A pair: the dialer that opens replication connections, and the name of the inter-broker listener that it
+    /// connects to. The name is `None` if brokers use the controller listener for replication.
     broker_dialer: (Arc<Dialer>, Option<String>),
     weak_self: Weak<Peers>,
-    /// The information that this node returns to discovery requests. `None` until startup has determined it.
+    /// The identity and cluster state that this node reports when another node asks for them. `None` until startup has
+    /// determined them.
     discovery_info: watch::Sender<Option<DiscoveryInfo>>,
     log: OnceLock<Arc<LocalLog>>,
     controller: OnceLock<ControllerHandle>,
     incoming: Mutex<Reassembler>,
     links: Mutex<HashMap<HostPort, Links>>,
-    /// For each remote sender (keyed by its link ID, which survives reconnects), the number of the newest connection on
-    /// which it has sent a controller request. A request on an older connection is stale: its sender has treated it as
-    /// lost and may have sent other requests since.
+    /// Maps each sending node's link ID to the highest connection sequence number seen in its controller requests. The
+    /// link ID stays the same when the sender reconnects, and the sequence number increases.
+    ///
+    /// A request from an older connection is stale, because its sender has given up on it and may have sent newer
+    /// requests.
     latest_connections: Mutex<HashMap<u64, u64>>,
-    /// Addresses that nodes reported in discovery requests, keyed by directory ID. Each is paired with the node's
-    /// address in the cluster metadata at the time the report was first used. The reported address takes precedence
-    /// until the address in the metadata changes.
+    /// The addresses that other nodes announced directly to this node, keyed by their directory IDs.
+    ///
+    /// Each value is a pair: the announced address, and a copy of that node's address in the cluster metadata. The
+    /// announced address is used for as long as the metadata still matches the copy.
     reported_addresses: Mutex<HashMap<Uuid, (HostPort, Option<HostPort>)>>,
 }
 
@@ -164,8 +168,9 @@ impl Peers {
         self.log.get().map_or_else(Arc::default, |log| log.image())
     }
 
-    /// Sets the information that this node returns to discovery requests. Requests block until the first call, because
-    /// until then it is unknown whether this node has metadata.
+    /// Sets this node's response to discovery requests, which other nodes send to learn its identity and cluster
+    /// membership. Those requests wait until the first call, because until then it is unknown whether this node has
+    /// metadata.
     pub(crate) fn set_discovery_info(&self, info: DiscoveryInfo) {
         self.discovery_info.send_replace(Some(info));
     }
@@ -180,8 +185,8 @@ impl Peers {
     /// Handles a request from another node. An error is the reason why the connection must be closed.
     pub(crate) fn serve(self: &Arc<Self>, request: PeerRequest) -> BoxFuture<'static, Result<Bytes, String>> {
         if request.request_type == PeerRequestType::Discovery {
-            // A discovery request carries the sender's address only after the sender has verified that its data
-            // directory is not a copy of another running node's, so the address can be trusted.
+            // The sender's address can be trusted: a node announces it only after verifying that its data directory is
+            // not a copy of another running node's.
             DiscoveryInfo::decode(&request.body).iter().for_each(|info| self.record_address(info));
             let peers = self.clone();
             return Box::pin(async move {
@@ -326,14 +331,14 @@ impl Peers {
         response
     }
 
-    /// Sends discovery requests to all addresses concurrently. Returns each address with its response, or with `None`
-    /// if no valid response arrived.
+    /// Asks the nodes at all addresses concurrently for their identity and cluster state. Returns each address with its
+    /// response, or with `None` if no valid response arrived.
     pub(crate) async fn discover(&self, addresses: &[HostPort]) -> Vec<(String, Option<DiscoveryInfo>)> {
         self.discover_with(addresses, Bytes::new()).await
     }
 
-    /// Announces this node's current address in discovery requests to all `addresses`. Call this only after verifying
-    /// that this node's data directory is not a copy of another running node's.
+    /// Announces this node's current address to the nodes at `addresses`. Call this only after verifying that this
+    /// node's data directory is not a copy of another running node's.
     pub(crate) async fn announce(&self, addresses: &[HostPort]) {
         let body = self.discovery_info.borrow().as_ref().map(DiscoveryInfo::encode).unwrap_or_default();
         self.discover_with(addresses, body).await;

@@ -15,7 +15,8 @@ use crate::handlers::Throttled;
 
 /// A Metadata response that is encoded from the cache if it covers all topics.
 pub(crate) struct CacheableMetadata<'a> {
-    /// The response. Its topic list is empty if `all` is set.
+    /// The Metadata response. If the client requested all topics, the topic list here is left empty and is supplied by
+    /// `all` during encoding.
     pub(super) response: MetadataResponse,
     pub(super) all: Option<AllTopics<'a>>,
 }

@@ -12,8 +12,8 @@ use crate::topics::is_internal;
 /// Creates the missing topics of one Metadata request sequentially.
 #[derive(Default)]
 pub(super) struct AutoCreator {
-    /// Whether a controller request has failed. The remaining topics are then skipped, because each attempt could take
-    /// seconds.
+    /// Whether a request to the controller to auto-create a topic has failed. The remaining topics are then not
+    /// created, because each attempt could take seconds.
     controller_failed: bool,
 }
 
@@ -26,9 +26,9 @@ impl AutoCreator {
         let topic =
             NewTopic { name: name.to_owned(), num_partitions: -1, replication_factor: -1, ..NewTopic::default() };
         let defaults = cx.broker.settings.topic_defaults(&cx.broker.controller.image());
-        // The topic is not created if it is internal, if the quota is exceeded, or if its old partitions are in
-        // `stray/`, from which it should be restored instead of replaced by an empty topic. Clients of every version
-        // retry on `UNKNOWN_TOPIC_OR_PARTITION`, and the quota may allow the creation by then.
+        // The topic is not created if it is internal or the quota is exceeded. Nor is it created if this broker has set
+        // aside data of a topic with this name (in `stray/`), which should be restored instead. Clients of every
+        // version retry on `UNKNOWN_TOPIC_OR_PARTITION`, and the quota may allow the creation by then.
         if is_internal(name)
             || cx.broker.partitions.strays().has_topic(name)
             || !charge_topic_creation(cx, &topic, &defaults, true)

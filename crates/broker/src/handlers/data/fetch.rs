@@ -572,8 +572,8 @@ fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) 
     let is_allowed = |name: &str| match (cx.access, params.follower) {
         _ if params.is_node => true,
         (_, Some(_)) => false,
-        // Without an authorizer, clients may read the metadata log only if no SCRAM user has ever been created. Its
-        // credentials allow offline password guessing, even after the users are deleted.
+        // Without an authorizer, clients may read the metadata log only if no SCRAM user has ever been created. The log
+        // contains the SCRAM credentials, even of deleted users, and these allow offline password guessing.
         (None, None) => name != topics::META || image.salt_secret().is_empty(),
         (Some(access), None) if name == topics::META => access.authorize_cluster(Operation::ClusterAction),
         (Some(access), None) => access.authorize_read(name),

@@ -39,8 +39,9 @@ struct PendingPartition {
     ack: Option<oneshot::Receiver<Result<(), ProduceError>>>,
     /// Whether the acknowledgment depends on followers (`acks=all` on a replicated partition).
     waits_for_followers: bool,
-    /// Set if the batch was rejected with `OUT_OF_ORDER_SEQUENCE_NUMBER`. The missing batches may be on a newer leader,
-    /// so leadership must be confirmed before the error is returned.
+    /// The partition and leader epoch to verify before returning `OUT_OF_ORDER_SEQUENCE_NUMBER`, or `None` for any
+    /// other result. If this broker is no longer the leader, the error may be false: the producer may have sent its
+    /// earlier batches to the new leader.
     leadership: Option<AssumedLeadership>,
 }
 
@@ -252,8 +253,8 @@ struct ProduceRejection {
     error: ErrorCode,
     message: Option<String>,
     record_errors: Vec<BatchIndexAndErrorMessage>,
-    /// The leadership to confirm before an `OUT_OF_ORDER_SEQUENCE_NUMBER` error is returned. See
-    /// [`PendingPartition::leadership`].
+    /// Set for an `OUT_OF_ORDER_SEQUENCE_NUMBER` error. The broker must confirm that it still leads the partition
+    /// before returning that error, because the missing batches may be on a newer leader.
     leadership: Option<AssumedLeadership>,
 }
 

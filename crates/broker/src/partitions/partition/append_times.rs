@@ -10,8 +10,8 @@ use chronik_protocol::types::Offset;
 
 const SAMPLE_INTERVAL_MS: i64 = 1_000;
 const MAX_SAMPLES: usize = 128;
-/// Limits how far old samples of append times are thinned out: the time between two adjacent samples is at most their
-/// age divided by this value.
+/// Controls the spacing of the samples from which append times are estimated. Older samples are kept further apart: up
+/// to their age divided by this value.
 const AGE_DIVISOR: i64 = 4;
 
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ struct Sample {
 
 #[derive(Default)]
 pub(crate) struct AppendTimes {
-    /// Samples in ascending order of both offset and time.
+    /// The base offsets and append times of a sample of the appended batches, oldest first.
     samples: VecDeque<Sample>,
     /// The offset and time of the latest append, if it came too soon after the last stored sample to be stored as a
     /// sample itself.
@@ -34,7 +34,7 @@ impl AppendTimes {
     pub(crate) fn record(&mut self, offset: Offset, now_ms: i64) {
         let sample = Sample { offset, time_ms: now_ms };
         if self.samples.back().is_some_and(|last| now_ms < last.time_ms - SAMPLE_INTERVAL_MS) {
-            // The wall clock jumped backward, so samples that are later than the current time are discarded.
+            // The wall clock jumped backward, so recorded append times that are now in the future are discarded.
             self.samples.retain(|sample| sample.time_ms <= now_ms);
             self.skipped = None;
         }

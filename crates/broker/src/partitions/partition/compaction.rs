@@ -8,7 +8,7 @@ use super::Partition;
 
 impl Partition {
     /// Compacts the log if compaction is due, and stops early if `should_continue` returns false. Returns the new first
-    /// dirty offset, or `None` if no compaction completed. Blocks.
+    /// dirty offset, or `None` if no compaction completed. Blocks the calling thread.
     pub(crate) fn compact(
         &self,
         first_dirty_offset: Offset,
@@ -65,7 +65,7 @@ impl Partition {
         let mut state = self.state.lock();
         match e {
             CompactionError::Aborted => {}
-            // The partition was deleted or closed during compaction, so the error is irrelevant.
+            // The partition was deleted or closed, or the data directory failed, so this error is irrelevant.
             _ if state.rejection.is_some() => {}
             CompactionError::Sync(_) => {
                 error!(%topic, partition, "compaction failed: {e}");

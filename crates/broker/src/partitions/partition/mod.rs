@@ -232,8 +232,10 @@ impl Partition {
         }
     }
 
-    /// Returns the number of bytes that have become readable by consumers since the partition was opened. Call this
-    /// before [`Partition::offsets`] to count only bytes below the high watermark that `offsets` returns.
+    /// Returns the number of bytes that have become readable by consumers since the partition was opened.
+    ///
+    /// When using this together with [`Partition::offsets`], call this first. Otherwise the count may include records
+    /// appended after `offsets` read the high watermark.
     pub(crate) fn readable_bytes(&self) -> u64 {
         self.readable_bytes.load(Ordering::Acquire)
     }
@@ -294,8 +296,8 @@ impl Partition {
 
     /// Returns whether a request has used this partition since the previous call, and clears the flag.
     pub(crate) fn was_used(&self) -> bool {
-        // A fetch that is only subscribed to the partition's changes also counts as a use, because an incremental fetch
-        // does not access a partition that has not changed.
+        // The partition also counts as recently used if a fetch is only watching it for changes. An incremental fetch
+        // never reads an unchanged partition, which would otherwise appear idle.
         self.watches.were_used() | self.used.swap(false, Ordering::Relaxed)
     }
 
@@ -320,7 +322,7 @@ impl Partition {
     }
 
     /// Marks the partition as deleted: waiting and future appends fail, and the log no longer accesses its files. The
-    /// caller removes the files. Blocks.
+    /// caller removes the files. Blocks the calling thread.
     pub(crate) fn delete(&self) {
         let mut state = self.state.lock();
         state.rejection = Some(ProduceError::Deleted);

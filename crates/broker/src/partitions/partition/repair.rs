@@ -1,8 +1,8 @@
 //! Repairs one replica's log with records from other replicas.
 //!
-//! Corrupt bytes are overwritten in place, and segments that are missing from the middle of the log are recreated. A
-//! log that has lost its first segments is never truncated to repair it. Only a follower that has lost all of its
-//! segments replicates the whole log again.
+//! Corrupt bytes are overwritten in place, and segments that are missing from the middle of the log are recreated.
+//! Segments that are missing from the start of the log are not restored, and the log keeps its remaining records. Only
+//! a follower that has lost all of its segments replicates the whole log again.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,8 +43,9 @@ impl Partition {
         self.has_lost_start() || !self.reader.corrupt_ranges().is_empty()
     }
 
-    /// Returns whether the log's first segment files are missing. The condition ends when the log start offset
-    /// advances, because the lost records would have been deleted by then. Does not take the state lock.
+    /// Returns whether this replica lacks records because its first segment files went missing. The loss stops counting
+    /// once the log start offset advances, because the lost records are older than the new start and would have been
+    /// deleted anyway. Does not lock the partition's state.
     pub(crate) fn has_lost_start(&self) -> bool {
         self.log_start.load(Ordering::Acquire) <= self.lost_before.load(Ordering::Acquire)
     }
@@ -92,7 +93,7 @@ impl Partition {
     }
 
     /// Writes batches from another replica over a corrupt range. Returns whether they match the range, or `None` if the
-    /// repair cannot run now. Blocks.
+    /// repair cannot run now. Blocks the calling thread.
     ///
     /// Missing segments in the compacted part of the log are never restored. A later tombstone may already have been
     /// removed, and restoring the records would bring back the key that it deleted.
@@ -118,7 +119,8 @@ impl Partition {
     }
 
     /// Resets a follower that has lost all of its segments, so that it replicates the whole log again. Does nothing
-    /// unless the log is empty and the replica is out of the ISR, so no records are discarded. Blocks.
+    /// unless the log is empty and the replica is out of the ISR, so no records are discarded. Blocks the calling
+    /// thread.
     pub(crate) fn maybe_reset_log(
         &self,
         node_id: BrokerId,
@@ -157,7 +159,7 @@ impl Partition {
     }
 
     /// Reads one chunk of records starting at `from` to verify their checksums. Returns the next offset to scrub and
-    /// the number of bytes read, or `None` at the end of the log or after a read error. Blocks.
+    /// the number of bytes read, or `None` at the end of the log or after a read error. Blocks the calling thread.
     pub(crate) fn scrub_from(&self, from: Offset) -> Option<(Offset, usize)> {
         let end = self.offsets().log_end;
         if from >= end {
@@ -175,7 +177,9 @@ impl Partition {
                 Some((log_start_offset, 0))
             }
             Err(ReadError::Io(e)) => {
-                warn!(topic = %self.topic, partition = self.key.index, from_offset = from, "cannot read the log; skipping the rest of this partition in the current scrub: {e}");
+                warn!(topic = %self.topic, partition = self.key.index, from_offset = from,
+                    "cannot read the log; the current scrub (background scan for corrupt records) skips the rest of \
+                     this partition: {e}");
                 None
             }
             Err(_) => None,

@@ -138,7 +138,7 @@ impl Partition {
     }
 
     /// Applies the leader's response to the fetch that was sent at `position`, by appending to or truncating the log.
-    /// Blocks.
+    /// Blocks the calling thread.
     pub(crate) fn apply_leader_response(
         &self,
         position: &FetchPosition,
@@ -200,8 +200,8 @@ impl Partition {
         response: &LeaderResponse<'_>,
         now_ms: i64,
     ) -> Result<(), String> {
-        // If this replica appended a batch from a newer leader epoch, it would wait forever for the metadata to reach
-        // that epoch.
+        // Batches from a leader epoch newer than this replica's are rejected. With such a batch in its log, the replica
+        // would wait for the cluster metadata to reach that epoch, which may never happen.
         if let Some(batch_ahead) =
             batch_headers(response.records).find(|batch| batch.partition_leader_epoch > state.role.epoch())
         {
@@ -252,9 +252,11 @@ impl Partition {
         Ok(())
     }
 
-    /// Truncates the log's last batch if it is the only one with a leader epoch above `epoch`, which is the epoch of
-    /// the next batch from the leader. Epochs never decrease, so the local batch's epoch field, which the CRC does not
-    /// cover, must be corrupt. The batch is then fetched again.
+    /// Truncates the last local batch if its leader epoch field is corrupt, so that it is fetched again. The CRC does
+    /// not cover that field.
+    ///
+    /// `epoch` is the leader epoch of the next batch fetched from the leader. Epochs never decrease within a log, so
+    /// the last local batch counts as corrupt if it alone has a higher epoch.
     fn truncate_batch_with_bad_epoch(&self, state: &mut MutexGuard<'_, State>, epoch: i32) -> Result<(), String> {
         let last = state.log.end_after_truncation(state.log.log_end_offset() - 1).map_err(|e| e.to_string())?;
         if state.log.latest_epoch() > epoch && state.log.epoch_at(last - 1) <= epoch {
@@ -296,7 +298,8 @@ impl Partition {
         if let Role::Follower(follower) = &mut state.role {
             follower.on_truncate(&local_log);
         }
-        // The high watermark is stored first, so that it never exceeds the published log end offset.
+        // Truncation lowers both offsets, and other threads read them without a lock. Lowering the high watermark
+        // before the log end offset keeps it from ever exceeding the log end offset.
         self.high_watermark.store(state.role.high_watermark(), Ordering::Release);
         self.log_end.store(local_log.end, Ordering::Release);
         self.publish_log_start(state);
@@ -332,7 +335,7 @@ impl Partition {
     }
 
     /// Waits until all appended records are fsynced if `flush.mode` is `sync`. A follower calls this before its next
-    /// fetch. Blocks.
+    /// fetch. Blocks the calling thread.
     pub(crate) fn wait_for_flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
         while state.needs_sync() && !self.dir.has_failed() && state.rejection.is_none() {

@@ -9,7 +9,8 @@ use tracing::{error, warn};
 use super::{Partition, State};
 
 impl Partition {
-    /// Advances the log start offset for DeleteRecords. The new offset is already durable in the metadata log. Blocks.
+    /// Advances the log start offset for DeleteRecords. The new offset is already durable in the metadata log. Blocks
+    /// the calling thread.
     pub(crate) fn advance_log_start(&self, offset: Offset, now_ms: i64) {
         let mut state = self.state.lock();
         if offset > state.log.log_end_offset() && !state.role.is_leader() {

@@ -56,8 +56,8 @@ impl Partition {
             let partition = self.clone();
             self.dir.run_sync(Box::new(move || partition.run_queued_sync()));
         } else if self.dir.has_failed() {
-            // The directory can fail at any time, so this is checked after queueing. Otherwise a request could wait for
-            // an fsync that never runs.
+            // The data directory is checked for failure after the attempt to queue the fsync, because it can fail at
+            // any time. Otherwise a produce request could wait for an fsync that never runs.
             state.produces.fail_all(&ProduceError::DirectoryFailed);
         }
     }
@@ -90,7 +90,7 @@ impl Partition {
     /// Runs an fsync with the state lock released, and then applies its result.
     fn run_sync(&self, state: &mut MutexGuard<'_, State>, ticket: &SyncTicket) {
         let started_at = Instant::now();
-        // A panic is caught so that the partition does not stay in the `Running` state forever.
+        // A panic is caught so that the partition's fsync is not marked as running forever.
         let run = || catch_unwind(AssertUnwindSafe(|| ticket.run()));
         let result = MutexGuard::unlocked(state, run).unwrap_or_else(|_| Err(io::Error::other("the fsync panicked")));
         self.metrics.record_sync(started_at.elapsed());
@@ -163,8 +163,8 @@ impl Partition {
     pub(crate) fn flush(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if state.log.checkpoint_epochs() {
-            // An fsync that was queued earlier does not write the leader epoch checkpoint, so it is finished and a new
-            // one is queued.
+            // A queued fsync covers only the writes that were scheduled before it was queued, so it would miss the new
+            // leader epoch checkpoint. Finish that fsync first, so that a new one can be queued below.
             self.finish_syncs(&mut state);
         }
         self.queue_sync(&mut state);
@@ -173,7 +173,8 @@ impl Partition {
     }
 
     /// Rejects further appends, flushes the log and closes it. Returns whether all data is durable. If closing fails
-    /// for lack of disk space or file descriptors, the partition accepts appends again and can be closed later. Blocks.
+    /// for lack of disk space or file descriptors, the partition accepts appends again and can be closed later. Blocks
+    /// the calling thread.
     pub(crate) fn close(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
         state.rejection.get_or_insert(ProduceError::Closed);
@@ -189,7 +190,7 @@ impl Partition {
     }
 
     /// Writes and flushes everything that closing the log would, but keeps the partition open, so that a following
-    /// close is fast. Returns whether all data is durable. Blocks.
+    /// close is fast. Returns whether all data is durable. Blocks the calling thread.
     pub(crate) fn prepare_close(self: &Arc<Self>) -> bool {
         self.flush_for_close(&mut self.state.lock())
     }
@@ -224,7 +225,9 @@ impl Partition {
                 false
             }
             Err(e) => {
-                warn!(topic = %self.topic, partition = self.key.index, "cannot close the log yet, so it stays open: {e}");
+                warn!(topic = %self.topic, partition = self.key.index,
+                    "cannot close the partition's log (for example, when unloading an idle partition); the log stays \
+                     open and usable. Check free disk space and the open file limit: {e}");
                 // The log stays open, and produce requests may still be waiting for an fsync.
                 if state.needs_sync() {
                     self.schedule_sync(state);

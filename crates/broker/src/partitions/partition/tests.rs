@@ -406,8 +406,8 @@ fn follower_resets_session_after_truncation_to_get_high_watermark() {
     assert_eq!(partition.offsets().high_watermark, 1);
 }
 
-/// The CRC does not cover the leader epoch. A follower that appended such a batch would consider its log ahead of the
-/// metadata and never fetch again.
+/// A follower must reject a batch whose leader epoch is higher than the current leader's, a corruption that the CRC
+/// cannot detect. If it appended the batch, it would consider its log ahead of the metadata and never fetch again.
 #[test]
 fn follower_rejects_batch_with_epoch_newer_than_leader() {
     let fixture = Fixture::new("sync");

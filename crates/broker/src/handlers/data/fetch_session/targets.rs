@@ -43,8 +43,8 @@ pub(crate) struct Target {
     /// The subscription that notifies the fetch when the partition changes. `None` before the first read, and always
     /// for the metadata log.
     pub(crate) watch: Option<Arc<Watch>>,
-    /// The partition's count of fetchable bytes when the waiting fetch last checked it, used to measure growth toward
-    /// `min_bytes`. `None` if it has not been checked since the fetch subscribed to its changes.
+    /// The partition's running total of fetchable bytes when the waiting fetch last checked it. Growth since then
+    /// counts toward `min_bytes`. `None` until the first check after the fetch starts watching the partition.
     pub(crate) progress: Option<u64>,
     /// Whether a request has listed this partition since it was last read. Only then does the leader update a
     /// follower's fetch position.
@@ -96,7 +96,7 @@ impl Targets {
         &self.waiter
     }
 
-    /// Returns the positions of the partitions that need to be read, in order.
+    /// Returns the partitions that need to be read, as ascending positions in the fetch session's partition order.
     pub(crate) fn pending(&self) -> Vec<u64> {
         self.pending.iter().copied().collect()
     }
@@ -218,8 +218,8 @@ impl Drop for Targets {
     }
 }
 
-/// Returns the partitions that a request lists. A topic with an ID is keyed by the ID only, and its name is the one
-/// that the handler resolved.
+/// Returns the partitions listed in a Fetch request. If a topic is given by ID, the fetch session identifies it by that
+/// ID alone. The topic name, which the handler has already looked up, is stored separately.
 fn requested_targets(request: &FetchRequest) -> impl Iterator<Item = Target> {
     request.topics.iter().flat_map(|topic| {
         let (key_name, name) = if topic.topic_id.is_nil() {
