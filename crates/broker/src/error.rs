@@ -34,10 +34,10 @@ pub enum StartError {
     /// The metadata log ends before its checkpointed recovery point, so durable metadata is missing.
     #[error(
         "{error}. If other nodes have the metadata and an active controller, start this node with --join to fetch it \
-         from them. Otherwise restore the most recent copy of __meta-0. As a last resort, start once with --set \
-         metadata.log.accept.end.offset={log_end_offset}: the missing metadata is then lost permanently. If a topic \
-         is lost with that metadata, its partition data is kept in the stray/ subdirectory of the data directory, \
-         and `chronik topic restore` can restore it"
+         from them. Otherwise, restore the metadata directory __meta-0 from your most recent backup. As a last \
+         resort, start once with --set metadata.log.accept.end.offset={log_end_offset}: the missing metadata is then \
+         lost permanently. If a topic is lost with that metadata, its partition data is kept in the stray/ \
+         subdirectory of the data directory, and `chronik topic restore` can restore it"
     )]
     MetadataBehind {
         /// The error from opening the metadata log, which names the log end offset and the checkpointed recovery point.

@@ -87,7 +87,11 @@ impl Block {
     ///
     /// Panics if `len` exceeds the capacity.
     pub fn first_mut(&mut self, len: usize) -> &mut [u8] {
-        assert!(len <= self.capacity, "requested {len} bytes from a block with a capacity of {} bytes", self.capacity);
+        assert!(
+            len <= self.capacity,
+            "internal error: requested {len} bytes of a {}-byte memory buffer",
+            self.capacity
+        );
         let end = self.start + len;
         if self.memory.len() < end {
             self.memory.resize(end, 0);

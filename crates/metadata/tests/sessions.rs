@@ -354,7 +354,8 @@ fn restarted_after_crash() -> Controller {
     controller
 }
 
-/// Reports a crash of broker 1 with `flush.mode=sync`. Returns the resulting leader, ISR and ELR.
+/// Notifies the controller that broker 1 crashed, and that its replica had fsynced every acknowledged record
+/// (`flush.mode=sync`). Returns the resulting leader, ISR and ELR.
 fn report_crash(controller: &mut Controller) -> (i32, Vec<i32>, Vec<i32>) {
     let request = RaiseLeaderEpochs {
         broker_id: 1,

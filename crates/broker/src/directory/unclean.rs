@@ -54,7 +54,7 @@ impl UncleanTracker {
         let marks = UncleanPartitions::create(self.disk.clone(), &self.dir, unrecovered.clone())?;
         self.recovered
             .set(RecoveredState { unrecovered, marks: Mutex::new(marks) })
-            .map_err(|_| io::Error::other("startup recovery was already marked as finished"))
+            .map_err(|_| io::Error::other("internal error: the broker tried to finish its startup log recovery twice"))
     }
 
     /// Returns whether startup recovery has finished.

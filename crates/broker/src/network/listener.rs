@@ -88,8 +88,8 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
-    /// Whether this node is isolated from the rest of the cluster. The value `true` is sent again every few seconds, so
-    /// that a new connection notices it once its grace period has ended.
+    /// Whether a network partition has isolated this node from the rest of the cluster. If so, client connections that
+    /// are older than two seconds close. `true` is sent again every few seconds, so that newer connections close later.
     pub(crate) is_isolated: watch::Receiver<bool>,
     /// Whether this broker is fenced because its disk is full. Its metadata image cannot advance without disk space, so
     /// clients are disconnected instead of being left to wait for metadata or records that never arrive.

@@ -77,8 +77,8 @@ impl Drain {
         report.add_row(vec![json!(id), Value::Null, Value::Null, json!(result)]);
         if final_metadata.controller_id == id && final_metadata.brokers.len() > 1 {
             report.mark_unhealthy(
-                "the node is still the active controller: no other voter can take over, because each is offline or \
-                 also drained",
+                "the node is still the active controller: check that another voter is online and not drained, then \
+                 run the command again",
             );
         }
         self.report_remaining_replicas(&mut report, &final_metadata, &moving, &rejected);

@@ -109,7 +109,8 @@ pub(super) const KEYS: &[Key] = &[
         "Maximum size of a segment's index. The broker rolls a new segment when an index is full. Topics can \
          override this with `segment.index.bytes`.").is(Supported),
     broker("log.initial.task.delay.ms", Long, Some("30000"), AtLeast(0), Low, ReadOnly,
-        "Delay between startup and the first run of background log tasks. Used by Kafka's tests.").is(Internal),
+        "Delay between startup and the first run of background log tasks. Internal to Kafka; Chronik \
+         ignores it.").is(Internal),
     broker("log.local.retention.bytes", Long, Some("-2"), AtLeast(-2), Medium, ClusterWide,
         "Amount of data that a tiered partition keeps on local disk. -2 uses `log.retention.bytes`."),
     broker("log.local.retention.ms", Long, Some("-2"), AtLeast(-2), Medium, ClusterWide,

@@ -17,7 +17,7 @@ pub(super) const KEYS: &[Key] = &[
     broker("add.partitions.to.txn.retry.backoff.ms", Int, Some("20"), AtLeast(1), High, ReadOnly,
         "Initial backoff between attempts to add partitions to a transaction."),
     broker("producer.id.expiration.check.interval.ms", Int, Some("600000"), AtLeast(1), Low, ReadOnly,
-        "How often expired producer IDs are removed. Used by Kafka's tests.").is(Internal),
+        "How often expired producer IDs are removed. Internal to Kafka; Chronik ignores it.").is(Internal),
     broker("producer.id.expiration.ms", Int, Some("86400000"), AtLeast(1), Low, ClusterWide,
         "How long a partition keeps the state of an idempotent producer after the producer's last \
          write. Once the state has expired, the broker can no longer detect duplicates of that \

@@ -144,9 +144,10 @@ pub enum OpenError {
     /// Recovery truncated flushed data from the metadata log, so acknowledged metadata may be lost. The data looked
     /// like a torn write, but a batch header in it records that the log had been flushed past the truncation point.
     #[error(
-        "{}: the metadata log is corrupt at offset {offset}, and acknowledged metadata may be missing. Recovery \
-         truncated the log at that offset and saved the removed data in this file. Some of that data had already \
-         been flushed to disk. Do not delete this file to get past the error, because that would only hide the loss", file.display())]
+        "{}: the metadata log is corrupt at offset {offset}, and acknowledged metadata may be \
+         missing. Recovery truncated the log at that offset and saved the removed data in this file. \
+         Some of that data had already been flushed to disk. Do not delete this file to get past the \
+         error, because that would only hide the loss", file.display())]
     FlushedDataTruncated {
         /// The file in which recovery saved the removed bytes.
         file: PathBuf,

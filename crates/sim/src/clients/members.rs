@@ -38,7 +38,7 @@ struct Member {
     generation: i32,
 }
 
-/// The reason why a member stopped working in its current generation.
+/// The reason why a consumer group member stopped sending heartbeats and commits in its current generation.
 enum StopReason {
     /// A request failed, typically because of a rebalance or an unknown member ID, so the member must rejoin.
     Rejoin,

@@ -33,7 +33,8 @@ impl Partition {
         }
     }
 
-    /// Deletes the segments that exceed the retention limits and returns the number of bytes freed.
+    /// Deletes the segments that exceed the retention limits or lie below the log start offset. Returns the number of
+    /// bytes freed.
     pub(crate) fn apply_retention(&self, now_ms: i64) -> u64 {
         let mut freed_bytes = 0;
         // The lock is released between deletions so that appends can proceed. Only segments below the current high
@@ -45,8 +46,8 @@ impl Partition {
         freed_bytes
     }
 
-    /// Deletes the next group of segments below offset `end` that exceed the retention limits. Returns `None` if no
-    /// segment was deleted.
+    /// Deletes the next group of segments below offset `end` that exceed the retention limits or lie below the log
+    /// start offset. Returns `None` if no segment was deleted.
     pub(super) fn retention_step(&self, now_ms: i64, end: Offset) -> Option<RetentionResult> {
         let mut state = self.state.lock();
         if state.rejection.is_some() {
