@@ -1,4 +1,5 @@
-//! Defines the performance goals: bounds on a run's medians, either absolute or relative to a baseline.
+//! Defines the performance goals. Each goal is a bound on a benchmark's median result, either absolute or relative to a
+//! baseline such as Apache Kafka.
 
 use crate::plan::{
     CEILING_100B, CLOSED_1K, CLOSED_100B, CLUSTER_COMMITS_RAW, CLUSTER_CREATE, CLUSTER_CREATE_FORWARDED,

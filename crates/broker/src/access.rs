@@ -227,12 +227,13 @@ impl Access {
         may_read
     }
 
-    /// Authorizes an operation on the topic with this ID.
+    /// Authorizes an operation on the topic with this ID. ACLs match by name, so the ID is first resolved in this
+    /// request's metadata image.
     ///
     /// # Errors
     ///
-    /// Returns `UnknownTopicId` if the ID is not in this request's metadata image, even if the topic has been created
-    /// since, because ACLs match by name. Returns `TopicAuthorizationFailed` if the operation is denied.
+    /// Returns `UnknownTopicId` if that image does not have the ID, even if the topic has been created since. Returns
+    /// `TopicAuthorizationFailed` if the operation is denied.
     pub(crate) fn authorize_topic_id(&self, operation: Operation, id: TopicId) -> Result<(), ErrorCode> {
         let name = self.topic_name(id).ok_or(ErrorCode::UnknownTopicId)?;
         if self.authorize_topic(operation, &name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }

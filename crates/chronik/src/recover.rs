@@ -72,7 +72,7 @@ fn format_leaderless(leaderless: &[LeaderlessPartition]) -> String {
     };
     let ((stale, stale_names), (missing, missing_names)) = (summarize(true), summarize(false));
     if leaderless.is_empty() {
-        return "Every partition has an in-sync replica on a surviving node.\n".to_owned();
+        return "Every partition has a replica with all committed records on a surviving node.\n".to_owned();
     }
     let mut text = format!(
         "Partitions without a leader after recovery: {}. No surviving node has an in-sync replica of them.\n",
@@ -99,7 +99,7 @@ fn format_text(recovery: &RecoveryReport, is_recovered: bool) -> String {
     let last = if is_recovered {
         "Recovery complete: node {node} is now the only member of the metadata quorum. Next steps:\n\
              \x20 1. Start node {node}.\n\
-             \x20 2. To add another node back, stop it, delete __meta-0 from its data directory, and start it with --join."
+             \x20 2. To add another node back, stop it, move __meta-0 out of its data directory, and start it with --join."
     } else {
         "Dry run: nothing was changed.\n\
              If other nodes survive, run this command on each and recover only the one with the highest (epoch, log end offset).\n\

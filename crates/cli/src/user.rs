@@ -25,7 +25,7 @@ enum Command {
     List,
     /// Add a user or change a user's password. Reads the password from the first line of standard input
     Add(Add),
-    /// Delete a user's SCRAM credentials. The user's open connections are closed at their next request
+    /// Delete a user's SCRAM credentials. Connections that authenticated with them are closed within a few seconds
     Remove(Remove),
 }
 

@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// Returns the broker ID of a group's coordinator. Retries COORDINATOR_NOT_AVAILABLE until the request timeout,
-    /// because the cluster may still be creating the offsets topic.
+    /// because the coordinator may be offline, or Apache Kafka may still be creating its offsets topic.
     ///
     /// # Errors
     ///

@@ -313,7 +313,9 @@ fn dynamic_update_rejects_unsupported_security_settings() {
     }
 }
 
-/// Without `allow.insecure.listeners`, a listener derived from an advertised loopback address binds only that address.
+/// If `listeners` is not set, the bind addresses are derived from the advertised listeners. An advertised loopback
+/// address then binds only that address, unless `allow.insecure.listeners` permits unauthenticated access from other
+/// hosts.
 #[test]
 fn derived_listeners_bind_loopback_unless_insecure() {
     let resolve = |variables: Variables| {

@@ -298,7 +298,8 @@ pub struct PartitionRecord {
     /// The partition epoch (KIP-497).
     #[prost(int32, tag = "7")]
     pub partition_epoch: i32,
-    /// The log start offset.
+    /// The offset below which DeleteRecords has deleted the records. Retention does not advance it, so the actual log
+    /// start offset can be higher.
     #[prost(int64, tag = "8")]
     pub log_start_offset: i64,
     /// The eligible leader replicas (KIP-966).

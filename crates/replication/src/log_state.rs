@@ -26,7 +26,9 @@ impl LogState {
 /// The result of looking up a leader epoch in a log (KIP-101).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch in the log that does not exceed the requested one, or -1 if it is unknown.
+    /// The largest known epoch that does not exceed the requested one, or the requested epoch if all known epochs are
+    /// newer. The current leader epoch counts as known even without records. It is -1 if the requested epoch is
+    /// negative or newer than all known epochs.
     pub epoch: LeaderEpoch,
     /// The exclusive end offset of that epoch, or -1 if it is unknown.
     pub end_offset: Offset,

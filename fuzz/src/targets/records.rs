@@ -16,8 +16,8 @@ use crate::budget;
 const NOW_MS: i64 = 1_700_000_000_000;
 /// Maximum decompressed size of a batch in this target, in bytes.
 const MAX_DECOMPRESSED: usize = 64 * 1024;
-/// Fixed memory budget for one fuzz input. It covers the buffers of the codecs and the record reader, the largest LZ4
-/// block that a short input can fill, and lists of record errors.
+/// The part of the memory budget that does not depend on the input size. It covers the buffers of the codecs and the
+/// record reader, and the per-record errors that batch validation collects.
 const FIXED: usize = 1536 * 1024;
 /// Memory budget per input byte. The streaming record reader does not retain record data, but LZ4 can expand one byte
 /// to 255 within a block.

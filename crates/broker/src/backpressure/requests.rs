@@ -4,9 +4,10 @@
 //! is ready. A long-polling request, such as Fetch or JoinGroup, is the exception: it counts only until its handler
 //! starts.
 //!
-//! While the limit is reached, no connection starts reading a new request. Partially read requests are completed one at
-//! a time, so they cannot deadlock. A connection whose partial request stalls or arrives too slowly is closed. Usage
-//! can therefore exceed the limit by one request plus one socket read per connection.
+//! While the limit is reached, authenticated clients cannot start a new request. Inter-node and unauthenticated
+//! connections are exempt. If partially read requests filled the limit, none of them could ever finish, so they may
+//! still complete, one at a time. Each of them can take usage above the limit. A connection whose partial request
+//! stalls or arrives too slowly is closed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -201,8 +201,8 @@ impl BrokerLifecycle {
         };
         if timeout(CLUSTER_FORMATION_TIMEOUT, images.wait_for(is_formed)).await.is_err() {
             warn!(
-                "timed out waiting for all discovered nodes to join the cluster and for pending voter promotions; \
-                 continuing startup, but the cluster may tolerate fewer failures until they complete"
+                "timed out waiting for all nodes to join the cluster and become voters; continuing startup, but the \
+                 cluster may tolerate fewer node failures until they have"
             );
         }
     }

@@ -119,7 +119,7 @@ impl Groups {
                 warn!(group = group_id, "controller rejected offset commit: {e}");
                 Err(e.code())
             }
-            Ok(other) => unreachable!("unexpected controller response to CommitOffsets: {other:?}"),
+            Ok(other) => unreachable!("internal error: wrong response type for CommitOffsets: {other:?}"),
             Err(e) => Err(coordinator_error(&e)),
         }
     }
@@ -207,7 +207,7 @@ impl Groups {
         self.env.tasks.spawn_control(Box::pin(async move {
             let result = match queued.await {
                 Ok(Response::RemoveGroups(result)) => result.map_err(|e| e.code()),
-                Ok(other) => unreachable!("unexpected controller response to RemoveGroups: {other:?}"),
+                Ok(other) => unreachable!("internal error: wrong response type for RemoveGroups: {other:?}"),
                 Err(e) => Err(e.code()),
             };
             // This fails only if the group is no longer loaded on this broker. There is then no `storing` flag to
@@ -260,7 +260,7 @@ impl Groups {
         async move {
             match queued.await {
                 Ok(Response::DeleteOffsets(result)) => result.map_err(|e| e.code()),
-                Ok(other) => unreachable!("unexpected controller response to DeleteOffsets: {other:?}"),
+                Ok(other) => unreachable!("internal error: wrong response type for DeleteOffsets: {other:?}"),
                 Err(e) => Err(coordinator_error(&e)),
             }
         }

@@ -120,7 +120,7 @@ async fn write(
             warn!(group = loaded.id, "controller rejected the group state update: {e}");
             Err(ErrorCode::UnknownServerError)
         }
-        Ok(other) => unreachable!("unexpected controller response to a group state update: {other:?}"),
+        Ok(other) => unreachable!("internal error: wrong response type for a group state update: {other:?}"),
         Err(e) => {
             warn!(group = loaded.id, "failed to write the group state to the metadata log: {e}");
             Err(coordinator_error(&e))

@@ -38,7 +38,8 @@ const IO_TIMEOUT: Duration = Duration::from_secs(20);
 /// Runs the accept loop. Never returns.
 pub(super) async fn accept(network: &Arc<Network>, mut listener: Box<dyn Listener>, routes: Router) {
     let (mut rate_limiter, auth_lock) = (AuthRateLimiter::default(), Arc::<Mutex<()>>::default());
-    // The open connections, oldest first. Dropping a sender closes its connection.
+    // The open connections, oldest first, each as its peer's IP address and a channel sender. Removing an entry drops
+    // the sender, which closes the connection.
     let mut open = VecDeque::<(IpAddr, oneshot::Sender<()>)>::new();
     let security = network.settings.config().http_security_listener;
     loop {

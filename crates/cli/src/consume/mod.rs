@@ -52,7 +52,7 @@ pub struct Args {
     /// Exit after this many records
     #[arg(short = 'c', long)]
     count: Option<u64>,
-    /// Exit after reading up to the end offsets that the partitions had at startup
+    /// Exit after reading up to the end offsets that the partitions had when they were assigned to this consumer
     #[arg(short = 'e', long)]
     exit_at_end: bool,
     /// Exit if no record arrives for this duration

@@ -84,7 +84,8 @@ pub(super) const KEYS: &[Key] = &[
     topic("min.compaction.lag.ms", Long, Some("0"), AtLeast(0), &["log.cleaner.min.compaction.lag.ms"],
         "Minimum age of a record before compaction can remove it.").is(Supported),
     topic("min.insync.replicas", Int, Some("1"), AtLeast(1), &["min.insync.replicas"],
-        "Minimum number of in-sync replicas that a partition needs to accept writes with `acks=all`.").is(Supported),
+        "Minimum number of in-sync replicas that a partition needs to accept writes with `acks=all`. \
+         If the replication factor is lower, the replication factor applies instead.").is(Supported),
     topic("preallocate", Boolean, Some("false"), Any, &["log.preallocate"],
         "Whether disk space for a whole segment is allocated when the segment is created."),
     topic("remote.log.copy.disable", Boolean, Some("false"), Any, &[],

@@ -150,7 +150,7 @@ pub enum HeartbeatError {
         broker: i32,
         /// The epoch of the current registration.
         current: i64,
-        /// The epoch in the heartbeat.
+        /// The broker epoch that the broker sent in its heartbeat.
         #[serde(rename = "asked")]
         requested: i64,
     },

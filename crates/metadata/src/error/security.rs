@@ -21,7 +21,7 @@ pub enum AlterQuotasError {
     #[error("Invalid quota entity combination, IP entity should not be combined with User or ClientId")]
     Combination,
     /// The name of an `ip` entity is not an IP address.
-    #[error("{0} is not a valid IP or resolvable host.")]
+    #[error("{0} is not a valid IP address; host names are not supported")]
     NotAnAddress(String),
     /// The quota key is not valid for the entity type.
     #[error("Invalid configuration key {0}")]

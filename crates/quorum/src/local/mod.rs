@@ -149,7 +149,7 @@ pub enum OpenError {
          Some of that data had already been flushed to disk. Do not delete this file to get past the \
          error, because that would only hide the loss", file.display())]
     FlushedDataTruncated {
-        /// The file in which recovery saved the removed bytes.
+        /// The file in which log recovery saved the bytes that it truncated from the metadata log.
         file: PathBuf,
         /// The log end offset after the truncation.
         offset: Offset,

@@ -1,4 +1,5 @@
-//! The model of what a log must contain after a crash, built from facts that the workload records.
+//! The model of what a log must contain after a crash, based on the operations that the test performed before the
+//! crash.
 
 use std::sync::Arc;
 

@@ -89,8 +89,8 @@ fn salt_does_not_reveal_whether_a_user_exists() {
     let broker = Broker::start_with(&SASL).expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
     let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
-    // With 32 random salts each for existing and unknown users, the chance that some bit is constant by accident is
-    // about one in eight million.
+    // Each of the 128 salt bits must vary among 32 existing users, and again among 32 unknown users. With random salts,
+    // this check fails by chance about once in eight million runs.
     let names = |kind: &str| Vec::from_iter((0..32).map(|number| format!("{kind}-{number}")));
     for name in names("user") {
         cli.run_with_input(0, &["user", "add", &name, "--command-config", &admin], "secret\n");

@@ -206,7 +206,8 @@ impl Partition {
             batch_headers(response.records).find(|batch| batch.partition_leader_epoch > state.role.epoch())
         {
             return Err(format!(
-                "the batch at offset {} has a leader epoch newer than the partition's current leader epoch",
+                "the batch at offset {} has a leader epoch newer than the partition's current leader epoch, so its \
+                 header is corrupt",
                 batch_ahead.base_offset
             ));
         }
