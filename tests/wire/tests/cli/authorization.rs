@@ -11,7 +11,7 @@ fn user_is_limited_to_operations_allowed_by_acls() {
     let broker = Broker::start_with(&[&SASL[..], &[authorizer, "super.users=User:admin"]].concat())
         .expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
-    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
+    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "4dm1n-pw");
     let ann = client_config(&cli, "SCRAM-SHA-256", "ann", "secret");
     let run = |code: i32, file: &str, args: &[&str], input: &str| {
         cli.run_with_input(code, &[args, &["--command-config", file]].concat(), input)

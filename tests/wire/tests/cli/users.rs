@@ -11,7 +11,7 @@ use crate::cli::Cli;
 pub const SASL: [&str; 3] = [
     "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
     "sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512",
-    "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"first\";",
+    "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"4dm1n-pw\";",
 ];
 
 /// Writes a client properties file with these SASL credentials and returns its path.
@@ -29,17 +29,17 @@ fn only_clients_with_valid_credentials_are_accepted() {
     let broker = Broker::start_with(&SASL).expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
     let topics = |code: i32, file: &str| cli.run(code, &["topic", "list", "--command-config", file]);
-    let admin = client_config(&cli, "SCRAM-SHA-512", "admin", "first");
+    let admin = client_config(&cli, "SCRAM-SHA-512", "admin", "4dm1n-pw");
     topics(0, &admin);
-    cli.run_with_input(0, &["user", "add", "ann", "--command-config", &admin], "secret\n");
+    cli.run_with_input(0, &["user", "add", "ann", "--command-config", &admin], "s3cr3t\n");
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
-        topics(0, &client_config(&cli, mechanism, "ann", "secret"));
+        topics(0, &client_config(&cli, mechanism, "ann", "s3cr3t"));
     }
     let rejected = topics(1, &client_config(&cli, "SCRAM-SHA-256", "ann", "wr0ng")).err;
     assert!(rejected.contains("SASL_AUTHENTICATION_FAILED: Authentication failed"), "{rejected}");
     // An unknown user gets the same error as a wrong password, so user names cannot be enumerated.
     assert_eq!(rejected, topics(1, &client_config(&cli, "SCRAM-SHA-256", "eve", "wr0ng")).err);
-    let rejected = topics(1, &client_config(&cli, "PLAIN", "ann", "secret")).err;
+    let rejected = topics(1, &client_config(&cli, "PLAIN", "ann", "s3cr3t")).err;
     assert!(
         rejected.contains("the broker supports only the SASL mechanisms SCRAM-SHA-256, SCRAM-SHA-512, not PLAIN"),
         "{rejected}"
@@ -48,11 +48,11 @@ fn only_clients_with_valid_credentials_are_accepted() {
     let rejected = cli.run(1, &["topic", "list"]).err;
     assert!(rejected.contains("requires authentication"), "{rejected}");
     let log = broker.log();
-    for secret in ["first", "secret", "wr0ng"] {
+    for secret in ["4dm1n-pw", "s3cr3t", "wr0ng"] {
         assert!(!log.contains(secret), "{log}");
     }
     cli.run(0, &["user", "remove", "ann", "--command-config", &admin]);
-    topics(1, &client_config(&cli, "SCRAM-SHA-256", "ann", "secret"));
+    topics(1, &client_config(&cli, "SCRAM-SHA-256", "ann", "s3cr3t"));
     let remaining = cli.run(0, &["user", "list", "--command-config", &admin]).lines();
     assert_eq!(remaining[remaining.len() - 2..], ["admin SCRAM-SHA-256 4096", "admin SCRAM-SHA-512 4096"]);
 }
@@ -88,12 +88,12 @@ fn fetch_salt(broker: &Broker, user: &str) -> Vec<u8> {
 fn salt_does_not_reveal_whether_a_user_exists() {
     let broker = Broker::start_with(&SASL).expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
-    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
+    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "4dm1n-pw");
     // Each of the 128 salt bits must vary among 32 existing users, and again among 32 unknown users. With random salts,
     // this check fails by chance about once in eight million runs.
     let names = |kind: &str| Vec::from_iter((0..32).map(|number| format!("{kind}-{number}")));
     for name in names("user") {
-        cli.run_with_input(0, &["user", "add", &name, "--command-config", &admin], "secret\n");
+        cli.run_with_input(0, &["user", "add", &name, "--command-config", &admin], "s3cr3t\n");
     }
     for kind in ["user", "absent"] {
         let salts =
@@ -109,7 +109,7 @@ fn salt_does_not_reveal_whether_a_user_exists() {
 fn kafka_configs_sets_passwords() {
     let broker = Broker::start_with(&SASL).expect("broker should start");
     let cli = Cli::for_address(broker.address.to_string());
-    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "first");
+    let admin = client_config(&cli, "SCRAM-SHA-256", "admin", "4dm1n-pw");
     let configs = |code: i32, args: &[&str]| {
         let args = [&["--command-config", &admin, "--entity-type", "users"], args].concat();
         cli.tool(code, "kafka-configs.sh", &args, "")
