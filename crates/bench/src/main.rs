@@ -68,7 +68,7 @@ struct CommonArgs {
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
     /// Path to the Chronik binary.
-    #[arg(long, default_value = "target/release/chronik")]
+    #[arg(long, default_value = "target/dist/chronik")]
     chronik: PathBuf,
     /// Comma-separated names of the brokers to benchmark.
     #[arg(long, value_delimiter = ',', default_values_t = Broker::ALL)]

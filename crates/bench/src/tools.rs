@@ -27,7 +27,7 @@ pub enum PrepareError {
     File { path: PathBuf, source: std::io::Error },
     #[error("{path} is missing after {step}")]
     MissingOutput { path: PathBuf, step: &'static str },
-    #[error("Chronik binary not found at {path}: run `cargo build --release` or pass its path with --chronik")]
+    #[error("Chronik binary not found at {path}: use `cargo xtask bench`, or pass its path with --chronik")]
     NoChronik { path: PathBuf },
 }
 

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chronik_env::clock::Clock;
-use chronik_protocol::base64;
 use chronik_security::Principal;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -142,7 +143,7 @@ impl Audit {
             (event["sequence"], event["previous"]) = (queue.sequence.into(), queue.previous.take().into());
             line = event.to_string();
             queue.sequence += 1;
-            queue.previous = Some(base64::encode(&Sha256::digest(&line)));
+            queue.previous = Some(BASE64.encode(Sha256::digest(&line)));
             // Events for denials and failed authentications may fill only half of the queue, so that a flood of them
             // leaves space for events about administrative changes.
             let limit = if event["event"] == "request" { MAX_QUEUED_BYTES } else { MAX_QUEUED_BYTES / 2 };

@@ -9,6 +9,7 @@ use std::time::Duration;
 use chronik_config::{BrokerConfig, Settings};
 use chronik_env::Env;
 use chronik_env::block::BlockPool;
+use chronik_env::net::BoxFuture;
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
 use chronik_metadata::image::MIN_INSYNC_REPLICAS;
@@ -67,19 +68,23 @@ impl Broker {
     /// Returns a [`StartError`] if the security settings are unusable, a listener cannot be bound, the data directory
     /// or metadata log cannot be opened or recovered, the node cannot join the cluster or register with the controller,
     /// or an initial topic or user cannot be created.
-    pub async fn start(
+    pub fn start(
         env: Env,
         loggers: Arc<dyn Loggers>,
         settings: Settings,
         config: BrokerConfig,
-    ) -> Result<Arc<Broker>, StartError> {
-        let stopping = watch::Sender::new(false);
-        let started = Broker::start_components(env, loggers, settings, config, stopping.clone()).await;
-        if started.is_err() {
-            // This stops the background tasks that startup has already spawned.
-            stopping.send_replace(true);
-        }
-        started
+    ) -> BoxFuture<'static, Result<Arc<Broker>, StartError>> {
+        // The body of an `async fn` is compiled in each crate that awaits it, together with every future that it awaits
+        // or spawns. Boxing the future here compiles the broker only once.
+        Box::pin(async move {
+            let stopping = watch::Sender::new(false);
+            let started = Broker::start_components(env, loggers, settings, config, stopping.clone()).await;
+            if started.is_err() {
+                // This stops the background tasks that startup has already spawned.
+                stopping.send_replace(true);
+            }
+            started
+        })
     }
 
     async fn start_components(

@@ -7,20 +7,31 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 
 use crate::secure::directory;
 
+/// The version, followed by the commit and its date in parentheses.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD_REVISION"), ")");
+
 /// A Kafka-compatible streaming broker. Run without a command to start a broker.
 #[derive(Debug, Parser)]
-#[command(name = "chronik", version, args_conflicts_with_subcommands = true)]
+#[command(name = "chronik", version = VERSION, args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
     pub command: Option<Command>,
     #[command(flatten)]
+    pub run: Run,
+}
+
+#[derive(Debug, ClapArgs)]
+pub struct Run {
+    #[command(flatten)]
     pub start: Start,
+    #[command(flatten)]
+    pub supervision: Supervision,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Start a broker (the default command)
-    Start(Start),
+    Start(Run),
     /// Run a multi-node cluster on this machine
     Up(Up),
     /// Show local startup settings, or view and change the configs of a running cluster
@@ -31,6 +42,30 @@ pub enum Command {
     Secure(Secure),
     #[command(flatten)]
     Tool(chronik_cli::Command),
+    /// Print a script that makes a shell complete the commands and flags of chronik
+    Completions {
+        /// The shell that will run the script
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command
+    #[command(hide = true)]
+    ManPages {
+        /// Directory for the pages; created if missing
+        dir: PathBuf,
+    },
+}
+
+// Flags for programs that start Chronik as a child process. This is not a doc comment because clap would show it as the
+// description of the command.
+#[derive(Debug, ClapArgs)]
+pub struct Supervision {
+    /// When clients can connect, write the bound addresses to FILE as one line of JSON, and delete FILE on exit. With
+    /// -, print the line to standard output instead of the banner
+    #[arg(long, value_name = "FILE")]
+    pub ready_file: Option<PathBuf>,
+    /// Stop when the thread that started this process exits, for example because its process was killed (Linux only)
+    #[arg(long)]
+    pub stop_with_parent: bool,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -147,8 +182,9 @@ pub struct Up {
     /// Directory for the nodes' data and log files; created if missing
     #[arg(long, value_name = "DIR", default_value = "chronik-cluster")]
     pub data_dir: PathBuf,
-    /// Kafka port of the first node; the other nodes use the following ports
-    #[arg(long, value_name = "PORT", default_value = "9092", value_parser = clap::value_parser!(u16).range(1..))]
+    /// Kafka port of the first node; the other nodes use the following ports. With 0, the operating system chooses all
+    /// ports
+    #[arg(long, value_name = "PORT", default_value = "9092")]
     pub port: u16,
     /// Enable TLS and require password authentication. Stays enabled on later starts of this cluster
     #[arg(long)]
@@ -156,6 +192,11 @@ pub struct Up {
     /// Set a server.properties key on every node; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Store all data in a temporary directory that is deleted on exit
+    #[arg(long, conflicts_with = "data_dir")]
+    pub ephemeral: bool,
+    #[command(flatten)]
+    pub supervision: Supervision,
 }
 
 #[derive(Debug, Default, ClapArgs)]
@@ -185,9 +226,6 @@ pub struct Start {
     /// Store all data in a temporary directory that is deleted on exit
     #[arg(long, conflicts_with = "data_dir")]
     pub ephemeral: bool,
-    /// Stop when the parent process exits
-    #[arg(long, hide = true)]
-    pub stop_with_parent: bool,
     /// Allow listeners without authentication on non-loopback addresses. Any host that can connect gets access to the
     /// broker
     #[arg(long)]
@@ -212,7 +250,7 @@ mod tests {
     #[test]
     fn reference_page_lists_every_command() {
         let page = include_str!("../../../docs/reference/command-line.md");
-        for command in Args::command().get_subcommands().filter(|command| command.get_name() != "start") {
+        for command in Args::command().get_subcommands().filter(|command| !command.is_hide_set()) {
             let family = command.get_name();
             let names: Vec<String> = match command.has_subcommands() {
                 true => command.get_subcommands().map(|c| format!("`{family} {}`", c.get_name())).collect(),

@@ -7,8 +7,10 @@ mod config_show;
 mod ephemeral;
 mod exit;
 mod logging;
+mod manuals;
 mod port_owner;
 mod process_lookup;
+mod ready;
 mod recover;
 mod secure;
 mod settings;
@@ -32,7 +34,7 @@ fn main() -> ExitCode {
     }
     let args = args::Args::parse_from(argv);
     let result = match args.command {
-        Some(args::Command::Start(start)) => start::run(&start),
+        Some(args::Command::Start(run)) => start::run(&run),
         Some(args::Command::Up(up)) => up::run(&up),
         Some(args::Command::Config(config)) => match config.command {
             ConfigCommand::Remote(command) => return ExitCode::from(chronik_cli::run_config(&config.common, command)),
@@ -49,7 +51,9 @@ fn main() -> ExitCode {
         },
         Some(args::Command::Secure(secure)) => secure::run(&secure.command),
         Some(args::Command::Tool(command)) => return ExitCode::from(chronik_cli::run(command)),
-        None => start::run(&args.start),
+        Some(args::Command::Completions { shell }) => manuals::print_completions(shell),
+        Some(args::Command::ManPages { dir }) => manuals::write_man_pages(&dir),
+        None => start::run(&args.run),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -9,17 +9,19 @@ use chronik_broker::{Broker, DataDirError, REJOIN_INSTRUCTIONS, StartError};
 use chronik_env::real;
 use tracing::{info, warn};
 
-use crate::args::Start;
+use crate::args::{Run, VERSION};
 use crate::ephemeral::EphemeralDir;
 use crate::exit::Failure;
+use crate::ready::{Ready, ReadyFile};
 use crate::secure::token;
 use crate::{banner, logging, port_owner, process_lookup, settings};
 
-pub fn run(args: &Start) -> Result<(), Failure> {
+pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
     let started_at = Instant::now();
-    if args.stop_with_parent {
+    if supervision.stop_with_parent {
         real::stop_with_parent();
     }
+    let ready_file = ReadyFile::prepare(supervision.ready_file.as_deref())?;
     let ephemeral = args.ephemeral.then(EphemeralDir::create).transpose()?;
     let ephemeral_dir = ephemeral.as_ref().map(EphemeralDir::data_dir);
     if let Some(token) = args.join.as_ref().filter(|value| token::is_token(value)) {
@@ -31,7 +33,7 @@ pub fn run(args: &Start) -> Result<(), Failure> {
         warn!("{warning}");
     }
     let open_files = real::raise_open_file_limit();
-    info!(version = env!("CARGO_PKG_VERSION"), open_files, "starting broker");
+    info!(version = VERSION, open_files, "starting broker");
     let (env, tasks) =
         real::env(&real::Options::default()).map_err(|e| Failure::Fatal(format!("cannot start threads: {e}")))?;
     let settings::ResolvedSettings { settings, config, .. } = resolved;
@@ -57,8 +59,11 @@ pub fn run(args: &Start) -> Result<(), Failure> {
         }
         // Testcontainers and similar tools wait for this exact Kafka log message.
         info!("Transitioning from RECOVERY to RUNNING");
-        // The broker keeps running even if standard output is closed.
-        let _ = banner::print(&broker, &config, started_at.elapsed().as_millis() as u64);
+        let (ready, startup_ms) = (Ready::of_broker(&broker, &config), started_at.elapsed().as_millis() as u64);
+        if let Err(failure) = ready_file.announce(&ready, || banner::print(&ready, &config, startup_ms)) {
+            broker.shutdown().await;
+            return Err(failure);
+        }
         // Wait for a stop signal or a fatal broker error.
         let fatal_reason = tokio::select! {
             biased;

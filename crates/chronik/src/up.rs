@@ -1,7 +1,8 @@
 //! `chronik up`: runs a local cluster, one child process per node, until SIGTERM or SIGINT.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write, stdout};
+use std::io::{BufRead, BufReader, Write, stderr, stdout};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -11,11 +12,13 @@ use std::time::Duration;
 
 use chronik_config::HostPort;
 use chronik_env::fs::{DirLock, Disk};
-use chronik_env::real::{self, RealDisk};
+use chronik_env::real::{self, RealDisk, ReservedPort};
 use parking_lot::Mutex;
 
 use crate::args::Up;
+use crate::ephemeral::EphemeralDir;
 use crate::exit::Failure;
+use crate::ready::{Ready, ReadyFile};
 use crate::secure::directory::{self, SecureDir};
 use crate::{port_owner, process_lookup};
 
@@ -32,8 +35,6 @@ const FIRST_HTTP_PORT: u16 = 9644;
 const INTER_NODE_PORT_OFFSET: u16 = 100;
 /// The subdirectory in which a secure cluster stores its certificates and credentials.
 const SECURE_SUBDIR: &str = "secure";
-/// The prefix of the last line of the startup banner, which signals that a node is ready.
-const READY_MARKER: &str = "Try:";
 
 struct Node {
     id: u16,
@@ -65,6 +66,9 @@ impl Node {
         };
         command.args(["--http", &self.http.to_string()]);
         command.args(["--node-id", &self.id.to_string(), "--join", &addresses.join(",")]);
+        if args.ephemeral {
+            command.args(["--set", "flush.mode=async"]);
+        }
         args.set.iter().for_each(|pair| {
             command.args(["--set", pair]);
         });
@@ -95,11 +99,18 @@ impl NodeProcesses {
 }
 
 pub fn run(args: &Up) -> Result<(), Failure> {
-    let dir = std::path::absolute(&args.data_dir).unwrap_or_else(|_| args.data_dir.clone());
+    if args.supervision.stop_with_parent {
+        real::stop_with_parent();
+    }
+    let ready_file = ReadyFile::prepare(args.supervision.ready_file.as_deref())?;
+    let ephemeral = args.ephemeral.then(EphemeralDir::create).transpose()?;
+    let dir = ephemeral.as_ref().map_or_else(|| args.data_dir.clone(), EphemeralDir::data_dir);
+    let dir = std::path::absolute(&dir).unwrap_or(dir);
     fs::create_dir_all(&dir).map_err(|e| Failure::Config(format!("{}: {e}", dir.display())))?;
     let _lock = lock(&dir)?;
     let is_secure = args.secure || dir.join(SECURE_SUBDIR).exists();
-    let (addresses, port_warnings) = choose_addresses(args, node_count(args, &dir)?, is_secure)?;
+    let mut ports = Ports::default();
+    let addresses = choose_addresses(args, node_count(args, &dir)?, is_secure, &mut ports)?;
     let settings = is_secure.then(|| prepare_tls(&dir, &addresses)).transpose()?;
     let nodes = Arc::new(plan_nodes(&addresses, &dir, settings.as_deref()));
     let running = Arc::new(Mutex::new(NodeProcesses::default()));
@@ -107,23 +118,19 @@ pub fn run(args: &Up) -> Result<(), Failure> {
 
     let started: Result<Vec<_>, _> = nodes.iter().map(|node| start(node, args, &nodes, &running)).collect();
     let mut children = started.inspect_err(|_| running.lock().stop())?;
-    if let Some(node) = wait_until_ready(&mut children).map(|index| &nodes[index]) {
+    let secure_dir = is_secure.then(|| dir.join(SECURE_SUBDIR));
+    let ready = wait_until_ready(&mut children).map_err(|index| startup_failure(&nodes[index], args));
+    let announced = ready.and_then(|ready| {
+        ready_file.announce(&ready, || print(&nodes, &children, &ports.warnings, secure_dir.as_deref(), args))
+    });
+    if let Err(failure) = announced {
         let was_stopping = running.lock().is_stopping;
         running.lock().stop();
         children.iter_mut().for_each(|child| drop(child.wait()));
-        let failure = || {
-            let (id, log, data) = (node.id, last_lines(&node.log), node.data_dir.display());
-            Failure::Fatal(format!(
-                "node {id} failed to start; its log ends with:\n\
-                     {log}\n\
-                     If the node was removed from the cluster, or you want to discard its data and start it empty, move {data} elsewhere"
-            ))
-        };
-        return if was_stopping { Ok(()) } else { Err(failure()) };
+        return if was_stopping { Ok(()) } else { Err(failure) };
     }
-    // The cluster keeps running even if standard output is closed.
-    let _ = print(&nodes, &children, &port_warnings, is_secure.then(|| dir.join(SECURE_SUBDIR)).as_deref());
-    let watch = |(index, child)| watch(nodes.clone(), index, child, args, running.clone());
+    let uses_stdout = !ready_file.is_stdout();
+    let watch = |(index, child)| watch(nodes.clone(), index, child, args, running.clone(), uses_stdout);
     let waits: Vec<_> = (0..).zip(children).map(watch).collect();
     let all_joined = waits.into_iter().map(thread::JoinHandle::join).all(|joined| joined.is_ok());
     // Wait for a signal even if all children have exited, because the user may have restarted them manually.
@@ -134,6 +141,18 @@ pub fn run(args: &Up) -> Result<(), Failure> {
         thread::sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+fn startup_failure(node: &Node, args: &Up) -> Failure {
+    let mut message = format!("node {} failed to start; its log ends with:\n{}", node.id, last_lines(&node.log));
+    if !args.ephemeral {
+        message += &format!(
+            "\nIf the node was removed from the cluster, or you want to discard its data and start it empty, move {} \
+             elsewhere",
+            node.data_dir.display()
+        );
+    }
+    Failure::Fatal(message)
 }
 
 /// Locks the cluster directory. Fails if another process is already running this cluster.
@@ -201,18 +220,31 @@ fn prepare_tls(dir: &Path, addresses: &[NodeAddresses]) -> Result<PathBuf, Failu
     Ok(settings)
 }
 
-/// Assigns each node its ports, which are the same on every start if they are free. Also returns a warning for each
-/// port that was in use and had to be replaced.
-fn choose_addresses(args: &Up, count: u16, is_secure: bool) -> Result<(Vec<NodeAddresses>, Vec<String>), Failure> {
-    let mut port_warnings = Vec::new();
-    let listen = allocate_ports(args.port, count, &mut port_warnings)?;
-    let inter_node = match is_secure {
-        true => allocate_ports(args.port.saturating_add(INTER_NODE_PORT_OFFSET), count, &mut port_warnings)?,
-        false => listen.clone(),
+/// The results of choosing ports, besides the addresses.
+#[derive(Default)]
+struct Ports {
+    /// A message for each port that was in use and had to be replaced.
+    warnings: Vec<String>,
+    /// The ports that the operating system chose. They stay reserved so that a node can restart on them.
+    reserved: Vec<ReservedPort>,
+}
+
+/// Assigns each node its ports. Unless `--port` is 0, they are the same on every start if they are free.
+fn choose_addresses(args: &Up, count: u16, is_secure: bool, ports: &mut Ports) -> Result<Vec<NodeAddresses>, Failure> {
+    let mut allocate = |first| match args.port {
+        0 => (0..count).map(|_| reserve_port(&mut ports.reserved)).collect(),
+        _ => allocate_ports(first, count, &mut ports.warnings),
     };
-    let http = allocate_ports(FIRST_HTTP_PORT, count, &mut port_warnings)?;
-    let all = listen.into_iter().zip(inter_node).zip(http);
-    Ok((all.map(|((clients, nodes), http)| NodeAddresses { clients, nodes, http }).collect(), port_warnings))
+    let listen = allocate(args.port)?;
+    let inter_node =
+        if is_secure { allocate(args.port.saturating_add(INTER_NODE_PORT_OFFSET))? } else { listen.clone() };
+    let all = listen.into_iter().zip(inter_node).zip(allocate(FIRST_HTTP_PORT)?);
+    Ok(all.map(|((clients, nodes), http)| NodeAddresses { clients, nodes, http }).collect())
+}
+
+fn reserve_port(reserved: &mut Vec<ReservedPort>) -> Result<SocketAddr, Failure> {
+    let port = ReservedPort::on_loopback().map_err(|e| Failure::Fatal(format!("cannot find a free port: {e}")))?;
+    Ok(reserved.push_mut(port).address)
 }
 
 /// Returns `count` consecutive loopback ports starting at `first`. Each port that is in use is replaced by the next
@@ -254,7 +286,7 @@ fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<NodeProcesses>) -
     let log = File::options().create(true).append(true).open(&node.log);
     let log = log.map_err(|e| Failure::Config(format!("{}: {e}", node.log.display())))?;
     let mut command = node.command(args, all)?;
-    command.arg("--stop-with-parent");
+    command.args(["--stop-with-parent", "--ready-file", "-"]);
     // Each node gets its own process group, so Ctrl-C reaches only this process, which then stops the nodes.
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
     let mut running = running.lock();
@@ -268,21 +300,20 @@ fn start(node: &Node, args: &Up, all: &[Node], running: &Mutex<NodeProcesses>) -
 
 /// Waits until all nodes are ready, or returns the index of the first node that exits before it is ready. It returns
 /// early because the remaining nodes might wait for the failed one forever.
-fn wait_until_ready(children: &mut [Child]) -> Option<usize> {
-    let (sender, receiver) = mpsc::channel();
+fn wait_until_ready(children: &mut [Child]) -> Result<Ready, usize> {
+    let (sender, receiver) = mpsc::sync_channel(children.len());
     for (index, child) in children.iter_mut().enumerate() {
         let (output, sender) = (child.stdout.take(), sender.clone());
         thread::spawn(move || {
-            let mut lines = output.into_iter().flat_map(|output| BufReader::new(output).lines()).map_while(Result::ok);
-            let is_ready = lines.any(|line| line.starts_with(READY_MARKER));
+            let line = output.and_then(|output| BufReader::new(output).lines().next()?.ok());
+            let ready = line.and_then(|line| serde_json::from_str::<Ready>(&line).ok());
             // A send error is ignored: it only means that another node failed to start and the caller has stopped
             // waiting.
-            let _ = sender.send((!is_ready).then_some(index));
-            // Keep draining the pipe, so that the node never blocks on or fails a write to standard output.
-            lines.for_each(drop);
+            let _ = sender.send(ready.map(|ready| (index, ready)).ok_or(index));
         });
     }
-    receiver.iter().take(children.len()).find_map(|failed| failed)
+    let members: BTreeMap<_, _> = receiver.iter().take(children.len()).collect::<Result<_, _>>()?;
+    Ok(Ready::of_cluster(members.into_values().collect()))
 }
 
 fn last_lines(log: &Path) -> String {
@@ -292,7 +323,13 @@ fn last_lines(log: &Path) -> String {
     lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
-fn print(nodes: &[Node], children: &[Child], port_warnings: &[String], secure: Option<&Path>) -> std::io::Result<()> {
+fn print(
+    nodes: &[Node],
+    children: &[Child],
+    port_warnings: &[String],
+    secure: Option<&Path>,
+    args: &Up,
+) -> std::io::Result<()> {
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
     let mut out = stdout().lock();
     writeln!(out, "Chronik {}: {} nodes are ready", env!("CARGO_PKG_VERSION"), nodes.len())?;
@@ -320,7 +357,8 @@ fn print(nodes: &[Node], children: &[Child], port_warnings: &[String], secure: O
             )?;
         }
     }
-    writeln!(out, "Press Ctrl-C to stop the nodes. Their data is kept for the next start.")?;
+    let data = if args.ephemeral { "deleted on exit" } else { "kept for the next start" };
+    writeln!(out, "Press Ctrl-C to stop the nodes. Their data is {data}.")?;
     out.flush()
 }
 
@@ -331,6 +369,7 @@ fn watch(
     mut child: Child,
     args: &Up,
     running: Arc<Mutex<NodeProcesses>>,
+    uses_stdout: bool,
 ) -> thread::JoinHandle<()> {
     let restart_command = nodes[index].command(args, &nodes).map(|command| shell_command_line(&command));
     thread::spawn(move || {
@@ -338,8 +377,9 @@ fn watch(
         if !running.lock().is_stopping {
             let exit_status = exit.map_or_else(|e| e.to_string(), |status| status.to_string());
             let (id, restart_command) = (nodes[index].id, restart_command.unwrap_or_default());
-            // The other nodes keep running even if standard output is closed.
-            let _ = writeln!(stdout(), "node {id} exited: {exit_status}\n  start it again with: {restart_command}");
+            let out: &mut dyn Write = if uses_stdout { &mut stdout() } else { &mut stderr() };
+            // The other nodes keep running even if the stream is closed.
+            let _ = writeln!(out, "node {id} exited: {exit_status}\n  start it again with: {restart_command}");
         }
     })
 }

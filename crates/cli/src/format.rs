@@ -2,8 +2,9 @@
 
 use std::io::{self, Write};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use chronik_client::FetchedRecord;
-use chronik_protocol::base64;
 use chronik_protocol::records::Record;
 use serde_json::{Map, Value, json};
 
@@ -195,7 +196,7 @@ fn to_json_string(field: Option<&[u8]>) -> Value {
 }
 
 fn to_json_base64(field: Option<&[u8]>) -> Value {
-    field.map_or(Value::Null, |bytes| Value::String(base64::encode(bytes)))
+    field.map_or(Value::Null, |bytes| Value::String(BASE64.encode(bytes)))
 }
 
 #[cfg(test)]

@@ -180,3 +180,19 @@ fn write_row(page: &mut String, key: &Key) {
     let (config_type, default, doc) = (key.config_type.as_str(), default_text(key), key.doc.replace('|', "\\|"));
     writeln!(page, "| `{}` | {config_type} | {default} | {doc} |", key.name).expect("writing to a String cannot fail");
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// If `WRITE_PAGE` is set, as it is by `cargo xtask docs`, this test regenerates the page before comparing it.
+    #[test]
+    fn the_reference_page_matches_the_settings_table() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
+        if std::env::var_os("WRITE_PAGE").is_some() {
+            std::fs::write(path, reference_markdown()).expect("failed to write docs/reference/configuration.md");
+        }
+        let is_current = std::fs::read_to_string(path).is_ok_and(|page| page == reference_markdown());
+        assert!(is_current, "docs/reference/configuration.md is out of date; run `cargo xtask docs`");
+    }
+}

@@ -289,5 +289,5 @@ fn has_shared_prefix(variable: &str) -> bool {
 }
 
 fn is_likely_typo(name: &str, suggestion: &str) -> bool {
-    crate::suggestion::edit_distance(name, suggestion) <= 2
+    strsim::levenshtein(name, suggestion) <= 2
 }

@@ -231,8 +231,11 @@ mod tests {
     #[test]
     fn malformed_and_local_only_messages_are_rejected() {
         assert!(matches!(decode(b"\xff\xff", parse_change), Err(MessageError::Protobuf(_))));
-        // `MsgHup` is internal to a node and must not be accepted from the network.
-        let local = WireMessage { kind: MessageType::MsgHup as i32, ..WireMessage::default() };
-        assert_eq!(decode(&local.encode_to_vec(), parse_change), Err(MessageError::UnknownType(0)));
+        // These types are internal to a node. `MsgPropose` would also make the Raft library parse the sender's bytes
+        // with protobuf 2, which can overflow the stack (RUSTSEC-2024-0437, see `deny.toml`).
+        for kind in [MessageType::MsgHup as i32, MessageType::MsgPropose as i32] {
+            let local = WireMessage { kind, ..WireMessage::default() };
+            assert_eq!(decode(&local.encode_to_vec(), parse_change), Err(MessageError::UnknownType(kind)));
+        }
     }
 }

@@ -15,8 +15,10 @@ mod groups;
 
 use std::fmt;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use chronik_protocol::base64;
+use chronik_protocol::id::{decode_id, encode_id};
 use chronik_protocol::types::TopicId;
 use prost::Message;
 use serde::de::{Error, Visitor};
@@ -66,16 +68,14 @@ impl Id {
 /// Serializes the ID in base64, as Kafka's tools print it.
 impl Serialize for Id {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&base64::encode_id(self.uuid()))
+        serializer.serialize_str(&encode_id(self.uuid()))
     }
 }
 
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        base64::decode_id(&text)
-            .map(Id::from)
-            .ok_or_else(|| D::Error::custom("invalid ID: expected a base64-encoded UUID"))
+        decode_id(&text).map(Id::from).ok_or_else(|| D::Error::custom("invalid ID: expected a base64-encoded UUID"))
     }
 }
 
@@ -85,7 +85,7 @@ mod opaque_bytes {
 
     pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
-            true => serializer.serialize_str(&base64::encode(bytes)),
+            true => serializer.serialize_str(&BASE64.encode(bytes)),
             false => serializer.serialize_bytes(bytes),
         }
     }

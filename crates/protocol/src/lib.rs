@@ -32,13 +32,13 @@
 //! ```
 
 pub mod api;
-pub mod base64;
 pub mod batch;
 pub mod builder;
 pub mod compression;
 pub mod error;
 mod fields;
 pub mod frame;
+pub mod id;
 pub mod messages;
 pub mod peer;
 pub mod records;

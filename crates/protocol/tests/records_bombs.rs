@@ -1,6 +1,9 @@
 //! Tests that decompression bombs use a bounded amount of memory. This file has a single test because peak memory usage
-//! is measured per process.
+//! is measured per process, through `/proc`.
+#![cfg(target_os = "linux")]
 
+#[allow(dead_code, reason = "this test uses only some of the helpers")]
+#[path = "integration/records_support/mod.rs"]
 mod records_support;
 
 use std::io::{self, Read, Write};

@@ -4,6 +4,8 @@
 //! A public-key signature is always required. Unsigned tokens and tokens signed with a shared secret are rejected
 //! (CVE-2026-33557).
 
+mod signature;
+
 use std::sync::Arc;
 
 use jsonwebtoken::errors::ErrorKind;
@@ -155,6 +157,7 @@ fn verify_and_decode(token: &str, header: &Header, key: &Jwk, expected: &Expecte
         validation.set_audience(&expected.audiences);
         validation.required_spec_claims.insert("aud".to_owned());
     }
+    signature::install_provider();
     jsonwebtoken::decode(token, &key, &validation).map(|data| data.claims).map_err(|error| match error.into_kind() {
         ErrorKind::InvalidIssuer => BearerError::Issuer,
         ErrorKind::InvalidAudience => BearerError::Audience,

@@ -20,6 +20,7 @@
 //! // The same seed replays identically.
 //! assert_eq!(chronik_sim::run(0, 1).trace, result.trace);
 //! ```
+#![cfg(feature = "simulator")]
 
 mod checks;
 mod clients;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use chronik_env::fs::{Disk, read_file, replace_file};
-pub use chronik_protocol::base64::{decode_id, encode_id};
+pub use chronik_protocol::id::{decode_id, encode_id};
 use chronik_protocol::types::TopicId;
 
 use crate::checkpoint::parse_number;

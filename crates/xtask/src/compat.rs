@@ -1,16 +1,18 @@
 //! Runs the upstream test suites of librdkafka, franz-go and the `rdkafka` and `rskafka` crates against a broker. Each
 //! test runs in its own process with a timeout. The results are published in `docs/compatibility.md`.
 
+mod process;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::clients;
-use crate::clients::process::{Broker, ProcessError, Program, output_of, run_logged};
+use self::process::{Broker, ProcessError, Program, output_of, run_logged};
 use crate::docs::{COLUMNS, record_outcomes};
 use crate::run::{Failed, cargo, root, run, target_dir};
+use crate::{python, system};
 
 /// Timeout for one test, unless it is listed in [`SLOW_TESTS`].
 const TEST_TIMEOUT: Duration = Duration::from_secs(240);
@@ -54,55 +56,33 @@ const SINGLE_NODE: &str = COLUMNS[0];
 const CLUSTER: &str = COLUMNS[1];
 const KAFKA: &str = COLUMNS[2];
 
-const USAGE: &str = "[--broker FILE] [--nodes N | --bootstrap HOST:PORT --name NAME] [--only SUITE] [--test NAME,..]";
-
-#[derive(Default)]
-struct Options {
-    /// Path to the Chronik binary. If `None`, a release binary is built.
-    broker: Option<String>,
-    /// Number of nodes in the cluster. `None` starts a standalone broker.
+/// The options of `cargo xtask compat`.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The Chronik binary [default: a release build]
+    #[arg(long, value_name = "FILE")]
+    broker: Option<PathBuf>,
+    /// Start a cluster with this many nodes instead of a standalone broker
+    #[arg(long, value_name = "N", conflicts_with = "name")]
     nodes: Option<String>,
-    /// Address of a running broker to test instead of starting one.
+    /// Test this running broker instead of starting one
+    #[arg(long, value_name = "HOST:PORT", requires = "name")]
     bootstrap: Option<String>,
-    /// The column of the compatibility table in which the results are recorded. Each column stands for one broker
-    /// setup.
-    column: String,
+    /// The column of the compatibility table in which to record the results of --bootstrap
+    #[arg(long, value_parser = COLUMNS)]
+    name: Option<String>,
+    /// Run only this suite
+    #[arg(long, value_name = "SUITE")]
     only: Option<String>,
-    /// Name prefixes of the tests to run. An empty list selects all tests.
+    /// Run only the tests whose names start with one of these prefixes
+    #[arg(long = "test", value_name = "NAME,...", value_delimiter = ',')]
     tests: Vec<String>,
 }
 
 impl Options {
-    fn parse(args: &[String]) -> Result<Self, Failed> {
-        let (mut broker, mut nodes, mut bootstrap, mut name) = (None, None, None, None);
-        let (mut only, mut tests) = (None, None);
-        let mut args = args.iter();
-        while let Some(arg) = args.next() {
-            let slot = match arg.as_str() {
-                "--broker" => &mut broker,
-                "--nodes" => &mut nodes,
-                "--bootstrap" => &mut bootstrap,
-                "--name" => &mut name,
-                "--only" => &mut only,
-                "--test" => &mut tests,
-                _ => return Err(Failed(format!("unknown argument {arg}; usage: {USAGE}"))),
-            };
-            *slot = Some(args.next().ok_or_else(|| Failed(format!("{arg} requires a value")))?.clone());
-        }
-        let tests = tests.map(|names| names.split(',').map(str::to_owned).collect()).unwrap_or_default();
-        let column = match (&bootstrap, name, &nodes) {
-            (None, None, None) => SINGLE_NODE.to_owned(),
-            (None, None, Some(_)) => CLUSTER.to_owned(),
-            (Some(_), Some(name), None) if COLUMNS.contains(&name.as_str()) => name,
-            (None, Some(name), None) if name == KAFKA && only.as_deref() == Some(SECURED) => name,
-            _ => {
-                return Err(Failed(format!(
-                    "--bootstrap requires --name {} and cannot be combined with --nodes",
-                    COLUMNS.join(" or ")
-                )));
-            }
-        };
-        Ok(Options { broker, nodes, bootstrap, column, only, tests })
+    /// Returns the column of the compatibility table in which the results are recorded.
+    fn column(&self) -> &str {
+        self.name.as_deref().unwrap_or(if self.nodes.is_some() { CLUSTER } else { SINGLE_NODE })
     }
 
     fn selects(&self, test: &Test) -> bool {
@@ -140,8 +120,12 @@ struct Test {
 
 /// Builds the selected suites, runs them against one broker and records the results. Results for other brokers and
 /// suites are kept.
-pub fn measure(args: &[String]) -> Result<(), Failed> {
-    let options = Options::parse(args)?;
+pub fn measure(options: &Options) -> Result<(), Failed> {
+    // Only the secured suite can start Apache Kafka by itself.
+    let starts_kafka = options.column() == KAFKA && options.only.as_deref() == Some(SECURED);
+    if options.name.is_some() && options.bootstrap.is_none() && !starts_kafka {
+        return Err(Failed("--name requires --bootstrap".into()));
+    }
     let dir = target_dir().join("compat");
     fs::create_dir_all(dir.join("logs")).map_err(|e| failed(&dir, &e))?;
     let sources = fetch(&dir)?;
@@ -151,7 +135,7 @@ pub fn measure(args: &[String]) -> Result<(), Failed> {
             continue;
         }
         let started =
-            options.bootstrap.is_none().then(|| start_broker(&binary, &dir, &options, suite, settings)).transpose()?;
+            options.bootstrap.is_none().then(|| start_broker(&binary, &dir, options, suite, settings)).transpose()?;
         let bootstrap = started.as_ref().map(Broker::bootstrap).or(options.bootstrap.as_deref());
         let bootstrap = bootstrap.ok_or_else(|| Failed("no broker address is available".into()))?;
         let tests = match suite {
@@ -159,11 +143,11 @@ pub fn measure(args: &[String]) -> Result<(), Failed> {
             "franz-go" => franz_go(&dir, bootstrap)?,
             name => crate_tests(&dir, &sources, name, bootstrap)?,
         };
-        run_suite(&dir, &options, suite, &tests)?;
+        run_suite(&dir, options, suite, &tests)?;
         started.map_or(Ok(()), Broker::stop).map_err(|e| Failed(e.to_string()))?;
     }
     if options.bootstrap.is_none() && options.only.as_deref().is_none_or(|only| only == SECURED) {
-        run_suite(&dir, &options, SECURED, &librdkafka_secured(&dir, &sources, &binary, &options)?)?;
+        run_suite(&dir, options, SECURED, &librdkafka_secured(&dir, &sources, &binary, options)?)?;
     }
     Ok(())
 }
@@ -172,7 +156,7 @@ fn run_suite(dir: &Path, options: &Options, suite: &str, tests: &[Test]) -> Resu
     if tests.is_empty() {
         return Err(Failed(format!("found no tests in the suite {suite}")));
     }
-    let column = &options.column;
+    let column = options.column();
     let mut results = BTreeMap::new();
     for test in tests.iter().filter(|test| options.selects(test)) {
         let log = dir.join("logs").join(format!("{column}-{suite}-{}.log", test.name.replace("::", ".")));
@@ -186,12 +170,11 @@ fn run_suite(dir: &Path, options: &Options, suite: &str, tests: &[Test]) -> Resu
 
 /// Returns the absolute form of `path` or, if it is `None`, builds a release binary of Chronik. The binary also acts as
 /// Kafka's command-line tools when invoked under their names.
-pub fn binary(path: Option<&str>) -> Result<PathBuf, Failed> {
-    if let Some(path) = path {
-        return fs::canonicalize(path).map_err(|e| failed(Path::new(path), &e));
+fn binary(path: Option<&Path>) -> Result<PathBuf, Failed> {
+    match path {
+        Some(path) => fs::canonicalize(path).map_err(|e| failed(path, &e)),
+        None => system::optimized_broker("release"),
     }
-    run(&mut cargo(&["build", "--quiet", "--release", "-p", "chronik"]))?;
-    Ok(target_dir().join("release").join("chronik"))
 }
 
 fn start_broker(
@@ -202,11 +185,7 @@ fn start_broker(
     settings: &[&str],
 ) -> Result<Broker, Failed> {
     let log = dir.join("logs").join(format!("broker-{suite}.log"));
-    let started = match &options.nodes {
-        Some(nodes) => Broker::start_cluster(binary, &log, nodes, settings),
-        None => Broker::start_with(binary, &log, settings),
-    };
-    started.map_err(|e| Failed(e.to_string()))
+    Broker::start(binary, &log, options.nodes.as_deref(), settings).map_err(|e| Failed(e.to_string()))
 }
 
 fn failed(path: &Path, error: &io::Error) -> Failed {
@@ -298,18 +277,17 @@ fn librdkafka(dir: &Path, sources: &Path, binary: &Path, bootstrap: &str) -> Res
 
 fn librdkafka_secured(dir: &Path, sources: &Path, binary: &Path, options: &Options) -> Result<Vec<Test>, Failed> {
     let (tests, names) = build_librdkafka(dir, sources)?;
-    let mut brokers = Program::new(clients::python().map_err(|e| Failed(e.to_string()))?)
-        .args([root().join("tests").join("compat").join("secured.py"), "--broker".into(), binary.into()])
+    let brokers = Program::new(python::test_tool("python")?.get_program())
+        .args(["-B", "-m", "system.compat", "--broker"])
+        .args([binary])
         .args(options.nodes.iter().flat_map(|nodes| ["--nodes", nodes]))
-        .env("PYTHONDONTWRITEBYTECODE", "1");
-    if options.column == KAFKA {
-        brokers = brokers.args(["--apache".into(), clients::apps().map_err(|e| Failed(e.to_string()))?]);
-    }
+        .args((options.column() == KAFKA).then_some("--apache"))
+        .env("PYTHONPATH", root().join("tests"));
     let test = |&(number, protocol, part): &(&str, &str, &str)| {
         let file = names.iter().find(|name| name.starts_with(number));
         let file = file.ok_or_else(|| Failed(format!("librdkafka has no test {number}")))?;
         let name = [file, protocol, part].join("::").trim_end_matches(':').to_owned();
-        let work = dir.join("logs").join(format!("{}-{}", options.column, name.replace("::", ".")));
+        let work = dir.join("logs").join(format!("{}-{}", options.column(), name.replace("::", ".")));
         let runner = brokers.clone().args(["--work".into(), work]).args([protocol, "./test-runner"]);
         Ok(librdkafka_test(runner.env("SUBTESTS", part), &tests, name))
     };
@@ -380,7 +358,7 @@ fn executables(cargo_output: &str) -> Vec<(String, PathBuf)> {
 
 /// Builds the tests of franz-go's `kgo` package into `dir`, which must contain a `logs` directory. Returns the test
 /// binary and the package directory in which to run it.
-pub fn build_franz_go(dir: &Path) -> Result<(PathBuf, PathBuf), Failed> {
+fn build_franz_go(dir: &Path) -> Result<(PathBuf, PathBuf), Failed> {
     let go = |args: &[&str], dir: &Path| Program::new("go").args(args).env("GOTOOLCHAIN", "local").dir(dir);
     let client = root().join("tests").join("clients").join("franz-go");
     run_build_step(dir, "fetch-franz-go", &go(&["mod", "download", FRANZ_GO], &client))?;

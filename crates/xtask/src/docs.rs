@@ -15,8 +15,7 @@ use crate::run::{Failed, cargo, read, root, run};
 type Page = (PathBuf, String);
 
 fn pages() -> Result<Vec<Page>, Failed> {
-    let mut pages = vec![(root().join("docs/reference/configuration.md"), chronik_config::reference_markdown())];
-    pages.extend(results::pages()?);
+    let mut pages = results::pages()?;
     pages.push(compatibility::page()?);
     Ok(pages)
 }
@@ -24,9 +23,9 @@ fn pages() -> Result<Vec<Page>, Failed> {
 /// Writes every generated page and chart.
 pub fn write() -> Result<(), Failed> {
     pages()?.iter().try_for_each(write_page)?;
-    // The protocol crate is slow to compile, so xtask does not link it. A test in that crate writes and checks the page
-    // that lists the supported Kafka APIs.
-    run(cargo(&["test", "-p", "chronik-protocol", "reference_page"]).env("WRITE_PAGE", "1"))
+    // xtask links no Chronik crate, so that it compiles quickly. Tests in the protocol and config crates write and
+    // check the pages that list the Kafka APIs and the settings.
+    run(cargo(&["test", "--quiet", "--lib", "reference_page"]).env("WRITE_PAGE", "1"))
 }
 
 /// Returns one message for each stale generated file, broken link and page that is missing from the book.

@@ -9,8 +9,6 @@ use std::process::Command;
 
 use crate::run::{Failed, cargo, root, run as run_command, target_dir};
 
-const USAGE: &str = "usage: cargo xtask fuzz [SECONDS_PER_TARGET] [TARGET...]";
-const DEFAULT_SECONDS: u64 = 60;
 /// Time after which libFuzzer reports an input as a hang. It exceeds what any input needs on a busy machine.
 const TIMEOUT_SECONDS: u32 = 20;
 /// libFuzzer's limit on resident memory. It is the only limit on allocations made by C code.
@@ -30,23 +28,29 @@ const INSTRUMENTATION_FLAGS: &[&str] = &[
     "-Cforce-frame-pointers=yes",
 ];
 
+/// The options of `cargo xtask fuzz`.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Seconds for each target
+    #[arg(default_value_t = 60)]
+    pub seconds: u64,
+    /// The targets to fuzz [default: all]
+    pub targets: Vec<String>,
+}
+
 /// Fuzzes each selected target for the given number of seconds and prints its execution count.
 ///
 /// # Errors
-/// Fails if the arguments are invalid, the build fails, or a target crashes, hangs or exceeds its memory limit. The
+/// Fails if a target is unknown, the build fails, or a target crashes, hangs or exceeds its memory limit. The
 /// target's log file names the failing input.
-pub fn run(args: &[String]) -> Result<(), Failed> {
-    let (seconds, selected) = match args.first().map(|first| first.parse::<u64>()) {
-        Some(Ok(seconds)) => (seconds, &args[1..]),
-        Some(Err(_)) if args[0].starts_with('-') => return Err(Failed(USAGE.into())),
-        _ => (DEFAULT_SECONDS, args),
-    };
+pub fn run(options: &Options) -> Result<(), Failed> {
+    let (seconds, selected) = (options.seconds, &options.targets);
     let table = root().join(TARGETS_FILE);
     let text = fs::read_to_string(&table).map_err(|e| Failed(format!("cannot read {}: {e}", table.display())))?;
     let all = targets(&text);
     if let Some(unknown) = selected.iter().find(|name| all.iter().all(|(target, _)| target != *name)) {
         let names: Vec<_> = all.iter().map(|(name, _)| name.as_str()).collect();
-        return Err(Failed(format!("unknown target {unknown}: expected one of {}\n{USAGE}", names.join(", "))));
+        return Err(Failed(format!("unknown target {unknown}: expected one of {}", names.join(", "))));
     }
     let binary = build()?;
     let mut failures = Vec::new();

@@ -1,82 +1,96 @@
 //! Developer tasks, run as `cargo xtask <command>`. Run it without a command to list them.
 
-mod apps;
-mod chaos;
-mod clients;
 mod compat;
+mod dist;
 mod docs;
-mod floods;
 mod fuzz;
-mod kill;
+mod long_runs;
+mod python;
 mod run;
-mod security;
+mod setup;
+mod steps;
+mod system;
 mod test;
 mod tidy;
 
 use std::process::ExitCode;
 
-const USAGE: &str = "\
-Usage: cargo xtask <command>
+use clap::{Args, Parser};
 
-Commands:
-  test [--only STEP]
-      Install the test dependencies and run all test steps, or only STEP.
-  clients [BROKER] [--bootstrap HOST:PORT] [--nodes N] [--only CLIENT] [--logs DIR]
-      Run the integration tests with real Kafka clients. BROKER is the path of a Chronik binary.
-  compat [--only SUITE] [--test NAME,..]
-      Run the Kafka clients' own test suites and record the results. See docs/compatibility.md for more options.
-  tidy
-      Check crate dependencies, module layering, banned calls, file sizes and generated documentation.
-  docs
-      Regenerate the generated documentation pages.
-  fuzz [SECONDS] [TARGET...]
-      Fuzz the given targets (default: all) for SECONDS each (default: 60).
-  sim [SEEDS] [FIRST] [BROKERS]
-      Simulate BROKERS standalone brokers (default: 1) for SEEDS seeds (default: 1000) from seed FIRST (default: 0).
-  sim-quorum [SEEDS] [FIRST] [BROKERS]
-      Like sim, but simulate a cluster of BROKERS nodes (default: 3) that share a metadata quorum.
-  chaos [MINUTES] [SEED] [--secure] [--previous BINARY]
-      Inject random faults into a three-node cluster for MINUTES (default: 10). --previous first upgrades from BINARY.
-  apps [BROKER] [--only APP] [--apache | --secure]
-      Run Apache Kafka's applications against a three-node cluster while its nodes are killed and stopped in turn.
-  floods [MINUTES]
-      Flood a secured broker with connections for MINUTES (default: 10), and check its memory use and client latency.
-  tls-cost
-      Compare the CPU time and throughput of large produce and fetch requests with and without TLS.
-  auth-timing
-      Compare how long authentication takes to fail for an unknown user and for a wrong password.
-  security [BROKER] [--only PART]
-      Test real clients with each authentication mechanism against a secured three-node cluster.
-  injected-faults [SEEDS]
-      Inject known bugs into the simulations and report how many seeds detect each one. The consensus simulation
-      runs SEEDS seeds (default: 2000), the replication simulation SEEDS * 10, and the broker simulation SEEDS / 100.
-  bench [ARGS...]
-      Benchmark Chronik against other brokers. See `cargo xtask bench --help`.
-";
+/// Developer tasks for Chronik.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Run the lints and tests. Needs no root, and installs nothing outside the target directory
+    Test(test::Options),
+    /// Install the Debian packages that `test --full`, `nightly` and `dist` need. Uses sudo unless run as root
+    Setup,
+    /// Build the broker and run pytest in tests/, for example `cargo xtask system system/clients -k java`
+    System(Arguments),
+    /// Check crate dependencies, module layering, banned calls, file sizes and generated documentation
+    Tidy,
+    /// Regenerate the generated documentation pages
+    Docs,
+    /// Build and test the release files: archives, Debian packages, container images and Python wheels
+    Dist(dist::Options),
+    /// Run the long tests with a random seed
+    Nightly(long_runs::Nightly),
+    /// Simulate standalone brokers
+    Sim(long_runs::Simulation),
+    /// Simulate a cluster
+    SimQuorum(long_runs::Simulation),
+    /// Inject known bugs into the simulations and report how many seeds detect each one
+    InjectedFaults {
+        /// Seeds for the consensus simulation. Replication runs 10 times as many, and the broker simulation 1/100
+        #[arg(default_value_t = 2_000)]
+        seeds: u64,
+    },
+    /// Fuzz the decoders of untrusted bytes with libFuzzer
+    Fuzz(fuzz::Options),
+    /// Inject random faults into a three-node cluster
+    Chaos(long_runs::Chaos),
+    /// Run Apache Kafka's applications against a three-node cluster while its nodes are killed and stopped in turn
+    Apps(Arguments),
+    /// Flood a secured broker with connections, and check its memory use and client latency
+    Floods(Arguments),
+    /// Compare the CPU time and throughput of large produce and fetch requests with and without TLS
+    TlsCost(Arguments),
+    /// Compare how long authentication takes to fail for an unknown user and for a wrong password
+    AuthTiming(Arguments),
+    /// Run the Kafka clients' own test suites and record the results in docs/compatibility.md
+    Compat(compat::Options),
+    /// Benchmark Chronik against other brokers
+    Bench(Arguments),
+}
+
+// Arguments for another program. This is not a doc comment because clap would show it as each command's description.
+#[derive(Args)]
+#[command(disable_help_flag = true)]
+struct Arguments {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    args: Vec<String>,
+}
 
 fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let rest = args.get(1..).unwrap_or_default();
-    let result = match args.first().map(String::as_str) {
-        Some("test") => test::steps(rest),
-        Some("clients") => test::clients(rest),
-        Some("compat") => compat::measure(rest),
-        Some("tidy") => tidy::run(),
-        Some("docs") => docs::write(),
-        Some("fuzz") => fuzz::run(rest),
-        Some("sim") => test::simulate(rest),
-        Some("sim-quorum") => test::simulate_quorums(rest),
-        Some("chaos") => test::chaos(rest),
-        Some("apps") => test::apps(rest),
-        Some(name @ ("floods" | "tls-cost")) => floods::run(name, rest),
-        Some("auth-timing") => floods::run("refusals", rest),
-        Some("security") => test::security(rest),
-        Some("injected-faults") => test::injected_faults(rest),
-        Some("bench") => test::bench(rest),
-        _ => {
-            eprint!("{USAGE}");
-            return ExitCode::from(2);
-        }
+    let result = match Task::parse() {
+        Task::Test(options) => test::run(&options),
+        Task::Setup => setup::install(),
+        Task::System(Arguments { args }) => system::run(&args),
+        Task::Tidy => tidy::run(),
+        Task::Docs => docs::write(),
+        Task::Dist(options) => dist::run(&options),
+        Task::Nightly(options) => long_runs::nightly(&options),
+        Task::Sim(options) => long_runs::simulate_standalone(&options),
+        Task::SimQuorum(options) => long_runs::simulate_cluster(&options),
+        Task::InjectedFaults { seeds } => long_runs::injected_faults(seeds),
+        Task::Fuzz(options) => fuzz::run(&options),
+        Task::Chaos(options) => long_runs::chaos(&options),
+        Task::Apps(Arguments { args }) => long_runs::apps(&args),
+        Task::Floods(Arguments { args }) => long_runs::measure(long_runs::FLOODS, &args),
+        Task::TlsCost(Arguments { args }) => long_runs::measure(long_runs::TLS_COST, &args),
+        Task::AuthTiming(Arguments { args }) => long_runs::measure(long_runs::AUTH_TIMING, &args),
+        Task::Compat(options) => compat::measure(&options),
+        Task::Bench(Arguments { args }) => long_runs::bench(&args),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -84,5 +98,23 @@ fn main() -> ExitCode {
             eprintln!("xtask: {e}");
             ExitCode::FAILURE
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn argument_definitions_are_valid() {
+        Task::command().debug_assert();
+    }
+
+    #[test]
+    fn flags_for_other_programs_are_passed_through() {
+        let task = Task::parse_from(["xtask", "system", "-k", "java", "--help"]);
+        assert!(matches!(task, Task::System(Arguments { args }) if args == ["-k", "java", "--help"]));
     }
 }

@@ -1,177 +1,156 @@
-//! Defines the steps of `cargo xtask test`, and the commands that run individual test suites, simulations and
-//! benchmarks.
+//! The steps of `cargo xtask test`. `docs/testing.md` describes them.
 
-use std::path::PathBuf;
-use std::process::Command;
-use std::time::Instant;
+use clap::builder::PossibleValuesParser;
 
-use crate::clients::{self, ClientsOptions};
-use crate::run::{Failed, cargo, root, run, target_dir};
-use crate::{apps, chaos, kill, security, tidy};
+use crate::run::{self, Failed, cargo, root, target_dir};
+use crate::steps::{self, Step};
+use crate::{dist, python, system, tidy};
 
-/// The Cargo profile for all tests: lightly optimized, with debug assertions enabled.
-const PROFILE: &str = "checked";
+/// pytest-xdist arguments for tests that mostly wait, so that more of them than there are cores can run at once.
+const IN_PARALLEL: &[&str] = &["--numprocesses=3", "--dist=loadgroup"];
 
-type TestStep = (&'static str, fn() -> Result<(), Failed>);
-
-/// The test steps in execution order, fastest first.
-const STEPS: &[TestStep] = &[
-    ("fmt", || run(&mut cargo(&["fmt", "--all", "--check"]))),
-    ("tidy", tidy::run),
-    ("typos", typos),
-    ("clippy", || {
-        run(&mut cargo(&[
-            "clippy",
-            "--quiet",
-            "--workspace",
-            "--all-targets",
-            "--profile",
-            PROFILE,
-            "--",
-            "-D",
-            "warnings",
-        ]))
-    }),
-    ("rustdoc", rustdoc),
-    // Build the broker together with the tests. A separate build would enable different dependency features and compile
-    // everything twice.
-    ("build", || run(&mut cargo(&["build", "--quiet", "--profile", PROFILE, "--workspace", "--bins", "--tests"]))),
-    ("features", || run(&mut cargo(&["check", "--quiet", "--profile", PROFILE, "-p", "chronik"]))),
-    ("unit", unit_tests),
-    ("clients", || clients(&[])),
-    ("cluster", || clients(&["--nodes", "3"].map(str::to_owned))),
-    ("security", || security(&[])),
-    ("chaos", || chaos::each_fault(&broker())),
-    ("kill", || kill::run(&broker())),
+/// The steps that need only Rust, a C compiler and Python.
+const DEFAULT_STEPS: &[Step] = &[
+    Step::new("fmt", &|| run::run(&mut cargo(&["fmt", "--all", "--check"]))),
+    Step::new("tidy", &tidy::run),
+    Step::new("typos", &|| run::run(python::test_tool("typos")?.current_dir(root()))),
+    Step::new("ruff", &ruff),
+    Step::new("mypy", &|| run::run(&mut python::test_tool("mypy")?)),
+    Step::new("clippy", &clippy),
+    Step::new("build", &system::build),
+    Step::new("rust", &rust_tests).after("build"),
+    Step::new("python-clients", &|| pytest("system", "quick", IN_PARALLEL)).after("build"),
 ];
 
-/// Runs all test steps, or only the one given with `--only`.
-pub fn steps(args: &[String]) -> Result<(), Failed> {
-    let only = match args {
-        [] => None,
-        [flag, step] if flag == "--only" => Some(step.as_str()),
-        _ => return Err(Failed("usage: cargo xtask test [--only STEP]".into())),
-    };
-    let selected: Vec<_> = STEPS.iter().filter(|(name, _)| only.is_none_or(|only| only == *name)).collect();
-    if selected.is_empty() {
-        let names: Vec<_> = STEPS.iter().map(|(name, _)| *name).collect();
-        return Err(Failed(format!("unknown step: expected one of {}", names.join(", "))));
-    }
-    for (name, step) in selected {
-        println!("== {name}");
-        let start = Instant::now();
-        step().map_err(|e| Failed(format!("step {name} failed: {e}")))?;
-        println!("== {name} passed in {} s", start.elapsed().as_secs());
-    }
-    Ok(())
+/// The steps that `--full` adds. They need the packages from `cargo xtask setup`.
+const EXTRA_STEPS: &[Step] = &[
+    Step::new("rustdoc", &rustdoc),
+    // Tests enable more features of the dependencies than the broker has on its own.
+    Step::new("features", &|| run::run(&mut cargo(&["check", "--locked", "--quiet", "--package", "chronik"]))),
+    Step::new("simulations", &simulations).after("build"),
+    Step::new("clients", &|| suite("clients", IN_PARALLEL)).after("build"),
+    Step::new("examples", &|| suite("examples", &[])).after("build"),
+    Step::new("security", &|| suite("security", &[])).after("build"),
+    Step::new("chaos", &|| suite("chaos", &[])).after("build"),
+    Step::new("kill", &|| suite("kill", &[])).after("build"),
+    Step::new("packages", &packages).after("build"),
+];
+
+/// The options of `cargo xtask test`.
+#[derive(clap::Args)]
+#[group(multiple = false)]
+pub struct Options {
+    /// Add the other clients, the security, fault and package tests, and more lints. Run `cargo xtask setup` first
+    #[arg(long)]
+    full: bool,
+    /// Run only the steps that --full adds
+    #[arg(long)]
+    extra: bool,
+    /// Run only this step; can be repeated
+    #[arg(long, value_name = "STEP", value_parser = PossibleValuesParser::new(all_steps().map(|step| step.name)))]
+    only: Vec<String>,
 }
 
-/// Checks the spelling of all files, with the exceptions in `typos.toml`.
-fn typos() -> Result<(), Failed> {
-    let python = clients::python().map_err(|e| Failed(e.to_string()))?;
-    run(Command::new(python.with_file_name("typos")).current_dir(root()))
+fn all_steps() -> impl Iterator<Item = &'static Step<'static>> + Clone {
+    DEFAULT_STEPS.iter().chain(EXTRA_STEPS)
+}
+
+/// Runs the selected steps.
+pub fn run(options: &Options) -> Result<(), Failed> {
+    steps::run(select(options))
+}
+
+/// Returns the steps that `options` select and the steps that those need, so that no test uses a stale binary.
+fn select(options: &Options) -> Vec<&'static Step<'static>> {
+    let is_requested = |step: &&Step| match options.only.is_empty() {
+        true => options.full || options.extra == EXTRA_STEPS.iter().any(|extra| extra.name == step.name),
+        false => options.only.iter().any(|name| name == step.name),
+    };
+    let is_needed = |step: &Step| all_steps().filter(is_requested).any(|other| other.needs == Some(step.name));
+    all_steps().filter(|step| is_requested(step) || is_needed(step)).collect()
+}
+
+fn ruff() -> Result<(), Failed> {
+    let ruff = |args: &[&str]| {
+        run::run(python::test_tool("ruff")?.args(args).args([
+            "--config=pyproject.toml",
+            ".",
+            "../deploy",
+            "../examples",
+        ]))
+    };
+    ruff(&["check"]).and(ruff(&["format", "--check"]))
+}
+
+fn clippy() -> Result<(), Failed> {
+    run::run(&mut cargo(&["clippy", "--locked", "--quiet", "--all-targets", "--", "--deny", "warnings"]))
 }
 
 /// Builds the API documentation and fails on warnings, such as a link to an item that does not exist.
 fn rustdoc() -> Result<(), Failed> {
-    let mut command = cargo(&["doc", "--quiet", "--workspace", "--no-deps", "--profile", PROFILE]);
-    run(command.arg("--document-private-items").env("RUSTDOCFLAGS", "-D warnings"))
+    let mut command = cargo(&["doc", "--locked", "--quiet", "--no-deps", "--all-features", "--document-private-items"]);
+    run::run(command.env("RUSTDOCFLAGS", "--deny warnings"))
 }
 
-/// Returns the path of the broker binary under test.
-fn broker() -> PathBuf {
-    target_dir().join(PROFILE).join("chronik")
+fn rust_tests() -> Result<(), Failed> {
+    // The wire tests mostly wait for brokers, so a small machine can run more of them than it has cores.
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).max(4);
+    let mut command = cargo(&["test", "--locked", "--quiet", "--no-fail-fast", "--"]);
+    // A `CHRONIK_BIN` left in the developer's shell must not replace the binary that was just built.
+    run::run(command.arg(format!("--test-threads={threads}")).env_remove("CHRONIK_BIN"))
 }
 
-/// Runs the client integration tests with the given arguments.
-pub fn clients(args: &[String]) -> Result<(), Failed> {
-    let result = ClientsOptions::parse(broker(), args).and_then(|options| clients::run(&options));
-    result.map_err(|e| Failed(e.to_string()))
+/// Runs the broker simulations and the storage crash test at their full size. The `rust` step runs a part of each.
+fn simulations() -> Result<(), Failed> {
+    let test = |args: &[&str]| {
+        let mut command = cargo(&["test", "--locked", "--quiet", "--no-fail-fast", "--test", "integration", "--"]);
+        run::run(command.args(args).env("CHRONIK_SIM_ALL", "1").env("CHRONIK_CRASH_IMAGES", "50000"))
+    };
+    let seeds = test(&["histories::invariants_hold", "quorums::cluster_invariants", "quorums::no_records", "crash::"]);
+    seeds.and(test(&["--ignored", "quorums::each_injected_fault_is_detected"]))
 }
 
-/// Injects random faults into a three-node cluster for the requested duration.
-pub fn chaos(args: &[String]) -> Result<(), Failed> {
-    chaos::random_faults(&broker(), args)
+/// Runs the tests of one suite in `tests/system` that the default steps do not run, except for the long ones.
+fn suite(name: &str, args: &[&str]) -> Result<(), Failed> {
+    pytest(&format!("system/{name}"), "not quick and not long", args)
 }
 
-/// Runs Apache Kafka's applications against a three-node cluster.
-pub fn apps(args: &[String]) -> Result<(), Failed> {
-    let (broker, args) = split_broker_arg(args);
-    apps::run(&broker, args)
+fn pytest(path: &str, markers: &str, args: &[&str]) -> Result<(), Failed> {
+    run::run(system::pytest(&system::test_broker())?.args([path, "--quiet", "-m", markers]).args(args))
 }
 
-/// Runs real clients against a secured three-node cluster.
-pub fn security(args: &[String]) -> Result<(), Failed> {
-    let (broker, args) = split_broker_arg(args);
-    security::run(&broker, args)
+/// Packages the test build of the broker, and installs and runs each package.
+fn packages() -> Result<(), Failed> {
+    let (binary, out) = (Some(system::test_broker()), Some(target_dir().join("test-packages")));
+    dist::run(&dist::Options { binary, out, ..dist::Options::default() })
 }
 
-/// Splits an optional leading broker path from `args`. Returns the broker, which defaults to the test build, and the
-/// remaining arguments.
-fn split_broker_arg(args: &[String]) -> (PathBuf, &[String]) {
-    match args.split_first().filter(|(first, _)| !first.starts_with('-')) {
-        Some((path, rest)) => (path.into(), rest),
-        None => (broker(), args),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(full: bool, extra: bool, only: &[&str]) -> Vec<&'static str> {
+        let options = Options { full, extra, only: only.iter().map(|name| (*name).to_owned()).collect() };
+        select(&options).iter().map(|step| step.name).collect()
     }
-}
 
-/// Runs the unit and wire protocol tests. They use the broker binary from the `build` step.
-fn unit_tests() -> Result<(), Failed> {
-    let mut command = cargo(&["test", "--quiet", "--workspace", "--profile", PROFILE]);
-    // Make the storage crash test check as many post-crash disk images as in an optimized build. It defaults to fewer
-    // when debug assertions are enabled.
-    let images = std::env::var("CHRONIK_CRASH_IMAGES").unwrap_or_else(|_| "50000".into());
-    run(command.env("CHRONIK_BIN", broker()).env("CHRONIK_CRASH_IMAGES", images))
-}
-
-fn number(args: &[String], at: usize, default: u64) -> Result<u64, Failed> {
-    match args.get(at) {
-        None => Ok(default),
-        Some(text) => text.parse().map_err(|_| Failed(format!("{text} is not a number"))),
+    #[test]
+    fn default_and_extra_steps_together_are_the_full_run() {
+        let (default, extra) = (names(false, false, &[]), names(false, true, &[]));
+        assert_eq!((default.len(), extra[0]), (DEFAULT_STEPS.len(), "build"));
+        assert_eq!([&default[..], &extra[1..]].concat(), names(true, false, &[]));
     }
-}
 
-/// Runs the deterministic simulation of standalone brokers. `args` are the number of seeds, the first seed and the
-/// number of brokers, all optional.
-pub fn simulate(args: &[String]) -> Result<(), Failed> {
-    simulate_with(args, 1, "histories", "invariants_hold_for_all_seeds")
-}
+    #[test]
+    fn a_single_test_step_builds_the_broker_first() {
+        assert_eq!(names(false, false, &["chaos", "fmt"]), ["fmt", "build", "chaos"]);
+    }
 
-/// Runs the deterministic simulation of a cluster whose brokers share a metadata quorum. `args` are the number of
-/// seeds, the first seed and the number of brokers, all optional.
-pub fn simulate_quorums(args: &[String]) -> Result<(), Failed> {
-    simulate_with(args, 3, "quorums", "cluster_invariants_hold_for_all_seeds")
-}
-
-fn simulate_with(args: &[String], brokers: u64, target: &str, test: &str) -> Result<(), Failed> {
-    let env_vars = [
-        ("CHRONIK_SIM_SEEDS", number(args, 0, 1_000)?),
-        ("CHRONIK_SIM_FIRST", number(args, 1, 0)?),
-        ("CHRONIK_SIM_BROKERS", number(args, 2, brokers)?),
-    ];
-    let mut command =
-        cargo(&["test", "--quiet", "--profile", PROFILE, "--workspace", "--test", target, "--", "--nocapture", test]);
-    run(command.envs(env_vars.map(|(key, value)| (key, value.to_string()))))
-}
-
-/// Reports how many seeds detect each injected fault in the consensus, replication and broker simulations. Fails if no
-/// seed detects one of the faults.
-pub fn injected_faults(args: &[String]) -> Result<(), Failed> {
-    let mut command = cargo(&["test", "--quiet", "--profile", PROFILE, "--workspace"]);
-    command.args(["--test", "simulation", "--test", "random_histories", "--test", "quorums"]);
-    command.args(["--", "--nocapture", "each_injected_fault_is_detected"]);
-    run(command.env("CHRONIK_INJECTED_FAULT_SEEDS", number(args, 0, 2_000)?.to_string()))
-}
-
-/// Builds the release binary and benchmarks it against other brokers.
-pub fn bench(args: &[String]) -> Result<(), Failed> {
-    run(&mut cargo(&["build", "--quiet", "--release", "-p", "chronik", "-p", "chronik-bench"]))?;
-    let mut command = cargo(&["run", "--quiet", "--release", "-p", "chronik-bench", "--"]);
-    command.args(args);
-    if args.first().is_some_and(|subcommand| subcommand == "first-record") {
-        for client in clients::commands(|_| true).map_err(|e| Failed(e.to_string()))? {
-            command.args(["--client", &client]);
+    #[test]
+    fn every_step_is_documented() {
+        let page = run::read(&root().join("docs/testing.md")).unwrap();
+        for step in all_steps() {
+            assert!(page.contains(&format!("| `{}` |", step.name)), "{} is missing from docs/testing.md", step.name);
         }
     }
-    run(&mut command)
 }

@@ -77,6 +77,7 @@ const RESOLVED_CONFIG_FILES: &[&str] = &["broker_config.rs", "topic_config.rs", 
 pub fn run() -> Result<(), Failed> {
     let mut problems = Vec::new();
     check_dependencies(&mut problems)?;
+    check_toolchain(&mut problems)?;
     check_module_layers(&mut problems)?;
     let files = files_with_extension(&root().join("crates"), "rs")?;
     for file in &files {
@@ -116,6 +117,16 @@ fn check_dependencies(problems: &mut Vec<String>) -> Result<(), Failed> {
                 _ => {}
             }
         }
+    }
+    Ok(())
+}
+
+/// Checks that the pinned toolchain is the minimum Rust version that the workspace declares.
+fn check_toolchain(problems: &mut Vec<String>) -> Result<(), Failed> {
+    let minimum = env!("CARGO_PKG_RUST_VERSION");
+    if !read(&root().join("rust-toolchain.toml"))?.contains(&format!("\nchannel = \"{minimum}.")) {
+        problems
+            .push(format!("rust-toolchain.toml must pin a release of Rust {minimum}, the rust-version in Cargo.toml"));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use std::thread::available_parallelism;
 
 pub use clock::RealClock;
 pub use disk::{RealDisk, read_to_end};
-pub use net::{RealNet, can_bind};
+pub use net::{RealNet, ReservedPort, can_bind};
 pub use tasks::{RealTasks, StopSignal, stop_process, stop_signal, stop_with_parent};
 
 use crate::Env;

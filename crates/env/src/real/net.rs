@@ -31,6 +31,31 @@ pub fn can_bind(address: SocketAddr) -> bool {
     bind().is_ok()
 }
 
+/// An unused port that the operating system chose, for a child process that must know its address before it starts.
+#[derive(Debug)]
+pub struct ReservedPort {
+    /// The reserved address.
+    pub address: SocketAddr,
+    /// On Linux, a socket that is bound but not listening keeps the kernel from assigning the port to anyone else, and
+    /// still lets [`RealNet`] bind it. Other systems reject the second bind, so the socket is closed there.
+    _socket: Option<Socket>,
+}
+
+impl ReservedPort {
+    /// Reserves a port on the IPv4 loopback address until the returned value is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if no port or file descriptor is available.
+    pub fn on_loopback() -> io::Result<Self> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
+        let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        Ok(ReservedPort { address, _socket: cfg!(target_os = "linux").then_some(socket) })
+    }
+}
+
 /// The TCP network. Every connection sets `TCP_NODELAY`, because frames are written whole and Nagle's algorithm would
 /// only delay them.
 #[derive(Clone, Copy, Debug, Default)]

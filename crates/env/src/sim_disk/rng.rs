@@ -1,20 +1,20 @@
 //! A small, fast RNG for random choices that must be reproducible from a seed.
 
-/// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", OOPSLA 2014).
+use rand::{RngCore, SeedableRng};
+use rand_xoshiro::SplitMix64;
+
+/// The simulated disk's RNG. Unlike `rand`'s default generator and distributions, its sequence is the same in every
+/// version of the library, so a seed that exposed a bug keeps reproducing it.
 #[derive(Clone, Debug)]
-pub(super) struct Rng(u64);
+pub(super) struct Rng(SplitMix64);
 
 impl Rng {
     pub(super) fn new(seed: u64) -> Self {
-        Rng(seed)
+        Rng(SplitMix64::seed_from_u64(seed))
     }
 
     pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a number in `0..bound`, or 0 if `bound` is 0.

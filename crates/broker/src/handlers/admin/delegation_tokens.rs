@@ -8,7 +8,9 @@ use chronik_env::task::blocking;
 use chronik_metadata::image::scram_mechanism;
 use chronik_metadata::record::DelegationTokenRecord;
 use chronik_metadata::request::{ChangeDelegationToken, CreateDelegationToken};
+use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::id::encode_id;
 use chronik_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
@@ -17,7 +19,6 @@ use chronik_protocol::messages::{
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use chronik_protocol::{StrBytes, base64};
 use chronik_security::Principal;
 use chronik_security::delegation::TokenHmac;
 use chronik_security::scram::{Credential, DEFAULT_ITERATIONS, Hash, SALT_BYTES};
@@ -86,7 +87,7 @@ async fn create_token(
     if kinds.any(|kind| kind != Principal::USER) {
         return Err(ErrorCode::InvalidPrincipalType);
     }
-    let token_id = base64::encode_id(env.random.uuid());
+    let token_id = encode_id(env.random.uuid());
     let hmac = TokenHmac::new(config.secret_key.reveal(), &token_id);
     let (password, salts) = (hmac.password(), Hash::ALL.map(|hash| (hash, env.random.bytes(SALT_BYTES))));
     // SCRAM credentials are derived for one token at a time, because any user can request a token and the blocking

@@ -1,0 +1,26 @@
+//! End-to-end tests of the command line. Each test runs the `chronik` binary and checks its output and exit code.
+//!
+//! The tests start their own brokers. Set `CHRONIK_CLI_BOOTSTRAP` or `CHRONIK_WIRE_BOOTSTRAP` to run them against
+//! Apache Kafka.
+
+mod acls;
+mod authorization;
+mod cluster;
+mod compaction;
+mod configs;
+mod environment;
+mod groups;
+mod harness;
+mod kafka_tools;
+mod lost_files;
+mod manuals;
+mod offline;
+mod ready_file;
+mod records;
+mod secure;
+mod shutdown;
+mod startup;
+mod tls;
+mod topics;
+mod up;
+mod users;

@@ -1,0 +1,331 @@
+//! Shared test helpers: controller fixtures, request builders and random requests.
+
+use chronik_metadata::controller::{Controller, ControllerConfig, Decision, TickResult};
+use chronik_metadata::error::HeartbeatError;
+use chronik_metadata::record::{
+    AclRecord, ConsumerGroupRecord, ConsumerMember, ConsumerTarget, Endpoint, GroupMember, GroupRecord,
+    OwnedPartitions, TopicPartitions,
+};
+use chronik_metadata::request::*;
+use chronik_metadata::{Image, Record};
+pub use chronik_protocol::rng::Rng;
+use uuid::Uuid;
+
+pub const DEFAULTS: TopicDefaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
+
+pub fn controller(seed: u64) -> Controller {
+    let mut controller = Controller::new(seed, 1, Image::default(), ControllerConfig::default());
+    let activated = controller.handle(
+        1,
+        Request::Activate(Activate {
+            node_id: 1,
+            cluster_id: "cluster".to_owned(),
+            incarnation_id: uuid::Uuid::from_u128(1),
+            ..Activate::default()
+        }),
+    );
+    assert_eq!(activated.response, Response::Activate(Ok(())));
+    controller
+}
+
+/// Returns a controller with unfenced brokers `1..=brokers`. If `racks` is true, they are spread round-robin over racks
+/// a, b and c.
+pub fn with_brokers(seed: u64, brokers: i32, racks: bool) -> Controller {
+    let mut controller = controller(seed);
+    for id in 1..=brokers {
+        let rack = racks.then(|| ["a", "b", "c"][id as usize % 3].to_owned());
+        let response = controller.handle(2, Request::RegisterBroker(register(id, id as u128, rack))).response;
+        assert!(matches!(response, Response::RegisterBroker(Ok(_))), "{response:?}");
+        send_heartbeat(&mut controller, 0, heartbeat(id)).expect("the broker is registered");
+    }
+    controller
+}
+
+/// Returns a function that builds the heartbeat of a caught-up broker that is ready to serve.
+pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
+    move |image| BrokerHeartbeat {
+        broker_id,
+        broker_epoch: image.broker(broker_id).map_or(-1, |broker| broker.epoch),
+        metadata_offset: image.offset(),
+        want_fence: false,
+        want_shut_down: false,
+        fingerprint: None,
+        disk: Default::default(),
+    }
+}
+
+/// Sends a broker heartbeat, treating all earlier metadata as committed. Then runs the controller's background work,
+/// such as fencing brokers, until none is left.
+pub fn send_heartbeat(
+    controller: &mut Controller,
+    now_ms: u64,
+    heartbeat: impl Fn(&Image) -> BrokerHeartbeat,
+) -> Result<HeartbeatResponse, HeartbeatError> {
+    let committed = controller.pending_image().clone();
+    let response = controller.heartbeat(now_ms, &committed, heartbeat(&committed));
+    run_ticks(controller, now_ms);
+    response
+}
+
+/// Runs the controller's background work, such as fencing brokers, until none is left. Returns the metadata log entries
+/// produced and the time at which such work is next due.
+pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>, Option<u64>) {
+    let mut entries = Vec::new();
+    loop {
+        let TickResult { records, next_ms } = controller.tick(now_ms);
+        if records.is_empty() {
+            return (entries, next_ms);
+        }
+        entries.push(records);
+    }
+}
+
+pub fn register(broker_id: i32, incarnation: u128, rack: Option<String>) -> RegisterBroker {
+    let endpoint =
+        Endpoint { listener: "PLAINTEXT".to_owned(), host: format!("h{broker_id}"), port: 9092, security_protocol: 0 };
+    RegisterBroker {
+        broker_id,
+        incarnation_id: Uuid::from_u128(incarnation),
+        directory_id: Uuid::nil(),
+        endpoints: vec![endpoint],
+        rack,
+        previous_epoch: None,
+    }
+}
+
+pub fn new_topic(name: &str, num_partitions: i32, replication_factor: i16) -> NewTopic {
+    NewTopic { name: name.to_owned(), num_partitions, replication_factor, ..NewTopic::default() }
+}
+
+pub fn create(topics: Vec<NewTopic>) -> Request {
+    Request::CreateTopics(CreateTopics { topics, validate_only: false, defaults: DEFAULTS })
+}
+
+pub fn delete(topics: Vec<TopicRef>) -> Request {
+    Request::DeleteTopics(DeleteTopics { topics })
+}
+
+pub fn by_name(name: &str) -> TopicRef {
+    TopicRef::Name(name.to_owned())
+}
+
+pub fn created(decision: Decision) -> Vec<CreateTopicResult> {
+    match decision.response {
+        Response::CreateTopics(results) => results,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Creates one topic and panics if that fails.
+pub fn create_topic(controller: &mut Controller, topic: NewTopic) -> CreatedTopic {
+    created(controller.handle(10, create(vec![topic]))).remove(0).result.expect("the topic is created")
+}
+
+pub fn set_configs(resource: ConfigResource, changes: &[(&str, Option<&str>)]) -> Request {
+    let changes = changes.iter().map(|(key, value)| ((*key).to_owned(), value.map(str::to_owned))).collect();
+    let resources = vec![ResourceChanges { resource, changes, replace: false }];
+    Request::SetConfigs(SetConfigs { resources, validate_only: false })
+}
+
+/// Returns a random request. Names come from a small set so that requests often conflict.
+pub fn random_request(rng: &mut Rng, image: &Image) -> Request {
+    const NAMES: &[&str] = &[
+        "a",
+        "b",
+        "orders.eu",
+        "orders_eu",
+        "orders",
+        "a-name-of-more-than-22-bytes",
+        "..",
+        "__meta",
+        "x.y_z",
+        "x_y_z",
+        "q",
+    ];
+    let name = |rng: &mut Rng| (*rng.pick(NAMES)).to_owned();
+    let topic_id = |rng: &mut Rng| {
+        let ids: Vec<_> = image.topics().map(|topic| topic.id).chain([Uuid::from_u128(77)]).collect();
+        *rng.pick(&ids)
+    };
+    let validate_only = rng.below(8) == 0;
+    match rng.below(31) {
+        0..=4 => {
+            let topics = (0..1 + rng.below(3)).map(|_| random_topic(rng, name)).collect();
+            Request::CreateTopics(CreateTopics { topics, validate_only, defaults: DEFAULTS })
+        }
+        5 | 6 => {
+            let reference =
+                |rng: &mut Rng| if rng.below(2) == 0 { TopicRef::Name(name(rng)) } else { TopicRef::Id(topic_id(rng)) };
+            delete((0..1 + rng.below(2)).map(|_| reference(rng)).collect())
+        }
+        7 | 8 => {
+            let (name, count) = (name(rng), rng.below(6) as i32);
+            let assignments = (rng.below(3) == 0).then(|| vec![vec![1 + rng.below(4) as i32]]);
+            Request::CreatePartitions(CreatePartitions {
+                topics: vec![NewPartitions { name, count, assignments }],
+                validate_only,
+            })
+        }
+        9..=11 => {
+            let resource = match rng.below(4) {
+                0 => ConfigResource::Broker(None),
+                1 => ConfigResource::Broker(Some(rng.below(5) as i32)),
+                _ => ConfigResource::Topic(name(rng)),
+            };
+            let value = |rng: &mut Rng| (rng.below(3) > 0).then(|| rng.below(100).to_string());
+            let changes =
+                vec![("k1".to_owned(), value(rng)), ((*rng.pick(&["k1", "k2", "k3"])).to_owned(), value(rng))];
+            let resources = vec![ResourceChanges { resource, changes, replace: rng.below(4) == 0 }];
+            Request::SetConfigs(SetConfigs { resources, validate_only })
+        }
+        12 => Request::RegisterBroker(register(rng.below(5) as i32 - 1, rng.below(3).into(), Some("a".to_owned()))),
+        13 => Request::UnregisterBroker(UnregisterBroker { broker_id: rng.below(5) as i32 }),
+        14 => {
+            let broker_id = rng.below(4) as i32;
+            let broker_epoch = image.broker(broker_id).map_or(0, |broker| broker.epoch) + (rng.below(4) == 0) as i64;
+            Request::AllocateProducerIds(AllocateProducerIds { broker_id, broker_epoch, count: rng.below(1000) as i32 })
+        }
+        15 => store_group((*rng.pick(GROUPS)).to_owned(), rng.below(9) as i32),
+        16..=18 => Request::CommitOffsets(CommitOffsets {
+            group_id: (*rng.pick(GROUPS)).to_owned(),
+            topics: (0..1 + rng.below(2))
+                .map(|_| (topic_id(rng), vec![new_offset(rng.below(3) as i32, rng.below(99) as i64)]))
+                .collect(),
+            retention_ms: (rng.below(3) == 0).then_some(1000),
+        }),
+        19 => Request::RemoveGroups(RemoveGroups {
+            group_ids: vec![(*rng.pick(GROUPS)).to_owned()],
+            only_without_offsets: rng.below(2) == 0,
+        }),
+        20 => Request::DeleteOffsets(DeleteOffsets {
+            group_id: (*rng.pick(GROUPS)).to_owned(),
+            topics: vec![TopicPartitions { topic_id: topic_id(rng).into(), partitions: vec![0, 1] }],
+            committed_until_ms: i64::MAX,
+        }),
+        21 | 22 => {
+            let topic_id = topic_id(rng);
+            store_consumer_group(rng, topic_id)
+        }
+        23 | 24 => {
+            let entity_name =
+                |rng: &mut Rng| (rng.below(3) > 0).then(|| (*rng.pick(&["a", "b", "10.0.0.1"])).to_owned());
+            let kind = |rng: &mut Rng| (*rng.pick(&["user", "client-id", "ip"])).to_owned();
+            let entity = (0..1 + rng.below(2)).map(|_| (kind(rng), entity_name(rng))).collect();
+            let key = *rng.pick(&["producer_byte_rate", "request_percentage", "connection_creation_rate"]);
+            let value = (rng.below(3) > 0).then(|| (rng.below(50) as f64) / 2.0);
+            let entries = vec![QuotaChanges { entity, changes: vec![(key.to_owned(), value)] }];
+            Request::AlterQuotas(AlterQuotas { entries, validate_only })
+        }
+        25 => {
+            let types = [UpgradeType::Upgrade, UpgradeType::SafeDowngrade, UpgradeType::UnsafeDowngrade];
+            let update = FeatureUpdate {
+                feature: (*rng.pick(&["group.version", "group.version", "other"])).to_owned(),
+                level: rng.below(2) as i16,
+                upgrade_type: Some(*rng.pick(&types)),
+            };
+            Request::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only })
+        }
+        26 => {
+            let replicas = (rng.below(4) > 0).then(|| (0..rng.below(3)).map(|_| rng.below(5) as i32).collect());
+            let partitions = vec![Reassignment { topic: name(rng), partition: rng.below(3) as i32, replicas }];
+            let allow_replication_factor_change = rng.below(2) == 0;
+            let request = AlterPartitionReassignments { partitions, allow_replication_factor_change };
+            Request::AlterPartitionReassignments(request)
+        }
+        27 | 28 => Request::CreateAcls(CreateAcls { acls: (0..1 + rng.below(4)).map(|_| random_acl(rng)).collect() }),
+        29 => {
+            let AclRecord { principal, .. } = random_acl(rng);
+            let filter = AclFilter { principal: (rng.below(4) > 0).then_some(principal), ..any_acl() };
+            Request::DeleteAcls(DeleteAcls { filters: vec![filter] })
+        }
+        _ => Request::ChangeLogStart(ChangeLogStart {
+            topic_id: topic_id(rng),
+            partition: rng.below(3) as i32,
+            offset: rng.below(1000) as i64 - 10,
+            leader_epoch: None,
+        }),
+    }
+}
+
+/// Returns a random ACL, which may be invalid.
+fn random_acl(rng: &mut Rng) -> AclRecord {
+    AclRecord {
+        resource_type: rng.below(6) as i32,
+        pattern_type: 2 + rng.below(3) as i32,
+        resource_name: (*rng.pick(&["a", "ab", "*", "kafka-cluster"])).to_owned(),
+        principal: (*rng.pick(&["User:a", "User:b", "User:*", "c"])).to_owned(),
+        host: (*rng.pick(&["*", "10.0.0.1"])).to_owned(),
+        operation: 2 + rng.below(8) as i32,
+        permission: 2 + rng.below(2) as i32,
+    }
+}
+
+/// Returns a filter that matches every ACL.
+pub fn any_acl() -> AclFilter {
+    AclFilter {
+        resource_type: 1,
+        pattern_type: 1,
+        resource_name: None,
+        principal: None,
+        host: None,
+        operation: 1,
+        permission: 1,
+    }
+}
+
+const GROUPS: &[&str] = &["g", "h", "readers"];
+
+/// Returns a request that stores a classic group generation with one member.
+pub fn store_group(group_id: String, generation: i32) -> Request {
+    let member = GroupMember { member_id: "m".into(), metadata: "subscription".into(), ..GroupMember::default() };
+    let protocol = Some("range".to_owned());
+    let members = vec![member];
+    Request::StoreGroup(StoreGroup {
+        group: GroupRecord { group_id, generation, protocol, members, ..GroupRecord::default() },
+    })
+}
+
+/// Returns a request that stores a random change to a consumer group.
+fn store_consumer_group(rng: &mut Rng, topic_id: Uuid) -> Request {
+    let group_id = (*rng.pick(GROUPS)).to_owned();
+    let member_id = |rng: &mut Rng| (*rng.pick(&["m", "n", "o"])).to_owned();
+    let owned = OwnedPartitions { topic_id: topic_id.into(), partitions: vec![0], epochs: vec![rng.below(9) as i32] };
+    let member = ConsumerMember {
+        group_id: group_id.clone(),
+        member_id: member_id(rng),
+        subscribed_names: vec!["a".into()],
+        assigned: vec![owned],
+        ..ConsumerMember::default()
+    };
+    let topics = vec![TopicPartitions { topic_id: topic_id.into(), partitions: vec![0, 1] }];
+    let target = ConsumerTarget { group_id: group_id.clone(), member_id: member.member_id.clone(), topics };
+    Request::StoreConsumerGroup(StoreConsumerGroup {
+        epochs: ConsumerGroupRecord { group_id, epoch: rng.below(9) as i32, ..ConsumerGroupRecord::default() },
+        removed: (0..rng.below(2)).map(|_| member_id(rng)).collect(),
+        members: vec![member],
+        targets: vec![target],
+    })
+}
+
+pub fn new_offset(partition: i32, offset: i64) -> NewOffset {
+    NewOffset { partition, offset, leader_epoch: 2, metadata: "words".into() }
+}
+
+fn random_topic(rng: &mut Rng, name: impl Fn(&mut Rng) -> String) -> NewTopic {
+    let mut topic = new_topic(&name(rng), rng.below(5) as i32 - 1, rng.below(4) as i16 - 1);
+    if rng.below(4) == 0 {
+        topic = NewTopic { num_partitions: -1, replication_factor: -1, ..topic };
+        topic.assignments = (0..1 + rng.below(3) as i32).map(|index| (index, vec![1 + rng.below(4) as i32])).collect();
+    }
+    topic.configs = (0..rng.below(3)).map(|_| (format!("k{}", rng.below(3)), "v".to_owned())).collect();
+    topic
+}
+
+/// Returns the image that results from applying the entries of `log`, starting at offset 0.
+pub fn replay<'a>(log: impl IntoIterator<Item = &'a Vec<Record>>, epoch: i32) -> Image {
+    let mut image = Image::default();
+    for (offset, records) in (0..).zip(log) {
+        image.apply(offset, epoch, records);
+    }
+    image
+}

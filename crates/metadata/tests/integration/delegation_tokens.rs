@@ -1,0 +1,72 @@
+//! Tests who may renew and expire delegation tokens, their lifetime, and the limits on their number.
+
+use chronik_metadata::error::DelegationTokenError::{self, Expired, NotFound, OwnerMismatch, TooMany};
+use chronik_metadata::request::*;
+use chronik_metadata::{Controller, Response, snapshot};
+
+use crate::common::controller;
+
+/// Creates a token at time 0 with a renewal period of 100 ms and a maximum lifetime of 250 ms. Returns its expiry time.
+fn create(controller: &mut Controller, id: &str, owner: &str) -> Result<i64, DelegationTokenError> {
+    let request = CreateDelegationToken {
+        token_id: id.into(),
+        owner: owner.into(),
+        requester: owner.into(),
+        renewers: vec!["User:renewer".into()],
+        period_ms: 100,
+        max_lifetime_ms: 250,
+        hmac_digest: id.into(),
+        credentials: Vec::new(),
+        salt_secret: vec![9],
+    };
+    match controller.handle(0, Request::CreateDelegationToken(request)).response {
+        Response::CreateDelegationToken(result) => result.map(|token| token.expiry_ms),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn owner_and_renewers_can_renew_up_to_max_lifetime() {
+    let mut controller = controller(1);
+    assert_eq!(create(&mut controller, "t", "User:ann"), Ok(100));
+    let restored = snapshot::decode(&snapshot::encode(controller.pending_image())).expect("the snapshot decodes");
+    assert_eq!(restored.delegation_tokens(), controller.pending_image().delegation_tokens());
+    for (now_ms, principal, period_ms, expected) in [
+        (50, "User:eve", Some(100), Err(OwnerMismatch)),
+        (50, "User:eve", None, Err(OwnerMismatch)),
+        (99, "User:renewer", Some(100), Ok(199)),
+        (198, "User:ann", Some(i64::MAX), Ok(250)),
+        (250, "User:ann", Some(100), Err(Expired)),
+        (260, "User:ann", None, Ok(260)),
+        (260, "User:ann", None, Err(NotFound)),
+    ] {
+        let change = ChangeDelegationToken { hmac_digest: "t".into(), principal: principal.into(), period_ms };
+        let response = controller.handle(now_ms, Request::ChangeDelegationToken(change)).response;
+        assert_eq!(response, Response::ChangeDelegationToken(expected), "{principal} at {now_ms}");
+    }
+}
+
+#[test]
+fn tokens_are_limited_per_user_and_removed_after_expiry() {
+    let mut controller = controller(1);
+    (0..1_000).for_each(|id| assert_eq!(create(&mut controller, &id.to_string(), "User:ann"), Ok(100)));
+    assert_eq!(create(&mut controller, "more", "User:ann"), Err(TooMany));
+    assert_eq!(create(&mut controller, "more", "User:bob"), Ok(100));
+    for (now_ms, remaining) in [(99, 1_001), (100, 0)] {
+        controller.handle(now_ms, Request::RemoveExpiredDelegationTokens);
+        assert_eq!(controller.pending_image().delegation_tokens().len(), remaining);
+    }
+}
+
+#[test]
+fn deleting_a_user_removes_their_tokens() {
+    let mut controller = controller(1);
+    assert!(create(&mut controller, "a", "User:ann").and(create(&mut controller, "b", "User:bob")).is_ok());
+    let password = NewCredential { salt: vec![1], stored_key: vec![1; 32], server_key: vec![1; 32], iterations: 4096 };
+    for (credential, remaining) in [(Some(password), &["a", "b"][..]), (None, &["b"])] {
+        let changes = vec![ScramChange { user: "ann".into(), mechanism: 1, credential }];
+        let request = AlterScramCredentials { changes, salt_secret: vec![9], bootstrap_only: false };
+        controller.handle(0, Request::AlterScramCredentials(request));
+        assert!(controller.pending_image().delegation_tokens().keys().eq(remaining));
+    }
+}

@@ -1,0 +1,20 @@
+//! Tests of the metadata image and the controller.
+
+mod acls;
+mod balance;
+mod broker_histories;
+mod common;
+mod decisions;
+mod delegation_tokens;
+mod entries;
+mod features;
+mod quorum;
+mod quotas;
+mod random_operations;
+mod reassignments;
+mod records;
+mod removal;
+mod replacements;
+mod scram;
+mod sessions;
+mod snapshots;

@@ -1,0 +1,207 @@
+//! Tests the reassignment of a single partition step by step. The tests in `broker_histories.rs` cover random sequences
+//! of operations.
+
+use chronik_metadata::controller::Controller;
+use chronik_metadata::image::{BrokerLoad, Partition};
+use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
+use chronik_metadata::request::*;
+use chronik_protocol::error::ErrorCode;
+
+use crate::common::*;
+
+/// Returns a controller with brokers 1 to 5 and partition `t-0` on `replicas`, all of them in sync.
+fn cluster_with_replicas(replicas: &[i32]) -> Controller {
+    let mut controller = with_brokers(1, 5, false);
+    let assignments = vec![(0, replicas.to_vec())];
+    create_topic(&mut controller, NewTopic { assignments, ..new_topic("t", -1, -1) });
+    controller
+}
+
+fn partition(controller: &Controller) -> &Partition {
+    controller.pending_image().topic("t").and_then(|topic| topic.partition(0)).expect("the topic exists")
+}
+
+fn try_reassign(
+    controller: &mut Controller,
+    allow_replication_factor_change: bool,
+    replicas: Option<&[i32]>,
+) -> ErrorCode {
+    let reassignment = Reassignment { topic: "t".to_owned(), partition: 0, replicas: replicas.map(<[i32]>::to_vec) };
+    let request = AlterPartitionReassignments { partitions: vec![reassignment], allow_replication_factor_change };
+    let response = controller.handle(3, Request::AlterPartitionReassignments(request)).response;
+    let Response::AlterPartitionReassignments(mut results) = response else { panic!("{response:?}") };
+    results.remove(0).map_or_else(|e| e.code(), |()| ErrorCode::None)
+}
+
+fn reassign(controller: &mut Controller, replicas: &[i32]) {
+    assert_eq!(try_reassign(controller, true, Some(replicas)), ErrorCode::None);
+}
+
+/// Changes the ISR on behalf of the leader.
+fn set_isr(controller: &mut Controller, isr: &[i32]) {
+    let (state, topic) =
+        (partition(controller).clone(), controller.pending_image().topic("t").expect("the topic exists").id);
+    let epoch = |id: i32| controller.pending_image().broker(id).map_or(-1, |broker| broker.epoch);
+    let request = AlterPartition {
+        broker_id: state.leader,
+        broker_epoch: epoch(state.leader),
+        topic_id: topic,
+        partition: 0,
+        leader_epoch: state.leader_epoch,
+        partition_epoch: state.partition_epoch,
+        isr: isr.iter().map(|id| (*id, epoch(*id))).collect(),
+    };
+    let response = controller.handle(3, Request::AlterPartition(request)).response;
+    assert_eq!(response, Response::AlterPartition(Ok(())));
+}
+
+/// Returns the replicas, the adding replicas, the removing replicas and the leader.
+fn assignment(controller: &Controller) -> (&[i32], &[i32], &[i32], i32) {
+    let state = partition(controller);
+    (state.replicas(), state.adding(), state.removing(), state.leader)
+}
+
+#[test]
+fn reassignment_completes_when_new_replicas_are_in_sync() {
+    let mut controller = cluster_with_replicas(&[1, 2, 3]);
+    reassign(&mut controller, &[3, 4, 5]);
+    assert_eq!(assignment(&controller), (&[3, 4, 5, 1, 2][..], &[4, 5][..], &[1, 2][..], 1));
+    assert_eq!(partition(&controller).replication_factor(), 3);
+    set_isr(&mut controller, &[1, 2, 3, 4]);
+    assert!(partition(&controller).is_reassigning());
+    let epoch = partition(&controller).leader_epoch;
+    set_isr(&mut controller, &[1, 2, 3, 4, 5]);
+    assert_eq!(assignment(&controller), (&[3, 4, 5][..], &[][..], &[][..], 3));
+    assert_eq!((partition(&controller).isr(), partition(&controller).leader_epoch), (&[3, 4, 5][..], epoch + 1));
+}
+
+/// A removed replica may still send fetches based on the log that it is about to delete. If it is added again, the
+/// leader must not treat those fetches as replication progress.
+#[test]
+fn re_adding_a_removed_replica_bumps_the_leader_epoch() {
+    let mut controller = cluster_with_replicas(&[1, 2]);
+    reassign(&mut controller, &[1]);
+    let epoch = partition(&controller).leader_epoch;
+    reassign(&mut controller, &[1, 2]);
+    assert!(partition(&controller).leader_epoch > epoch);
+}
+
+#[test]
+fn old_replicas_stay_while_the_isr_would_shrink() {
+    let mut controller = cluster_with_replicas(&[1, 2, 3]);
+    set_isr(&mut controller, &[1, 2]);
+    reassign(&mut controller, &[3, 4]);
+    set_isr(&mut controller, &[1, 2, 4]);
+    assert_eq!(assignment(&controller).2, [1, 2], "broker 4 would be the only ISR member");
+    set_isr(&mut controller, &[1, 2, 3, 4]);
+    assert_eq!(assignment(&controller), (&[3, 4][..], &[][..], &[][..], 3));
+    // A reassignment that adds no replicas completes immediately if all target replicas are in sync.
+    reassign(&mut controller, &[4]);
+    assert_eq!(assignment(&controller), (&[4][..], &[][..], &[][..], 4));
+}
+
+#[test]
+fn reassignment_can_be_canceled_or_superseded() {
+    let mut controller = cluster_with_replicas(&[1, 2]);
+    reassign(&mut controller, &[3, 4]);
+    set_isr(&mut controller, &[1, 2, 3]);
+    reassign(&mut controller, &[5, 3]);
+    assert_eq!(
+        assignment(&controller),
+        (&[5, 3, 1, 2][..], &[5, 3][..], &[1, 2][..], 1),
+        "broker 4 is dropped immediately"
+    );
+    let epoch = partition(&controller).leader_epoch;
+    assert_eq!(try_reassign(&mut controller, false, None), ErrorCode::None);
+    assert_eq!(assignment(&controller), (&[1, 2][..], &[][..], &[][..], 1));
+    assert_eq!(partition(&controller).isr(), [1, 2]);
+    assert!(
+        partition(&controller).leader_epoch > epoch,
+        "the leader epoch must increase to invalidate the fetches of broker 3"
+    );
+    assert_eq!(try_reassign(&mut controller, false, None), ErrorCode::NoReassignmentInProgress);
+}
+
+#[test]
+fn only_complete_replica_cannot_be_dropped() {
+    let mut controller = cluster_with_replicas(&[1]);
+    reassign(&mut controller, &[2, 3]);
+    set_isr(&mut controller, &[1, 2]);
+    // Broker 1 is fenced, which leaves broker 2 as the only ISR member.
+    let unready = |image: &chronik_metadata::Image| BrokerHeartbeat { want_fence: true, ..heartbeat(1)(image) };
+    send_heartbeat(&mut controller, 5, unready).expect("the broker is registered");
+    assert_eq!(partition(&controller).leader, 2);
+    assert_eq!(try_reassign(&mut controller, true, None), ErrorCode::InvalidReplicaAssignment);
+    assert_eq!(try_reassign(&mut controller, true, Some(&[4])), ErrorCode::InvalidReplicaAssignment);
+    reassign(&mut controller, &[2]);
+    assert_eq!(assignment(&controller), (&[2][..], &[][..], &[][..], 2));
+}
+
+/// In an unclean election, a replica that a reassignment is still adding may be nearly empty. It is therefore the last
+/// choice for leader, even if it is first in the replica list.
+#[test]
+fn unclean_election_picks_adding_replicas_last() {
+    let mut controller = cluster_with_replicas(&[1, 2]);
+    set_isr(&mut controller, &[1]);
+    reassign(&mut controller, &[3, 1]);
+    let unready = |image: &chronik_metadata::Image| BrokerHeartbeat { want_fence: true, ..heartbeat(1)(image) };
+    send_heartbeat(&mut controller, 5, unready).expect("the broker is registered");
+    assert_eq!(assignment(&controller), (&[3, 1, 2][..], &[3][..], &[2][..], -1));
+    let elect = |controller: &mut Controller| {
+        controller.handle(6, Request::ElectLeaders(ElectLeaders { unclean: true, partitions: None }));
+        partition(controller).leader
+    };
+    assert_eq!(elect(&mut controller), 2);
+    let unready = |image: &chronik_metadata::Image| BrokerHeartbeat { want_fence: true, ..heartbeat(2)(image) };
+    send_heartbeat(&mut controller, 7, unready).expect("the broker is registered");
+    assert_eq!(elect(&mut controller), 3, "the adding replica is the only one left");
+}
+
+#[test]
+fn invalid_reassignments_return_kafka_error_codes() {
+    let mut controller = cluster_with_replicas(&[1, 2]);
+    for (replicas, error) in [
+        (&[][..], ErrorCode::InvalidReplicaAssignment),
+        (&[1, 1], ErrorCode::InvalidReplicaAssignment),
+        (&[1, 9], ErrorCode::InvalidReplicaAssignment),
+        (&[1, -1], ErrorCode::InvalidReplicaAssignment),
+        (&[1, 2, 3], ErrorCode::InvalidReplicationFactor),
+        (&[2], ErrorCode::InvalidReplicationFactor),
+        (&[2, 1], ErrorCode::None),
+    ] {
+        assert_eq!(try_reassign(&mut controller, false, Some(replicas)), error, "{replicas:?}");
+    }
+    // While a reassignment is in progress, the current replication factor is taken to be the number of its target
+    // replicas.
+    reassign(&mut controller, &[3, 4, 5]);
+    assert_eq!(try_reassign(&mut controller, false, Some(&[1, 2])), ErrorCode::InvalidReplicationFactor);
+    assert_eq!(try_reassign(&mut controller, false, Some(&[1, 2, 3])), ErrorCode::None);
+    let reassignment =
+        |topic: &str, partition| Reassignment { topic: topic.to_owned(), partition, replicas: Some(vec![1]) };
+    let partitions = vec![reassignment("t", 1), reassignment("u", 0), reassignment("t", -1)];
+    let request = AlterPartitionReassignments { partitions, allow_replication_factor_change: true };
+    let response = controller.handle(3, Request::AlterPartitionReassignments(request)).response;
+    let Response::AlterPartitionReassignments(results) = response else { panic!("{response:?}") };
+    let is_unknown = |result: &Result<(), chronik_metadata::error::ReassignmentError>| {
+        result.as_ref().is_err_and(|e| e.code() == ErrorCode::UnknownTopicOrPartition)
+    };
+    assert!(results.len() == 3 && results.iter().all(is_unknown), "{results:?}");
+}
+
+#[test]
+fn placement_keeps_existing_replicas_and_adds_least_loaded() {
+    let broker = |(id, rack, replicas): (i32, &str, u64)| BrokerCandidate {
+        id,
+        rack: Some(rack.to_owned()),
+        load: BrokerLoad { leaders: 0, replicas },
+        is_available: id != 5,
+        is_fenced: false,
+    };
+    let brokers = [(1, "a", 9), (2, "b", 4), (3, "b", 2), (4, "a", 0), (5, "c", 0)];
+    let mut placement = ReplicaPlacer::new(brokers.into_iter().map(broker));
+    assert_eq!(placement.place(&[1], 2), Ok(vec![1, 3]), "the new replica is in another rack");
+    assert_eq!(placement.place(&[1, 2], 2), Ok(vec![1, 2]));
+    assert_eq!(placement.place(&[5, 2], 3), Ok(vec![5, 2, 4]), "an unavailable broker keeps its existing replica");
+    assert!(placement.place(&[5], 6).is_err());
+    assert!(placement.place(&[], 5).is_err());
+}

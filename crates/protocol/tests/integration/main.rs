@@ -1,0 +1,10 @@
+//! Tests of frames, messages and record batches.
+
+mod frames;
+mod messages;
+mod records_codecs;
+mod records_mutations;
+mod records_produce;
+mod records_retain;
+mod records_support;
+mod records_walk;

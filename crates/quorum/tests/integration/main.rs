@@ -1,0 +1,9 @@
+//! Tests of the metadata log and the controller task.
+
+mod common;
+mod conformance;
+mod controller;
+mod format_1;
+mod leadership;
+mod local;
+mod raft;

@@ -1,0 +1,4 @@
+//! Tests of authentication and authorization.
+
+mod authorizer;
+mod logins;

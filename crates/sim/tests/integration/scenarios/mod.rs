@@ -1,0 +1,23 @@
+//! Scripted tests of the broker's guarantees, run in the simulator.
+
+mod client;
+mod consumer;
+mod member;
+mod three_nodes;
+
+mod administration;
+mod bootstrap;
+mod cluster;
+mod consumer_groups;
+mod disk_failures;
+mod duplicate_entries;
+mod full_disk;
+mod groups;
+mod hangs;
+mod lost_files;
+mod regressions;
+mod replicas;
+mod stalled;
+mod threads;
+mod versions;
+mod waiting_fetches;

@@ -1,0 +1,416 @@
+//! Concurrency tests on real threads. Each blocks one broker thread inside a disk call, using a `Gate`, and checks the
+//! behavior of the other threads.
+
+use std::future::Future;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::scenarios::client::{Client, EARLIEST, LATEST, disk, fetch_request, numbered, read_back, unclean_count};
+use chronik_env::fs::Disk;
+use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, Gate, SimDisk};
+use chronik_protocol::messages::DescribeLogDirsRequest;
+use chronik_sim::threads::{Threaded, WORKERS, on_threads};
+
+const LOG_OF_T: &str = "/data/t-0/";
+/// The marker file that the broker writes after a clean shutdown.
+const CLEAN_SHUTDOWN_FILE: &str = "/data/.kafka_cleanshutdown";
+/// How long to wait for an event that must happen.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait before concluding that an event does not happen.
+const QUIET_PERIOD: Duration = Duration::from_millis(200);
+
+async fn happens(within: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let happened = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(within, happened).await.is_ok()
+}
+
+async fn until(event: &str, condition: impl FnMut() -> bool) {
+    assert!(happens(EVENT_TIMEOUT, condition).await, "timed out waiting until {event}");
+}
+
+async fn client(threaded: &Threaded) -> Client {
+    Client::new(threaded.connect().await.expect("the broker should accept connections"))
+}
+
+fn exists(disk: &SimDisk, path: &str) -> bool {
+    disk.exists(Path::new(path)).expect("the disk should be healthy")
+}
+
+/// Returns `count` values that are each large enough to get an index entry.
+fn large(count: usize) -> Vec<String> {
+    vec!["x".repeat(10_000); count]
+}
+
+#[test]
+fn no_topic_is_deleted_while_shutdown_closes_logs() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let mut client = client(&threaded).await;
+        for topic in ["t", "gone"] {
+            client.create(topic, &[]).await;
+            client.produce_all(topic, &large(5)).await;
+        }
+        let deletion = disk_handle.block_calls(DiskCall::SyncData, "/data/__meta-0/");
+        client.begin_delete("gone").await;
+        until("the deletion is being committed", || deletion.blocked_calls() > 0).await;
+        let closing = disk_handle.block_calls(DiskCall::Write, LOG_OF_T);
+        let stop = tokio::spawn(async move { threaded.broker.shutdown().await });
+        until("a log is being closed", || closing.blocked_calls() > 0).await;
+        drop(deletion);
+        assert!(
+            !happens(QUIET_PERIOD, || !exists(&disk_handle, "/data/gone-0")).await,
+            "the log must not be deleted, because shutdown may close it next"
+        );
+        drop(closing);
+        stop.await.expect("the shutdown task panicked");
+    });
+    assert!(exists(&disk, CLEAN_SHUTDOWN_FILE));
+    disk.crash(CrashMode::Process);
+    assert_eq!(read_back(&disk, "t"), large(5));
+}
+
+#[test]
+fn recreated_topic_survives_delayed_removal_of_old_topic() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let (mut client, mut deleting) = (client(&threaded).await, client(&threaded).await);
+        client.create("t", &[]).await;
+        // This opens the log without creating any files.
+        assert_eq!(client.offset("t", LATEST).await, 0);
+        let guards = threaded.occupy_blocking_threads().await;
+        deleting.begin_delete("t").await;
+        while client.try_create("t", &[]).await != 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        client.produce_all("t", &numbered("new", 0..5)).await;
+        drop(guards);
+        // Topic `other` is created and deleted only to wait for the old directory of `t` to be deleted. Deletions run
+        // in order, so that directory is gone when this deletion returns.
+        client.create("other", &[]).await;
+        client.delete("other").await;
+        assert!(exists(&disk_handle, "/data/t-0"));
+        client.produce_all("t", &numbered("new", 5..6)).await;
+        threaded.broker.shutdown().await;
+    });
+    disk.crash(CrashMode::Process);
+    assert_eq!(read_back(&disk, "t"), numbered("new", 0..6));
+}
+
+#[test]
+fn shutdown_is_clean_only_if_log_being_evicted_can_be_written() {
+    let value = "x".repeat(50_000);
+    for (times, clean) in [(1, true), (u64::MAX, false)] {
+        let disk = disk();
+        let (disk_handle, record_value) = (disk.clone(), value.clone());
+        on_threads(&disk, &[("log.flush.offset.checkpoint.interval.ms", "20")], async move |threaded| {
+            let mut client = client(&threaded).await;
+            client.create("t", &[]).await;
+            let closing = disk_handle.block_calls(DiskCall::Write, "/data/t-0/00000000000000000000.index");
+            // The test blocks the index file write that happens when the broker closes this idle log. Only a large log
+            // gets an index file. One large record is used because the log could close between several small writes.
+            client.produce("t", -1, &record_value).await;
+            until("the broker evicts the idle partition", || closing.blocked_calls() > 0).await;
+            disk_handle.inject_fault(FaultRule {
+                call: DiskCall::Write,
+                path_contains: "/data/t-0/00000000000000000000.index".into(),
+                after: 0,
+                times,
+                failure: Failure::NoSpace,
+            });
+            let stop = tokio::spawn(async move { threaded.broker.shutdown().await });
+            assert!(!happens(QUIET_PERIOD, || stop.is_finished()).await, "shutdown should wait for the eviction");
+            drop(closing);
+            stop.await.expect("the shutdown task panicked");
+        });
+        assert_eq!(exists(&disk, CLEAN_SHUTDOWN_FILE), clean);
+        disk.clear_faults();
+        disk.crash(CrashMode::KeepNone);
+        assert!(read_back(&disk, "t") == [value.as_str()], "clean: {clean}");
+    }
+}
+
+#[test]
+fn log_stays_marked_unclean_until_eviction_completes() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    let settings = [("log.flush.offset.checkpoint.interval.ms", "20"), ("log.retention.check.interval.ms", "20")];
+    on_threads(&disk, &settings, async move |threaded| {
+        let mut client = client(&threaded).await;
+        client.create("t", &[("retention.ms", "-1")]).await;
+        client.produce_all("t", &large(5)).await;
+        until("the broker evicts the idle partition", || unclean_count(&disk_handle) == 0).await;
+        // To apply retention, the broker reopens the idle log, deletes its expired segments, and closes it again.
+        let retention = disk_handle.block_calls(DiskCall::Entry, LOG_OF_T);
+        client.alter_config("t", "retention.ms", "1000").await;
+        until("retention starts deleting the expired records", || retention.blocked_calls() > 0).await;
+        assert!(
+            !happens(QUIET_PERIOD, || unclean_count(&disk_handle) == 0).await,
+            "the log should stay marked unclean while retention modifies it"
+        );
+        // Closing the log fails once, so it stays open and is still listed as needing recovery after a crash.
+        disk_handle.inject_fault(FaultRule {
+            call: DiskCall::Open,
+            path_contains: ".snapshot".into(),
+            after: 0,
+            times: 1,
+            failure: Failure::NoSpace,
+        });
+        drop(retention);
+        until("the eviction is retried and succeeds", || unclean_count(&disk_handle) == 0).await;
+        assert_eq!(disk_handle.pending_fault_rules(), 0);
+        // If the first retention pass hit the injected ENOSPC, a later pass deletes the records.
+        let deadline = tokio::time::Instant::now() + EVENT_TIMEOUT;
+        while client.offset("t", EARLIEST).await != 5 {
+            assert!(tokio::time::Instant::now() < deadline, "timed out waiting for retention to delete the records");
+            tokio::task::yield_now().await;
+        }
+        client.alter_config("t", "retention.ms", "-1").await;
+        assert_eq!(client.produce("t", -1, "value").await, (0, 5));
+        threaded.broker.shutdown().await;
+    });
+    disk.crash(CrashMode::KeepNone);
+    assert_eq!(read_back(&disk, "t"), ["value"]);
+}
+
+#[test]
+fn log_can_be_opened_while_another_is_being_evicted() {
+    // The test blocks the closing of an idle log (eviction) at two points: while it writes the index, and while it
+    // removes the partition from the list of those that need crash recovery.
+    for path in ["/data/t-0/00000000000000000000.index", "unclean-partitions.tmp"] {
+        let disk = disk();
+        let disk_handle = disk.clone();
+        on_threads(&disk, &[("log.flush.offset.checkpoint.interval.ms", "20")], async move |threaded| {
+            let mut client = client(&threaded).await;
+            for topic in ["t", "u"] {
+                client.create(topic, &[]).await;
+            }
+            let closing = disk_handle.block_calls(DiskCall::Write, path);
+            // The test needs the broker to write an index file when it closes the log. The broker skips that for a
+            // segment of up to 32 KiB, so the record is larger.
+            assert_eq!(client.produce("t", -1, &"x".repeat(50_000)).await, (0, 0));
+            until("the broker evicts the idle partition", || closing.blocked_calls() > 0).await;
+            assert_eq!(client.offset("u", EARLIEST).await, 0);
+            drop(closing);
+            threaded.broker.shutdown().await;
+        });
+    }
+}
+
+#[test]
+fn maintenance_leaves_a_blocking_thread_for_requests() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    let settings = [("log.flush.offset.checkpoint.interval.ms", "20"), ("log.retention.check.interval.ms", "20")];
+    on_threads(&disk, &settings, async move |threaded| {
+        let mut client = client(&threaded).await;
+        client.create("t", &[("retention.ms", "-1")]).await;
+        let checkpoint = disk_handle.block_calls(DiskCall::Write, "/data/recovery-point-offset-checkpoint");
+        client.produce_all("t", &large(5)).await;
+        until("the checkpoints are being written", || checkpoint.blocked_calls() > 0).await;
+        let retention = disk_handle.block_calls(DiskCall::Entry, LOG_OF_T);
+        client.alter_config("t", "retention.ms", "1000").await;
+        assert!(
+            !happens(QUIET_PERIOD, || retention.blocked_calls() > 0).await,
+            "retention should wait until the checkpoint write has finished"
+        );
+        client.alter_config("t", "retention.ms", "2000").await;
+        drop(checkpoint);
+        until("retention starts deleting the expired records", || retention.blocked_calls() > 0).await;
+        drop(retention);
+        threaded.broker.shutdown().await;
+    });
+}
+
+/// Runs `change` on topic `t` while a Produce request, blocked in a disk call, holds the lock on that topic's log.
+/// Asserts that requests for other topics are served in the meantime.
+fn assert_other_topics_served_during<F>(change: impl FnOnce(Client) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async |threaded| {
+        let (mut writing, mut other) = (client(&threaded).await, client(&threaded).await);
+        for topic in ["t", "u"] {
+            other.create(topic, &[]).await;
+            other.produce_all(topic, &numbered("value", 0..5)).await;
+        }
+        let commit = disk_handle.block_calls(DiskCall::SyncData, "/data/__meta-0/");
+        let changed = tokio::spawn(change(client(&threaded).await));
+        until("the change is being committed", || commit.blocked_calls() > 0).await;
+        let log = disk_handle.block_calls(DiskCall::Write, LOG_OF_T);
+        let written = tokio::spawn(async move { writing.produce("t", -1, "late").await });
+        until("a produce request holds the log lock", || log.blocked_calls() > 0).await;
+        drop(commit);
+        other.create("v", &[]).await;
+        assert_eq!(other.produce("u", -1, "value").await, (0, 5));
+        assert_eq!(other.fetch("u", 5).await, (0, vec!["value".to_owned()]));
+        assert!(!changed.is_finished() && !written.is_finished());
+        drop(log);
+        assert_eq!(written.await.expect("the produce task panicked"), (0, 5));
+        changed.await.expect("the change task panicked");
+        threaded.broker.shutdown().await;
+    });
+}
+
+#[test]
+fn other_topics_are_served_while_config_change_waits_for_log() {
+    assert_other_topics_served_during(async |mut client| {
+        client.alter_config("t", "max.message.bytes", "2000000").await
+    });
+}
+
+#[test]
+fn other_topics_are_served_while_delete_records_waits_for_log() {
+    assert_other_topics_served_during(async |mut client| client.delete_records("t", 3).await);
+}
+
+/// Produces the first of `values` to topic `t` and starts a fetch whose `min_bytes` requires all of them. The fetch's
+/// first log read stays blocked until the returned `Gate` is dropped.
+async fn begin_blocked_fetch(disk: &SimDisk, reading: &mut Client, writing: &mut Client, values: &[String]) -> Gate {
+    const BYTES_PER_VALUE: usize = 1_000;
+    writing.create("t", &[]).await;
+    writing.produce_all("t", &values[..1]).await;
+    let gate = disk.block_calls(DiskCall::Read, LOG_OF_T);
+    // The maximum wait is far longer than the test client's request timeout.
+    reading.begin_fetch_with_limits("t", 0, 300_000, (values.len() * BYTES_PER_VALUE) as i32, 1 << 20).await;
+    until("the fetch reads the log", || gate.blocked_calls() > 0).await;
+    gate
+}
+
+fn kilobytes(count: u32) -> Vec<String> {
+    numbered("value", 0..count).into_iter().map(|value| value + &"x".repeat(1_000)).collect()
+}
+
+#[test]
+fn append_during_first_read_wakes_fetch() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let (mut reading, mut writing) = (client(&threaded).await, client(&threaded).await);
+        let values = kilobytes(2);
+        let gate = begin_blocked_fetch(&disk_handle, &mut reading, &mut writing, &values).await;
+        writing.produce_all("t", &values[1..]).await;
+        drop(gate);
+        assert_eq!(reading.end_fetch().await, (0, values));
+        threaded.broker.shutdown().await;
+    });
+}
+
+#[test]
+fn waiting_fetch_rereads_only_when_min_bytes_are_available() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let (mut reading, mut writing) = (client(&threaded).await, client(&threaded).await);
+        let values = kilobytes(3);
+        let first_read = begin_blocked_fetch(&disk_handle, &mut reading, &mut writing, &values).await;
+        let second_read = disk_handle.block_calls(DiskCall::Read, LOG_OF_T);
+        drop(first_read);
+        writing.produce_all("t", &values[1..2]).await;
+        assert!(
+            !happens(QUIET_PERIOD, || second_read.blocked_calls() > 0).await,
+            "the fetch should not reread the log while one value is still missing"
+        );
+        writing.produce_all("t", &values[2..]).await;
+        until("the fetch reads the log again", || second_read.blocked_calls() > 0).await;
+        drop(second_read);
+        assert_eq!(reading.end_fetch().await, (0, values));
+        threaded.broker.shutdown().await;
+    });
+}
+
+/// Returns one client per broker worker thread, after producing `value-0` to the topic `other`.
+async fn client_per_worker(threaded: &Threaded) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for _ in 0..WORKERS {
+        clients.push(client(threaded).await);
+    }
+    clients[0].create("other", &[]).await;
+    clients[0].produce_all("other", &numbered("value", 0..1)).await;
+    for client in &mut clients {
+        assert_eq!(client.offset("other", EARLIEST).await, 0);
+    }
+    clients
+}
+
+/// Unblocks the disk read that `gate` holds, so that a fetch proceeds to its next blocked read. Asserts that all
+/// `clients` are served between the two reads, including the client that shares the fetch's broker thread.
+async fn release_and_assert_served(gate: Gate, clients: &mut [Client]) {
+    for client in &mut *clients {
+        client.begin_fetch("other", 0, 0).await;
+    }
+    drop(gate);
+    for client in clients {
+        assert_eq!(client.end_fetch().await, (0, numbered("value", 0..1)));
+    }
+}
+
+#[test]
+fn long_fetch_yields_to_other_connections_between_partitions() {
+    /// A duration longer than the time that one connection may run before it must yield its thread to other
+    /// connections.
+    const OVER_TIME_SLICE: Duration = Duration::from_millis(20);
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let mut clients = client_per_worker(&threaded).await;
+        let mut reading = client(&threaded).await;
+        let mut request = fetch_request("t", 0, 0);
+        request.topics.extend(fetch_request("u", 0, 0).topics);
+        for topic in ["t", "u"] {
+            reading.create(topic, &[]).await;
+            reading.produce_all(topic, &numbered("value", 0..1)).await;
+        }
+        let (first, second) =
+            (disk_handle.block_calls(DiskCall::Read, LOG_OF_T), disk_handle.block_calls(DiskCall::Read, "/data/u-0/"));
+        let fetched = tokio::spawn(async move { reading.call(&request, 11).await });
+        until("the fetch reads the first partition", || first.blocked_calls() > 0).await;
+        tokio::time::sleep(OVER_TIME_SLICE).await;
+        release_and_assert_served(first, &mut clients).await;
+        until("the fetch reads the second partition", || second.blocked_calls() > 0).await;
+        drop(second);
+        assert_eq!(fetched.await.expect("failed to receive the response").responses.len(), 2);
+        threaded.broker.shutdown().await;
+    });
+}
+
+#[test]
+fn concurrent_describe_log_dirs_requests_use_one_blocking_thread() {
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let mut clients = Vec::new();
+        for _ in 0..4 {
+            clients.push(client(&threaded).await);
+        }
+        let [mut writing, mut deleting, mut describing, mut also_describing] =
+            clients.try_into().ok().expect("there should be four clients");
+        writing.create("t", &[]).await;
+        deleting.create("gone", &[]).await;
+        writing.produce_all("t", &numbered("value", 0..1)).await;
+        let append = disk_handle.block_calls(DiskCall::Write, LOG_OF_T);
+        let written = tokio::spawn(async move { writing.produce("t", -1, "value").await });
+        until("the log is being written to", || append.blocked_calls() > 0).await;
+        let all = DescribeLogDirsRequest::default().with_topics(None);
+        let described = tokio::spawn(async move {
+            tokio::join!(describing.call(&all, 4), also_describing.call(&all, 4));
+        });
+        assert!(
+            !happens(QUIET_PERIOD, || described.is_finished()).await,
+            "DescribeLogDirs should wait for the log lock"
+        );
+        // Deleting a topic needs a free thread in the blocking pool.
+        deleting.delete("gone").await;
+        drop(append);
+        described.await.expect("failed to receive the responses");
+        assert_eq!(written.await.expect("failed to receive the response"), (0, 1));
+        threaded.broker.shutdown().await;
+    });
+}

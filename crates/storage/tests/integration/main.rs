@@ -1,0 +1,16 @@
+//! Tests of the partition log.
+
+mod common;
+mod compaction;
+mod crash;
+mod follower;
+mod formats;
+mod fuzz_regressions;
+mod lookups;
+mod mutations;
+mod producers;
+mod random_operations;
+mod recovery;
+mod repair;
+mod replicas;
+mod segments;

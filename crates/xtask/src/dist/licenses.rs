@@ -1,0 +1,92 @@
+//! Lists the third-party code in the binary, with the license texts that its authors distribute.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::ValueEnum;
+use serde::Deserialize;
+
+use super::binary::Arch;
+use super::files::{self, failure};
+use crate::run::{Failed, cargo, output};
+
+const INTRODUCTION: &str = "\
+Third-party licenses
+
+The chronik binary contains the Rust crates that are listed below, and the C and assembly code that they bundle. It also
+contains the Rust standard library (MIT OR Apache-2.0), and may contain Zig's compiler runtime (MIT) and LLVM's
+libunwind (Apache-2.0 WITH LLVM-exception).
+
+The license files of the crates follow the list. The authors are named for each crate that has no license file.
+
+";
+/// The prefixes of the names of files that hold license terms or notices, in lowercase.
+const LICENSE_PREFIXES: [&str; 5] = ["copying", "copyright", "licen", "notice", "unlicense"];
+
+/// The output of `cargo metadata`.
+#[derive(Deserialize)]
+struct Metadata {
+    packages: Vec<Package>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    version: String,
+    authors: Vec<String>,
+    license: Option<String>,
+    /// The registry, or `None` for a crate of this workspace.
+    source: Option<String>,
+    manifest_path: PathBuf,
+}
+
+/// Returns the text of the license list, which covers all architectures.
+pub fn report() -> Result<String, Failed> {
+    let mut report = INTRODUCTION.to_owned();
+    // Many crates have identical license files, so each text appears once, below the names of all its files.
+    let mut names_by_text: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for package in linked_packages()? {
+        let id = format!("{} {}", package.name, package.version);
+        let license = package.license.ok_or_else(|| Failed(format!("the crate {id} does not declare a license")))?;
+        report += &format!("{id}: {license}\n");
+        let dir = package.manifest_path.parent().unwrap_or(&package.manifest_path);
+        let paths: Vec<_> = files::list(dir)?.into_iter().filter(|path| is_license_file(path)).collect();
+        if paths.is_empty() && !package.authors.is_empty() {
+            report += &format!("    Authors: {}\n", package.authors.join(", "));
+        }
+        for path in paths {
+            let text = String::from_utf8_lossy(&fs::read(&path).map_err(failure("read", &path))?).replace('\r', "");
+            let name = format!("{id}: {}", path.strip_prefix(dir).unwrap_or(&path).display());
+            names_by_text.entry(text.trim_matches('\n').to_owned()).or_default().push(name);
+        }
+    }
+    let mut sections: Vec<_> = names_by_text.into_iter().map(|(text, names)| (names.join("\n"), text)).collect();
+    sections.sort();
+    let rule = "=".repeat(120);
+    report.extend(sections.iter().map(|(names, text)| format!("\n{rule}\n{names}\n{rule}\n\n{text}\n")));
+    Ok(report)
+}
+
+/// Returns the third-party crates that are linked into the binary, sorted by name.
+fn linked_packages() -> Result<Vec<Package>, Failed> {
+    // `cargo metadata` alone would include the dependencies that only other workspace members enable.
+    let mut tree = cargo(&["tree", "--locked", "--package=chronik", "--edges=normal,no-proc-macro", "--prefix=none"]);
+    let mut metadata = cargo(&["metadata", "--locked", "--format-version=1"]);
+    for arch in Arch::value_variants() {
+        tree.args(["--target", &arch.target()]);
+        metadata.args(["--filter-platform", &arch.target()]);
+    }
+    let tree = output(tree.arg("--color=never"))?;
+    let linked: HashSet<_> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
+    let Metadata { mut packages } = serde_json::from_str(&output(&mut metadata)?)
+        .map_err(|e| Failed(format!("cannot parse the output of cargo metadata: {e}")))?;
+    packages.retain(|p| p.source.is_some() && linked.contains(format!("{} v{}", p.name, p.version).as_str()));
+    packages.sort_by(|a, b| (&a.name, &a.version).cmp(&(&b.name, &b.version)));
+    Ok(packages)
+}
+
+fn is_license_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    LICENSE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && !name.ends_with(".rs")
+}

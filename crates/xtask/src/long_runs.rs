@@ -1,0 +1,155 @@
+//! The tests and measurements that take too long for CI.
+
+use std::hash::{BuildHasher, RandomState};
+
+use crate::run::{Failed, cargo, output, run};
+use crate::steps::{self, Step};
+use crate::{fuzz, python, system};
+
+/// The pytest file of `cargo xtask floods`.
+pub const FLOODS: &str = "system/floods/test_floods.py";
+/// The pytest file of `cargo xtask tls-cost`.
+pub const TLS_COST: &str = "system/measurements/test_tls_cost.py";
+/// The pytest file of `cargo xtask auth-timing`.
+pub const AUTH_TIMING: &str = "system/measurements/test_auth_timing.py";
+
+// The options of `sim` and `sim-quorum`. This is not a doc comment because clap would show it as their description.
+#[derive(clap::Args)]
+pub struct Simulation {
+    /// Number of seeds
+    #[arg(default_value_t = 1_000)]
+    seeds: u64,
+    /// The first seed
+    #[arg(default_value_t = 0)]
+    first: u64,
+    /// Number of brokers [default: 1 for sim, 3 for sim-quorum]
+    brokers: Option<u64>,
+}
+
+/// The options of `cargo xtask chaos`.
+#[derive(clap::Args)]
+pub struct Chaos {
+    /// Duration in minutes
+    #[arg(default_value_t = 10)]
+    minutes: u32,
+    /// The seed that determines the faults [default: random]
+    seed: Option<u32>,
+    /// Secure the nodes with `chronik secure init`
+    #[arg(long)]
+    secure: bool,
+    /// Start with this older binary and perform a rolling upgrade first
+    #[arg(long, value_name = "BINARY")]
+    previous: Option<std::path::PathBuf>,
+    /// Inject only the faults whose name contains this text
+    #[arg(long, value_name = "TEXT")]
+    fault: Option<String>,
+}
+
+/// The options of `cargo xtask nightly`.
+#[derive(clap::Args)]
+pub struct Nightly {
+    /// Repeat the run that printed this seed [default: random]
+    #[arg(long)]
+    seed: Option<u32>,
+}
+
+/// Runs the randomized tests with seeds that CI does not use, and the other long tests.
+pub fn nightly(options: &Nightly) -> Result<(), Failed> {
+    let seed = options.seed.unwrap_or_else(random_seed);
+    println!("seed {seed}: repeat this run with `cargo xtask nightly --seed {seed}`");
+    let seeds = |seeds| Simulation { seeds, first: seed.into(), brokers: None };
+    let chaos = |secure| chaos(&Chaos { minutes: 15, seed: Some(seed), secure, previous: None, fault: None });
+    let result = steps::run(&[
+        Step::new("build", &system::build),
+        Step::new("sim", &|| simulate_standalone(&seeds(2_000))).after("build"),
+        Step::new("sim-quorum", &|| simulate_cluster(&seeds(200))).after("build"),
+        Step::new("injected-faults", &|| injected_faults(2_000)).after("build"),
+        Step::new("chaos", &|| chaos(false)).after("build"),
+        Step::new("secure-chaos", &|| chaos(true)).after("build"),
+        Step::new("kill", &|| system::run(&["system/kill", &format!("--seed={seed}")])).after("build"),
+        Step::new("apps", &|| apps(&[])).after("build"),
+        Step::new("floods", &|| measure(FLOODS, &[])),
+        Step::new("fuzz", &|| fuzz::run(&fuzz::Options { seconds: 60, targets: Vec::new() })),
+    ]);
+    result.map_err(|e| Failed(format!("{e}\nxtask: the seed was {seed}")))
+}
+
+fn random_seed() -> u32 {
+    RandomState::new().hash_one(0) as u32
+}
+
+/// Runs the deterministic simulation of standalone brokers.
+pub fn simulate_standalone(options: &Simulation) -> Result<(), Failed> {
+    simulate(options, 1, "histories::invariants_hold_for_all_seeds")
+}
+
+/// Runs the deterministic simulation of a cluster whose brokers share a metadata quorum.
+pub fn simulate_cluster(options: &Simulation) -> Result<(), Failed> {
+    simulate(options, 3, "quorums::cluster_invariants_hold_for_all_seeds")
+}
+
+fn simulate(options: &Simulation, default_brokers: u64, test: &str) -> Result<(), Failed> {
+    let variables = [
+        ("CHRONIK_SIM_SEEDS", options.seeds),
+        ("CHRONIK_SIM_FIRST", options.first),
+        ("CHRONIK_SIM_BROKERS", options.brokers.unwrap_or(default_brokers)),
+    ];
+    let mut command = cargo(&["test", "--quiet", "--test", "integration", "--", "--nocapture", "--exact", test]);
+    run(command.envs(variables.map(|(name, value)| (name, value.to_string()))))
+}
+
+/// Reports how many seeds detect each injected fault in the consensus, replication and broker simulations. Fails if no
+/// seed detects one of the faults.
+pub fn injected_faults(seeds: u64) -> Result<(), Failed> {
+    let mut command = cargo(&["test", "--quiet", "--test", "simulation", "--test", "integration"]);
+    command.args(["--", "--nocapture", "--include-ignored", "each_injected_fault_is_detected"]);
+    run(command.env("CHRONIK_INJECTED_FAULT_SEEDS", seeds.to_string()))
+}
+
+/// Injects random faults into a three-node cluster.
+pub fn chaos(options: &Chaos) -> Result<(), Failed> {
+    let mut args = long_tests("system/chaos");
+    args.push(format!("--minutes={}", options.minutes));
+    args.push(format!("--seed={}", options.seed.unwrap_or_else(random_seed)));
+    args.extend(options.secure.then(|| "--secure".to_owned()));
+    args.extend(options.fault.iter().map(|text| format!("--fault={text}")));
+    if let Some(binary) = &options.previous {
+        // pytest runs in another directory.
+        let binary = binary.canonicalize().map_err(|e| Failed(format!("{}: {e}", binary.display())))?;
+        args.push(format!("--previous={}", binary.display()));
+    }
+    system::run(&args)
+}
+
+/// Runs Apache Kafka's applications. `args` are passed to pytest.
+pub fn apps(args: &[String]) -> Result<(), Failed> {
+    system::run(&[&long_tests("system/apps"), args].concat())
+}
+
+/// Runs a pytest file that measures a release build. `args` are passed to pytest.
+pub fn measure(file: &str, args: &[String]) -> Result<(), Failed> {
+    let mut all = long_tests(file);
+    if system::needs_broker(args) {
+        all.push(format!("--broker={}", system::optimized_broker("release")?.display()));
+    }
+    system::run(&[&all, args].concat())
+}
+
+/// Returns the pytest arguments that run the long tests in `path` and show their output.
+fn long_tests(path: &str) -> Vec<String> {
+    [path, "-m", "long", "--capture=no"].map(str::to_owned).into()
+}
+
+/// Benchmarks the `dist` build, unless `args` name a binary, against other brokers.
+pub fn bench(args: &[String]) -> Result<(), Failed> {
+    let mut command = cargo(&["run", "--quiet", "--release", "--package", "chronik-bench", "--"]);
+    command.args(args);
+    if !args.iter().any(|arg| arg.starts_with("--chronik") || arg == "--help") {
+        command.arg("--chronik").arg(system::optimized_broker("dist")?);
+    }
+    if args.first().is_some_and(|subcommand| subcommand == "first-record") {
+        let clients = output(python::test_tool("python")?.args(["-m", "system.harness.programs"]))?;
+        command.args(clients.lines().flat_map(|client| ["--client", client]));
+    }
+    run(&mut command)
+}

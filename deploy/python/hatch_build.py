@@ -1,0 +1,12 @@
+"""The build hook that marks the wheel as specific to the binary's platform."""
+
+import os
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+
+class PlatformTagHook(BuildHookInterface):
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        build_data["pure_python"] = False
+        build_data["tag"] = f"py3-none-{os.environ['WHEEL_PLATFORM']}"
