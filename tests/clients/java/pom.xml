@@ -4,7 +4,7 @@
   <groupId>chronik.clients</groupId>
   <artifactId>java</artifactId>
   <version>1</version>
-  <!-- Declares only the dependencies. cargo xtask compiles the program with javac. -->
+  <!-- Declares only the dependencies. The tests compile the program with javac. -->
   <packaging>pom</packaging>
   <dependencies>
     <dependency>

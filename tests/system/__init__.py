@@ -1,0 +1,1 @@
+"""Tests that run real Chronik processes with real clients. See README.md."""

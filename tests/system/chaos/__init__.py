@@ -1,0 +1,1 @@
+"""Cluster fault tests. See README.md."""

@@ -1,0 +1,1 @@
+"""Compatibility tests with unmodified Kafka clients. `tests/clients/README.md` describes the checks."""

@@ -1,0 +1,1 @@
+"""Tests of the projects in `examples/` and of the guide that shows them."""

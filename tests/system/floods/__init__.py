@@ -1,0 +1,1 @@
+"""Connection floods. See README.md."""

@@ -1,0 +1,1 @@
+"""Single-node fault tests. See README.md."""

@@ -1,0 +1,1 @@
+"""Security tests. See README.md."""
