@@ -31,15 +31,21 @@ jobs:
   full:
     name: Linux, all tests
     runs-on: ubuntu-24.04
+    # The container image is built from the APT sources of the machine, which must therefore be Debian. The tests that
+    # mount file systems or create namespaces are skipped without privileges.
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init --volume /dev:/dev
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install
-      # The tests that mount file systems or create network namespaces are skipped without root. Root needs the
-      # runner's HOME and PATH to find the Rust toolchain.
-      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/run
+      # The container runs as root, but the runner's user owns the checkout.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get update && apt-get install --yes python3-venv
+      - run: .ci/run
       - if: failure()
         uses: ./.github/actions/upload-logs
         with:

@@ -46,6 +46,9 @@ jobs:
       - run: cargo deny --locked --workspace check
       - run: cargo xtask setup
       - run: cargo xtask dist
+        env:
+          # Fail instead of releasing a file that this machine cannot test.
+          CHRONIK_NO_SKIPS: "1"
       - uses: actions/upload-artifact@v7
         with:
           name: dist

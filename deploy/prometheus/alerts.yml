@@ -1,5 +1,5 @@
 # Prometheus alerting rules for Chronik. Each `summary` says what happened, and each `description` says what to do.
-# Keep every `expr` on one line: tests/wire/tests/cluster/metrics.rs reads the metric names from those lines.
+# Keep every `expr` on one line: crates/chronik/tests/wire/cluster/metrics.rs reads the metric names from there.
 groups:
   - name: chronik
     rules:

@@ -7,13 +7,12 @@ inputs:
 runs:
   using: composite
   steps:
-    # This step needs root to read the files that root created. It leaves out log segments, which also end in ".log",
-    # because of their size.
+    # This step leaves out log segments, which also end in ".log", because of their size.
     - shell: bash
       run: |
-        sudo find target -regextype posix-extended -type f -not -regex '.*/[0-9]{20}\.log' \
+        find target -regextype posix-extended -type f -not -regex '.*/[0-9]{20}\.log' \
           -regex '.*(\.log|\.out|/(crash|timeout|oom)-[0-9a-f]{40})' -print0 |
-          sudo tar --create --gzip --null --files-from - > "$RUNNER_TEMP/logs.tar.gz"
+          tar --create --gzip --null --files-from - > "$RUNNER_TEMP/logs.tar.gz"
     - uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.name }}

@@ -16,9 +16,9 @@ impl Machine {
     /// Inspects the machine. Call this before the benchmarks start. `directory` is the location of the broker data; its
     /// file system type is reported.
     pub fn detect(directory: &Path) -> Self {
-        // The recorded command line omits the `--client` arguments, which `cargo xtask` appends and which contain local
-        // paths.
-        let command: Vec<String> = std::env::args().skip(1).take_while(|arg| arg != "--client").collect();
+        // The recorded command line omits the arguments that `cargo xtask` appends, which contain local paths.
+        let command: Vec<String> =
+            std::env::args().skip(1).take_while(|arg| arg != "--chronik" && arg != "--client").collect();
         Self {
             date: command_output("date", &["-u", "+%Y-%m-%d %H:%M UTC"]),
             commit: commit(),

@@ -248,6 +248,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn stop_terminates_process_and_drop_deletes_directory() {
         let child = Command::new("sleep").arg("600").spawn().expect("sleep runs");
         let guard = ChildGuard::new(child);

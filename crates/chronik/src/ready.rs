@@ -1,7 +1,8 @@
 //! `--ready-file`: tells the program that started Chronik that clients can connect, and at which addresses.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fmt::Display;
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -84,40 +85,40 @@ pub enum ReadyFile {
     /// The flag was not given.
     None,
     Stdout,
-    Path(PathBuf),
+    /// Once the file is written, this process keeps it open and locked to show that it is not stale.
+    Path(PathBuf, Option<File>),
 }
 
 impl ReadyFile {
-    /// Checks that the file can be written, and deletes a file that a killed process left behind, so that nobody reads
-    /// old addresses.
+    /// Checks that the file can be written and does not belong to a running process. Deletes a file that a killed
+    /// process left behind, so that no client reads old addresses.
     pub fn prepare(path: Option<&Path>) -> Result<ReadyFile, Failure> {
         let Some(path) = path else { return Ok(ReadyFile::None) };
         if path == "-" {
             return Ok(ReadyFile::Stdout);
         }
-        let failure =
-            |reason: &dyn std::fmt::Display| Failure::Usage(format!("--ready-file {}: {reason}", path.display()));
+        let failure = |reason: &dyn Display| Failure::Usage(format!("--ready-file {}: {reason}", path.display()));
         if let Ok(existing) = fs::symlink_metadata(path) {
             if !existing.is_file() {
                 return Err(failure(&"not a regular file; use - for standard output"));
             }
+            if let Ok(Err(TryLockError::WouldBlock)) = File::open(path).map(|file| file.try_lock()) {
+                return Err(failure(&"the file is in use by another running process"));
+            }
             fs::remove_file(path).map_err(|e| failure(&e))?;
         }
         let temporary = temporary_path(path);
-        fs::File::create_new(&temporary).and_then(|_| fs::remove_file(&temporary)).map_err(|e| failure(&e))?;
-        Ok(ReadyFile::Path(path.to_owned()))
+        File::create_new(&temporary).and_then(|_| fs::remove_file(&temporary)).map_err(|e| failure(&e))?;
+        Ok(ReadyFile::Path(path.to_owned(), None))
     }
 
     /// Reports readiness. Calls `print_banner` unless the JSON line goes to standard output. An error on standard
     /// output is ignored, because the broker keeps running if that stream is closed.
-    pub fn announce(&self, ready: &Ready, print_banner: impl FnOnce() -> io::Result<()>) -> Result<(), Failure> {
+    pub fn announce(&mut self, ready: &Ready, print_banner: impl FnOnce() -> io::Result<()>) -> Result<(), Failure> {
         let line = format!("{}\n", serde_json::json!(ready));
-        if let ReadyFile::Path(path) = self {
-            // The rename ensures that a reader never sees a partial line.
-            let temporary = temporary_path(path);
-            let written = fs::File::create_new(&temporary).and_then(|mut file| file.write_all(line.as_bytes()));
-            let renamed = written.and_then(|()| fs::rename(&temporary, path));
-            renamed.map_err(|e| Failure::Fatal(format!("cannot write the ready file {}: {e}", path.display())))?;
+        if let ReadyFile::Path(path, file) = self {
+            let failure = |e| Failure::Fatal(format!("cannot write the ready file {}: {e}", path.display()));
+            *file = Some(write_locked(path, &line).map_err(failure)?);
         }
         let _ = if self.is_stdout() { io::stdout().write_all(line.as_bytes()) } else { print_banner() };
         Ok(())
@@ -131,11 +132,21 @@ impl ReadyFile {
 
 impl Drop for ReadyFile {
     fn drop(&mut self) {
-        if let ReadyFile::Path(path) = self {
-            // The file does not exist if startup failed.
+        if let ReadyFile::Path(path, Some(_)) = self {
+            // The program that started Chronik may have deleted the file already.
             let _ = fs::remove_file(path);
         }
     }
+}
+
+/// Writes a file under a temporary name and renames it, so that a reader never sees a part of `text`.
+fn write_locked(path: &Path, text: &str) -> io::Result<File> {
+    let temporary = temporary_path(path);
+    let mut file = File::create_new(&temporary)?;
+    // A file system without locks loses only the protection against a second process.
+    let _ = file.try_lock();
+    file.write_all(text.as_bytes())?;
+    fs::rename(&temporary, path).map(|()| file)
 }
 
 fn temporary_path(path: &Path) -> PathBuf {

@@ -21,7 +21,7 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
     if supervision.stop_with_parent {
         real::stop_with_parent();
     }
-    let ready_file = ReadyFile::prepare(supervision.ready_file.as_deref())?;
+    let mut ready_file = ReadyFile::prepare(supervision.ready_file.as_deref())?;
     let ephemeral = args.ephemeral.then(EphemeralDir::create).transpose()?;
     let ephemeral_dir = ephemeral.as_ref().map(EphemeralDir::data_dir);
     if let Some(token) = args.join.as_ref().filter(|value| token::is_token(value)) {

@@ -102,7 +102,7 @@ pub fn run(args: &Up) -> Result<(), Failure> {
     if args.supervision.stop_with_parent {
         real::stop_with_parent();
     }
-    let ready_file = ReadyFile::prepare(args.supervision.ready_file.as_deref())?;
+    let mut ready_file = ReadyFile::prepare(args.supervision.ready_file.as_deref())?;
     let ephemeral = args.ephemeral.then(EphemeralDir::create).transpose()?;
     let dir = ephemeral.as_ref().map_or_else(|| args.data_dir.clone(), EphemeralDir::data_dir);
     let dir = std::path::absolute(&dir).unwrap_or(dir);

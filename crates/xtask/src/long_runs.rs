@@ -126,11 +126,11 @@ pub fn apps(args: &[String]) -> Result<(), Failed> {
     system::run(&[&long_tests("system/apps"), args].concat())
 }
 
-/// Runs a pytest file that measures a release build. `args` are passed to pytest.
+/// Runs a pytest file that measures the `dist` build. `args` are passed to pytest.
 pub fn measure(file: &str, args: &[String]) -> Result<(), Failed> {
     let mut all = long_tests(file);
     if system::needs_broker(args) {
-        all.push(format!("--broker={}", system::optimized_broker("release")?.display()));
+        all.push(format!("--broker={}", system::optimized_broker("dist")?.display()));
     }
     system::run(&[&all, args].concat())
 }

@@ -1,6 +1,7 @@
 //! `cargo xtask setup`, the only command that installs system packages. Other commands report what is missing.
 
 use std::env;
+use std::path::Path;
 use std::process::Command;
 
 use crate::run::{Failed, output, run};
@@ -17,10 +18,10 @@ const PACKAGES: &[(&str, Option<&str>)] = &[
     ("maven", Some("mvn")),
     ("nodejs", Some("node")),
     ("npm", Some("npm")),
-    ("prometheus", Some("promtool")),
+    ("prometheus", None),
     // Network partitions and power loss.
     ("iproute2", Some("ip")),
-    ("e2fsprogs", Some("mkfs.ext4")),
+    ("e2fsprogs", None),
     // Building and testing the release files.
     ("binutils", Some("readelf")),
     ("lintian", Some("lintian")),
@@ -50,8 +51,14 @@ pub fn install() -> Result<(), Failed> {
         return Ok(());
     }
     println!("installing {}", missing.join(" "));
-    run(apt_get()?.arg("update"))?;
-    run(apt_get()?.args(["install", "--yes", "--no-install-recommends"]).args(missing))
+    let apt_get = ["DEBIAN_FRONTEND=noninteractive", "apt-get", "--quiet=2"];
+    run(as_root()?.args(apt_get).arg("update"))?;
+    run(as_root()?.args(apt_get).args(["install", "--yes", "--no-install-recommends"]).args(&missing))?;
+    // Debian starts a Prometheus server that listens on all interfaces. The tests start their own.
+    if missing.contains(&"prometheus") && Path::new("/run/systemd/system").exists() {
+        run(as_root()?.args(["systemctl", "disable", "--now", "prometheus"]))?;
+    }
+    Ok(())
 }
 
 /// Fails with installation instructions unless `program` is in `PATH`.
@@ -64,14 +71,13 @@ pub fn require(program: &str) -> Result<(), Failed> {
     Err(Failed(format!("{program} is required but was not found in PATH. Run `cargo xtask setup`{package}")))
 }
 
-fn apt_get() -> Result<Command, Failed> {
+/// Returns a command that runs its arguments as root. They may start with environment variables.
+fn as_root() -> Result<Command, Failed> {
     let is_root = output(Command::new("id").arg("-u"))?.trim() == "0";
     if !is_root && !is_in_path("sudo") {
         return Err(Failed("installing packages needs root, and sudo was not found: run this command as root".into()));
     }
-    let mut command = Command::new(if is_root { "env" } else { "sudo" });
-    command.args(["DEBIAN_FRONTEND=noninteractive", "apt-get", "--quiet=2"]);
-    Ok(command)
+    Ok(Command::new(if is_root { "env" } else { "sudo" }))
 }
 
 fn is_installed(package: &str) -> bool {

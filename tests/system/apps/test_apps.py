@@ -39,7 +39,6 @@ INVALID = {
 
 
 @pytest.mark.long
-@pytest.mark.serial
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("app_type", APPS.values(), ids=APPS)
 def test_application_survives_node_restarts(app_type: type[App], start_cluster, programs, work, option):

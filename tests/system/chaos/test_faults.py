@@ -21,8 +21,6 @@ from system.harness.process import TIMEOUT_S, percentile, why_unsupported
 from system.harness.workers import LOST_RESPONSE_ERRORS
 from system.records.load import RecordLoad
 
-pytestmark = pytest.mark.serial
-
 FORMATION_FAULTS_S = 3.0
 RECORDS_PER_S = 60
 """The default rate of each producer."""

@@ -17,7 +17,7 @@ from system.harness.network import split_address
 from system.harness.process import TESTS, percentile, piped, wait_until
 from system.harness.usage import cpu_seconds, open_files, resident_mib
 
-pytestmark = [pytest.mark.long, pytest.mark.serial, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 SIZES = {"idle": 10_000, "slow": 1_000, "unread": 100, "rate": 1_000, "addresses": 65_536}
 """The defaults of the options that set the size of each flood."""

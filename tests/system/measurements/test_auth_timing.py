@@ -13,7 +13,7 @@ from kafka.protocol.sasl import SaslAuthenticateRequest, SaslHandshakeRequest
 from system.harness import wire
 from system.harness.process import percentile
 
-pytestmark = [pytest.mark.long, pytest.mark.serial, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 KNOWN, UNKNOWN, ALSO_UNKNOWN = "alice", "bobby", "carol"
 CASES = {KNOWN: "wrong password", UNKNOWN: "unknown user", ALSO_UNKNOWN: "another unknown user"}

@@ -23,7 +23,7 @@ from system.harness.cluster import Cluster, Node
 from system.harness.process import JAVA_TIMEOUT_S, java_command
 from system.measurements.leaders import LedBy, wait_for_preferred_leaders
 
-pytestmark = [pytest.mark.long, pytest.mark.serial, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 PARTITIONS_PER_TOPIC = 100
 RETRY_INTERVAL_S = 0.02

@@ -11,7 +11,7 @@ from system.harness.cluster import SHORT_TIMEOUTS, SMALL_DISK, Cluster
 from system.harness.disks import Ext4Disk
 from system.harness.process import Program, piped
 
-pytestmark = [pytest.mark.long, pytest.mark.serial, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 TOPIC, PARTITIONS = "power", 12
 

@@ -17,7 +17,7 @@ from system.harness.process import percentile
 from system.harness.workers import Load, Worker
 from system.measurements.leaders import wait_for_preferred_leaders
 
-pytestmark = [pytest.mark.long, pytest.mark.serial, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 TOPIC, PARTITIONS = "rolling", 12
 SEND_INTERVAL_S = 0.01

@@ -9,7 +9,7 @@ import pytest
 from system.harness.process import run
 from system.harness.usage import cpu_seconds
 
-pytestmark = [pytest.mark.long, pytest.mark.serial, pytest.mark.timeout(0)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(0)]
 
 RECORD_BYTES = 10_000
 

@@ -1,10 +1,14 @@
 """The release files under test, and their installation instructions."""
 
+import os
 import platform
 import re
 import textwrap
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NoReturn
+
+import pytest
 
 from system.harness.process import TESTS
 
@@ -55,3 +59,10 @@ class Release:
         section = re.sub(r"chronik-\S+\.whl", self.wheel.name, section)
         section = section.replace(DOCUMENTED_VERSION, self.version).replace("x86_64", self.arch)
         return [textwrap.dedent(block).strip() for block in re.findall(rf"```{language}\n(.*?)```", section, re.DOTALL)]
+
+
+def unavailable(reason: str) -> NoReturn:
+    """Skips a test that this machine cannot run. With $CHRONIK_NO_SKIPS, which a release sets, the test fails."""
+    if os.environ.get("CHRONIK_NO_SKIPS"):
+        pytest.fail(reason, pytrace=False)
+    pytest.skip(reason)

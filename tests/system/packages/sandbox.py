@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from system.harness.programs import require
-from system.packages.release import Release
+from system.packages.release import Release, unavailable
 
 TOOLS = ("bash", "gzip", "ip", "mount", "sleep", "tar")
 """The programs in the script's PATH. There is no compiler among them."""
@@ -70,7 +70,7 @@ class Sandbox:
 
     def _skip_unless_supported(self, reason: str) -> None:
         if (result := self._run()).returncode:
-            pytest.skip(f"{reason}: {result.stderr.strip()}")
+            unavailable(f"{reason}: {result.stderr.strip()}")
 
     def _emulate(self, arch: str) -> None:
         """Registers QEMU for the architecture's executables. The registration exists only inside the sandbox."""

@@ -7,10 +7,9 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from system.harness.process import TIMEOUT_S, run, spawn, wait_until
 from system.harness.programs import require
+from system.packages.release import unavailable
 
 SYSTEMD = Path("/lib/systemd/systemd")
 CAPABILITIES = (
@@ -52,7 +51,7 @@ class Machine:
 def boot(work: Path, files: Path) -> Iterator[Machine]:
     """Yields a container with a network of its own. Scripts start in a read-only mount of the directory `files`."""
     if os.geteuid() != 0:
-        pytest.skip("booting systemd in a container needs root")
+        unavailable("booting systemd in a container needs root")
     for tool in ("runc", "systemctl", "unshare"):
         require(tool)
     for name in ("overlay", "rootfs"):
@@ -61,7 +60,7 @@ def boot(work: Path, files: Path) -> Iterator[Machine]:
     try:
         run(*unshare, MOUNT_ROOT, cwd=work)
     except OSError as error:
-        pytest.skip(f"cannot mount an overlay of the root file system: {error}")
+        unavailable(f"cannot mount an overlay of the root file system: {error}")
     write_config(work, files)
 
     machine, log = Machine(work), work / "runc.log"

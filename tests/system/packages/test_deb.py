@@ -38,7 +38,7 @@ def test_package_has_the_released_binary_and_a_hardened_unit(release: Release, w
     run("dpkg-deb", "--extract", release.deb, work)
     run("tar", "-xf", release.tarball, "-C", work)
     assert filecmp.cmp(work / "usr/bin/chronik", work / f"chronik-{release.version}/bin/chronik", shallow=False)
-    unit = work / "lib/systemd/system/chronik.service"
+    unit = work / "usr/lib/systemd/system/chronik.service"
     run("systemd-analyze", "security", "--offline=true", f"--threshold={MAX_EXPOSURE}", unit)
 
 
@@ -53,7 +53,7 @@ def test_service_is_installed_upgraded_and_purged_without_losing_data(
 
     install, round_trip = (command.removeprefix("sudo ") for command in release.instructions("Debian package"))
     machine.run(install)
-    assert machine.run(WAIT_UNTIL_READY + round_trip) == "hello\n"
+    assert machine.run(round_trip).endswith("\nhello\n")
     assert machine.run("systemd-analyze verify --man=no --recursive-errors=no chronik.service 2>&1") == ""
     assert machine.run("dpkg --verify chronik") == ""
     assert show("UnitFileState") == "enabled"

@@ -1,12 +1,16 @@
 """Tests the container image. umoci and rootless runc take the place of a container engine."""
 
 import json
+import os
 import tarfile
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from system.packages.release import DEBIAN_ARCHITECTURES, Release
+from system.harness.process import run
+from system.harness.programs import require
+from system.packages.release import DEBIAN_ARCHITECTURES, Release, unavailable
 from system.packages.sandbox import WAIT_UNTIL_READY, Sandbox
 
 KAFKA_VARIABLES = [
@@ -50,6 +54,29 @@ def test_container_with_kafka_variables_reads_a_record_back(release: Release, sa
     )
     assert output.startswith("hello\n")
     assert "PartitionCount: 3" in output
+
+
+def test_broker_works_as_the_unprivileged_user_of_the_image(release: Release, work: Path) -> None:
+    if not release.is_native:
+        pytest.skip("only the rootless sandbox can emulate another architecture")
+    if os.geteuid() != 0:
+        unavailable("running the image with its own user and file owners needs root")
+    for tool in ("runc", "umoci"):
+        require(tool)
+    (work / "layout").mkdir()
+    run("tar", "-xf", release.image, "-C", work / "layout")
+    run("umoci", "unpack", "--image", f"layout:{release.version}", "bundle", cwd=work)
+
+    path = work / "bundle" / "config.json"
+    config = json.loads(path.read_text())
+    round_trip = "echo hello | chronik produce t; chronik consume t -e"
+    script = f"/etc/kafka/docker/run >&2 & chronik ready --wait 60s >&2; id -u; {round_trip}"
+    config["process"] |= {"terminal": False, "args": ["sh", "-ec", script]}
+    # umoci mounts a tmpfs on each volume, which would hide the directory's owner.
+    config["mounts"] = [mount for mount in config["mounts"] if mount["destination"] != "/var/lib/kafka/data"]
+    path.write_text(json.dumps(config))
+    runc = ["runc", "--root", "runc-state", "run", "--bundle", "bundle", f"chronik-image-{os.getpid()}"]
+    assert run(*runc, cwd=work) == "1000\nhello\n"
 
 
 def test_docker_manifest_describes_a_non_root_image(release: Release) -> None:

@@ -19,7 +19,7 @@ pub fn build(release: &Release, binary: &Binary) -> Result<String, Failed> {
     let version = VERSION.replace('-', "~");
     copy(&binary.path, &stage.join("usr/bin/chronik"))?;
     copy(&deploy("debian/server.properties"), &stage.join(CONFIG_FILE))?;
-    copy(&deploy("debian/chronik.service"), &stage.join("lib/systemd/system/chronik.service"))?;
+    copy(&deploy("debian/chronik.service"), &stage.join("usr/lib/systemd/system/chronik.service"))?;
     add_documentation(release, &stage.join("usr/share"), &version)?;
     add_control_files(&stage, binary, &version)?;
     files::normalize_modes(&stage)?;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::broker::{Broker, binary, free_address};
+use crate::support::broker::{Broker, binary, free_address, send_signal};
 use serde_json::Value;
 
 /// Maximum time to wait for a command or a condition.
@@ -256,8 +256,7 @@ impl BackgroundProcess {
     }
 
     pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status().expect("kill should run");
-        assert!(sent.success());
+        send_signal(signal, self.child.id());
     }
 
     /// Sends a signal, waits for the process to exit and returns its exit code.

@@ -45,6 +45,10 @@ fn file_has_the_port_of_every_listener_and_is_deleted_on_exit() {
     assert_eq!(broker.banner_value("cluster"), format!("{}  node {}", text(&ready["cluster_id"]), node["node_id"]));
     produce(&ready);
     assert_serves(node);
+
+    let error = cli.run_plain(2, &["start", "--ephemeral", "--ready-file", &file]).err;
+    assert!(error.contains("in use by another running process"), "{error}");
+    assert!(fs::exists(&file).expect("directory should be readable"));
     assert_eq!(broker.stop("-TERM"), 0);
     assert!(!fs::exists(&file).expect("directory should be readable"));
 }

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::broker::binary;
+use crate::support::broker::{binary, send_signal};
 
 use crate::cli::harness::{Cli, wait_until};
 
@@ -32,8 +32,7 @@ impl BrokerProcess {
     }
 
     pub fn stop(&mut self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.0.id().to_string()]).status().expect("kill should run");
-        assert!(sent.success());
+        send_signal(signal, self.0.id());
         wait_until("the broker has exited", || {
             self.0.try_wait().expect("waiting for the process should succeed").is_some()
         });

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::support::broker::binary;
+use crate::support::broker::{binary, send_signal};
 
 use crate::cli::harness::{Cli, wait_until};
 
@@ -60,7 +60,7 @@ impl Up {
 
     /// Sends SIGINT, as Ctrl-C does, and asserts a clean exit. This stops all nodes.
     fn stop(mut self) {
-        signal("-INT", &self.process.id().to_string());
+        send_signal("-INT", self.process.id());
         wait_until("the cluster has stopped", || {
             self.process.try_wait().expect("waiting for the process should succeed").is_some()
         });
@@ -87,10 +87,6 @@ fn free_ports() -> (u16, MutexGuard<'static, ()>) {
     let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let mut candidates = (21_000..31_000).step_by(10).skip(std::process::id() as usize % 900);
     (candidates.find(|first| (*first..first + 5).all(is_free)).expect("five consecutive ports should be free"), guard)
-}
-
-fn signal(signal: &str, pid: &str) {
-    assert!(Command::new("kill").args([signal, pid]).status().expect("kill should run").success());
 }
 
 /// Runs a `chronik up` that is expected to fail, and returns its exit code and standard error.
@@ -125,7 +121,7 @@ fn local_cluster_can_be_stopped_and_grown() {
     assert!(error.contains(&format!("is already running, started by process {}", up.process.id())), "{error}");
 
     // When a node is killed, `chronik up` prints the command to restart it. Ctrl-C also stops the restarted node.
-    signal("-KILL", &up.node(2)[3]);
+    send_signal("-KILL", &up.node(2)[3]);
     let restart_command =
         || up.output().lines().find_map(|line| Some(line.split_once("start it again with: ")?.1.to_owned()));
     wait_until("the restart command is printed", || restart_command().is_some());

@@ -367,8 +367,7 @@ impl Node {
     }
 
     fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.pid().to_string()]).status().expect("kill should run");
-        assert!(sent.success(), "kill {signal}: {sent}");
+        broker::send_signal(signal, self.pid());
     }
 }
 

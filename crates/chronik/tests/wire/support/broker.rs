@@ -327,6 +327,13 @@ pub fn start_command(data_dir: &Path, address: SocketAddr, http: SocketAddr) -> 
     command
 }
 
+/// Sends a signal, given as an option such as `-TERM`. Uses the shell's builtin, because a minimal system has no `kill`
+/// program.
+pub fn send_signal(signal: &str, pid: impl std::fmt::Display) {
+    let status = Command::new("sh").args(["-c", &format!("kill {signal} {pid}")]).status().expect("sh should run");
+    assert!(status.success(), "kill {signal} {pid}: {status}");
+}
+
 /// Creates a uniquely named temporary directory.
 ///
 /// # Errors
