@@ -1,3 +1,5 @@
+from __future__ import annotations
+
 import chronik
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient

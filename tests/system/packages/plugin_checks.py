@@ -32,7 +32,8 @@ def test_settings_apply_and_nothing_is_left_behind(nodes: int, monkeypatch: pyte
     monkeypatch.setenv("KAFKA_LOG_RETENTION_MS", "a variable of the application")
     before = broker_processes(), set(os.listdir(tempfile.gettempdir()))
     with Cluster(nodes, {"num.partitions": 4, "auto.create.topics.enable": True}) as cluster:
-        assert len(broker_processes() - before[0]) >= nodes
+        assert len(cluster.pids) == nodes
+        assert {f"{pid}" for pid in cluster.pids.values()} <= broker_processes() - before[0]
         chronik(cluster, "produce", "greetings", "--partition", "3", stdin="hello")
     assert (broker_processes(), set(os.listdir(tempfile.gettempdir()))) == before
 

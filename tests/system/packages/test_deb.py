@@ -80,6 +80,8 @@ def test_service_is_installed_upgraded_and_purged_without_losing_data(
 
     machine.run("systemctl stop chronik")
     assert (show("Result"), show("ExecMainStatus")) == ("success", "0")
+    assert "was not started" in machine.run(f"dpkg --install {release.deb.name}")
+    assert show("ActiveState") == "inactive"
     # With an invalid setting, the service stays down instead of restarting forever.
     machine.run(f"echo num.partitions=many >> {CONFIG}; systemctl start chronik")
     wait_until("the service has failed", lambda: show("ActiveState") == "failed", interval_s=0.2)

@@ -38,6 +38,8 @@ class Cluster:
         for key, value in (settings or {}).items():
             self._arguments += ["--set", f"{key}={str(value).lower() if isinstance(value, bool) else value}"]
         self._bootstrap_servers: str | None = None
+        self.pids: dict[int, int] = {}
+        """The process ID of each node, by node ID. Empty unless the cluster is running."""
         self._cleanup = ExitStack()
 
     @property
@@ -66,13 +68,16 @@ class Cluster:
                 raise _startup_error(f"was not ready after {_START_TIMEOUT_SECONDS} seconds", log) from None
             if not line:
                 raise _startup_error(f"exited with code {process.wait()} during startup", log)
-            self._bootstrap_servers = json.loads(line)["bootstrap_servers"]
+            description = json.loads(line)
+            self._bootstrap_servers = description["bootstrap_servers"]
+            self.pids = {node["node_id"]: node["pid"] for node in description["nodes"]}
             self._cleanup = cleanup.pop_all()
         return self
 
     def __exit__(self, *exception: object) -> None:
         """Stops the nodes and waits for them to exit."""
         self._bootstrap_servers = None
+        self.pids = {}
         self._cleanup.close()
 
 
