@@ -74,6 +74,8 @@ def test_broker_works_as_the_unprivileged_user_of_the_image(release: Release, wo
     config["process"] |= {"terminal": False, "args": ["sh", "-ec", script]}
     # umoci mounts a tmpfs on each volume, which would hide the directory's owner.
     config["mounts"] = [mount for mount in config["mounts"] if mount["destination"] != "/var/lib/kafka/data"]
+    # A container engine provides this file, which resolves the advertised host name.
+    (work / "bundle/rootfs/etc/hosts").write_text("127.0.0.1 localhost\n")
     path.write_text(json.dumps(config))
     runc = ["runc", "--root", "runc-state", "run", "--bundle", "bundle", f"chronik-image-{os.getpid()}"]
     assert run(*runc, cwd=work) == "1000\nhello\n"
