@@ -1,10 +1,17 @@
 //! The connection and principal that a request came from.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use chronik_protocol::batch::BatchHeader;
+use chronik_protocol::error::ErrorCode;
 use chronik_security::Principal;
+use parking_lot::Mutex;
+
+/// The maximum number of partitions for which a connection remembers a rejected batch.
+const MAX_SEQUENCE_GAPS: usize = 4096;
 
 /// The addresses, listener and authenticated identity of a client connection.
 #[derive(Clone)]
@@ -26,6 +33,8 @@ pub(crate) struct Origin {
     /// Whether the handler of this connection's most recently started request is suspended and has not applied its
     /// changes yet. The next pipelined request must not start while this is set.
     pub(crate) has_pending_effects: Arc<AtomicBool>,
+    /// The rejected batches that an idempotent producer on this connection has yet to send again.
+    pub(crate) sequence_gaps: Arc<SequenceGaps>,
 }
 
 impl Origin {
@@ -42,6 +51,40 @@ impl Origin {
             listener,
             connection_id,
             has_pending_effects: Arc::default(),
+            sequence_gaps: Arc::default(),
         }
+    }
+}
+
+/// The partitions on which the latest batch of an idempotent producer was rejected with a retriable error.
+///
+/// A producer pipelines its batches, so the cause of the error can end between two of them, for example when this broker
+/// becomes the leader. The later batches must get the same error. `OUT_OF_ORDER_SEQUENCE_NUMBER` would make librdkafka
+/// raise its producer epoch and write its unacknowledged batches for other partitions a second time. If the partition
+/// does not know the producer yet, the later batches would even be appended before the rejected one.
+#[derive(Default)]
+pub(crate) struct SequenceGaps(Mutex<BTreeMap<u64, (NextBatch, ErrorCode)>>);
+
+/// The producer ID, producer epoch and base sequence number of the batch that follows a rejected one.
+type NextBatch = (i64, i16, i32);
+
+impl SequenceGaps {
+    /// Remembers that the batch in `records` was rejected with `error`. `partition` is a hash of the topic and index.
+    pub(crate) fn insert(&self, partition: u64, records: &[u8], error: ErrorCode) {
+        let Some(header) = BatchHeader::parse(records).filter(BatchHeader::has_producer_id) else { return };
+        let next = (header.producer_id, header.producer_epoch, header.last_sequence().checked_add(1).unwrap_or(0));
+        let mut gaps = self.0.lock();
+        if gaps.len() == MAX_SEQUENCE_GAPS {
+            gaps.pop_first();
+        }
+        gaps.insert(partition, (next, error));
+    }
+
+    /// Forgets the partition's rejected batch, and returns its error if the batch in `records` directly follows it.
+    pub(crate) fn take(&self, partition: impl FnOnce() -> u64, records: &[u8]) -> Option<ErrorCode> {
+        let mut gaps = Some(self.0.lock()).filter(|gaps| !gaps.is_empty())?;
+        let (next, error) = gaps.remove(&partition())?;
+        let header = BatchHeader::parse(records)?;
+        (next == (header.producer_id, header.producer_epoch, header.base_sequence)).then_some(error)
     }
 }

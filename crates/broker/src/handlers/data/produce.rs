@@ -2,11 +2,12 @@
 //! `acks` requirement is met.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use chronik_metadata::controller::AUDIT_TOPIC_ID;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use chronik_protocol::messages::produce_request::TopicProduceData;
 use chronik_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
@@ -26,6 +27,15 @@ use crate::topics::{self, ResolvedTopic};
 
 /// The first version that identifies topics by ID (KIP-516).
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
+/// The errors of an append after which a producer sends the same batch again.
+const RETRIABLE_ERRORS: [ErrorCode; 6] = [
+    ErrorCode::UnknownTopicOrPartition,
+    ErrorCode::UnknownTopicId,
+    ErrorCode::LeaderNotAvailable,
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::NotEnoughReplicas,
+    ErrorCode::KafkaStorageError,
+];
 
 pub(crate) enum ProduceReply {
     Response(ProduceResponse),
@@ -144,8 +154,17 @@ async fn append_all(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             cx.yield_if_expired(&mut time_slice, clock).await;
-            let index = data.index;
-            let pending = append_partition(cx, &found, data, acks);
+            let (index, records) = (data.index, data.records.unwrap_or_default());
+            let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
+            let pending = match cx.origin.sequence_gaps.take(key, &records) {
+                Some(error) => Err(reject(error, Some("the producer's previous batch was rejected".into()))),
+                None => append_partition(cx, &found, index, &records, acks),
+            };
+            if let Err(rejection) = &pending
+                && RETRIABLE_ERRORS.contains(&rejection.error)
+            {
+                cx.origin.sequence_gaps.insert(key(), &records, rejection.error);
+            }
             partitions.push(pending.unwrap_or_else(|rejection| rejection.into_pending(index)));
         }
         appended
@@ -158,7 +177,8 @@ async fn append_all(
 fn append_partition(
     cx: &Context<'_>,
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
-    data: PartitionProduceData,
+    index: i32,
+    records: &Bytes,
     acks: Result<Acks, ErrorCode>,
 ) -> Result<PendingPartition, ProduceRejection> {
     let acks = acks.map_err(|error| reject(error, None))?;
@@ -177,19 +197,18 @@ fn append_partition(
     let partition = cx
         .broker
         .partitions
-        .get_leader(topic, data.index)
+        .get_leader(topic, index)
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
     let now_ms = cx.broker.env.clock.wall_ms();
     let config = partition.config();
     let rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
-    let records = data.records.unwrap_or_default();
     let size = records.len();
-    let batch = validate::validate(&records, &rules, now_ms).map_err(|e| invalid(&e))?;
+    let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e))?;
     if batch.header.is_transactional() {
         return Err(reject(ErrorCode::InvalidTxnState, Some("no transaction is open for this producer".into())));
     }
     let count = batch.header.records_count;
-    let is_replicated = topic.partition(data.index).is_some_and(|state| state.replicas().len() > 1);
+    let is_replicated = topic.partition(index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
     let appended = partition.append(batch, acks, now_ms).map_err(|e| {
         let is_unknown_topic_id =
@@ -197,13 +216,13 @@ fn append_partition(
         let rejection =
             reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
         let needs_leader_check = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
-        let key = PartitionKey { topic_id: topic.id, index: data.index };
+        let key = PartitionKey { topic_id: topic.id, index };
         ProduceRejection { leadership: needs_leader_check.then_some(AssumedLeadership { key, epoch }), ..rejection }
     })?;
     cx.broker.metrics.record_produce(count as u64, size as u64);
     partition.traffic().record_produce(count as u64, size as u64);
     let response = PartitionProduceResponse::default()
-        .with_index(data.index)
+        .with_index(index)
         .with_base_offset(appended.base_offset)
         .with_log_append_time_ms(appended.log_append_time_ms)
         .with_log_start_offset(appended.log_start_offset);

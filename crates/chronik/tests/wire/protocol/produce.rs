@@ -2,6 +2,7 @@
 
 use crate::support::batch::{Batch, TIMESTAMP_TYPE_BIT, parse_batches};
 use crate::support::conn::request;
+use crate::support::errors::{OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION};
 use crate::support::requests::*;
 use crate::support::{codec, producer, responses};
 
@@ -151,6 +152,25 @@ fn duplicate_batch_returns_its_original_offset() {
     assert_eq!(list_offset(&mut conn, name, -1).offset, 10, "duplicates must not be appended");
     let after = write(&mut conn, name, 0, &batch(10));
     assert_eq!((after.error, after.base_offset), (0, 10));
+}
+
+/// The topic appears between two pipelined batches. The second batch must not overtake the first.
+#[test]
+fn batches_behind_a_rejected_batch_get_its_retriable_error() {
+    let broker = broker();
+    let name = "late";
+    let mut conn = connect(&broker);
+    let id = producer::new_id(&mut conn).expect("producer ID should be assigned");
+    let mut send = |sequence| {
+        let produced = write(&mut conn, name, 0, &Batch::of(&[b"a", b"b"]).with_producer(id, 0, sequence));
+        (produced.error, produced.base_offset)
+    };
+    let rejected = (UNKNOWN_TOPIC_OR_PARTITION, -1);
+    assert_eq!(send(0), rejected);
+    topic(&broker, name);
+    assert_eq!([2, 4].map(&mut send), [rejected; 2]);
+    assert_eq!([0, 2, 4].map(&mut send), [(0, 0), (0, 2), (0, 4)], "the retries should be appended in order");
+    assert_eq!(send(8).0, OUT_OF_ORDER_SEQUENCE_NUMBER, "a gap without a rejected batch is still reported");
 }
 
 #[test]
