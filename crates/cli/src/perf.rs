@@ -136,15 +136,32 @@ fn with_fields(mut measured: Value, extra: impl IntoIterator<Item = (&'static st
     measured
 }
 
-/// Fills a record value with pseudo-random letters seeded by the record number, so that it compresses about as well as
-/// text.
-fn fill_value(value: &mut [u8], record: u64) {
-    let mut state = record.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    for byte in value {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        *byte = b'a' + (state % 16) as u8;
+/// A source of record values that consist of pseudo-random letters, so that they compress about as well as text. The
+/// letters are generated before the measurement starts, and they repeat only after a whole batch.
+struct Values {
+    letters: Vec<u8>,
+    size: usize,
+    position: usize,
+}
+
+impl Values {
+    fn new(size: usize, batch_bytes: usize) -> Self {
+        let mut letters = Vec::with_capacity(batch_bytes + 2 * size + 8);
+        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+        while letters.len() < batch_bytes + 2 * size {
+            state ^= state << 13;
+            state ^= state >> 7;
+            state ^= state << 17;
+            // Each byte becomes one of the 16 letters from `a` to `p`.
+            letters.extend_from_slice(&((state & 0x0f0f_0f0f_0f0f_0f0f) + 0x6161_6161_6161_6161).to_le_bytes());
+        }
+        Values { letters, size, position: 0 }
+    }
+
+    fn next(&mut self) -> &[u8] {
+        let start = if self.position + self.size <= self.letters.len() { self.position } else { 0 };
+        self.position = start + self.size;
+        &self.letters[start..self.position]
     }
 }
 
@@ -163,12 +180,11 @@ async fn run_produce(client: &mut Client, args: &Produce) -> Result<Value, CliEr
     let mut producer = Producer::open(client, &args.topic, options(args.acks, args.codec)).await?;
     let clock = RealClock::default();
     let progress = Progress::until_done("records");
-    let mut value = vec![0; args.size];
+    let mut values = Values::new(args.size, args.batch_bytes);
     let mut samples = Vec::new();
     let (mut batch_records, started) = (0, Instant::now());
     for record in 0..args.records {
-        fill_value(&mut value, record);
-        producer.push(None, clock.wall_ms(), None, Some(&value), &[]);
+        producer.push(None, clock.wall_ms(), None, Some(values.next()), &[]);
         batch_records += 1;
         if producer.pending_bytes() >= args.batch_bytes || record + 1 == args.records {
             let sent_at = Instant::now();
@@ -240,12 +256,11 @@ async fn run_e2e(client: &mut Client, args: &EndToEnd) -> Result<Value, CliError
     let clock = RealClock::default();
     let mut fetcher = Fetcher::new(Isolation::ReadUncommitted, FetchLimits::default());
     let progress = Progress::until_done("records");
-    let mut value = vec![0; args.size];
+    let mut values = Values::new(args.size, 0);
     let (mut samples, started) = (Vec::new(), Instant::now());
-    for record in 0..args.records {
-        fill_value(&mut value, record);
+    for _ in 0..args.records {
         let sent_at = Instant::now();
-        producer.push(Some(partition), clock.wall_ms(), None, Some(&value), &[]);
+        producer.push(Some(partition), clock.wall_ms(), None, Some(values.next()), &[]);
         let sent = producer.flush(client).await.pop().ok_or_else(|| {
             CliError::Failed(
                 "cannot measure latency: the producer returned no result for the record that it sent".into(),

@@ -8,6 +8,7 @@ use chronik_env::clock::Clock;
 use chronik_env::real::RealClock;
 use chronik_protocol::batch::Compression;
 use clap::Args as ClapArgs;
+use memchr::memchr;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -238,7 +239,7 @@ impl<'a> LineProducer<'a> {
             if read == 0 {
                 break;
             }
-            while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            while let Some(end) = memchr(b'\n', &buffer) {
                 let line = buffer.split_to(end);
                 buffer.advance(1);
                 self.push(&line).await?;
@@ -374,7 +375,10 @@ impl LineFormat {
 }
 
 fn split_once<'l>(text: &'l [u8], delimiter: &[u8]) -> Option<(&'l [u8], &'l [u8])> {
-    let at = text.windows(delimiter.len().max(1)).position(|window| window == delimiter)?;
+    let mut at = memchr(*delimiter.first()?, text)?;
+    while !text[at..].starts_with(delimiter) {
+        at += 1 + memchr(delimiter[0], &text[at + 1..])?;
+    }
     Some((&text[..at], &text[at + delimiter.len()..]))
 }
 
@@ -388,6 +392,8 @@ mod tests {
         let parsed = format.parse(b"key: value: more").expect("the line should parse");
         assert_eq!((parsed.key, parsed.value), (Some(&b"key"[..]), Some(&b"value: more"[..])));
         assert_eq!(format.parse(b"no delimiter").expect("the line should parse").key, None);
+        assert_eq!(format.parse(b"a:b:: c").expect("the line should parse").key, Some(&b"a:b:"[..]));
+        assert_eq!(format.parse(b"ends with:").expect("the line should parse").key, None);
         let strict = LineFormat { key_optional: false, ..format };
         assert!(strict.parse(b"no delimiter").is_err());
         let tombstones =

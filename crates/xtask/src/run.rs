@@ -31,11 +31,13 @@ pub fn read(path: &Path) -> Result<String, Failed> {
     fs::read_to_string(path).map_err(|e| Failed(format!("cannot read {}: {e}", path.display())))
 }
 
-/// Returns the files below `dir` that have the given extension, sorted. Skips hidden files and directories, and files
-/// that `.gitignore` excludes.
+/// Returns the files below `dir` that have the given extension, sorted. Skips hidden files and directories, and the
+/// directories of build output and downloaded packages.
 pub fn files_with_extension(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, Failed> {
     let mut files = Vec::new();
-    for entry in ignore::WalkBuilder::new(dir).require_git(false).sort_by_file_path(Path::cmp).build() {
+    let is_skipped = |name: &str| name.starts_with('.') || ["target", "node_modules"].contains(&name);
+    let entries = walkdir::WalkDir::new(dir).min_depth(1).sort_by_file_name().into_iter();
+    for entry in entries.filter_entry(|entry| !is_skipped(&entry.file_name().to_string_lossy())) {
         let path = entry.map_err(|e| Failed(format!("cannot list {}: {e}", dir.display())))?.into_path();
         if path.extension().is_some_and(|found| found == extension) {
             files.push(path);

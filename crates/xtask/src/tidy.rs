@@ -10,6 +10,7 @@ use crate::run::{Failed, files_with_extension, read, root};
 
 /// The Chronik crates that each crate may depend on (see ARCHITECTURE.md). Development crates are exempt.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("allocator", &[]),
     ("env", &[]),
     ("protocol", &[]),
     ("config", &["security"]),
@@ -38,7 +39,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("cli", &["client", "config", "env", "metadata", "protocol", "security", "storage"]),
-    ("chronik", &["broker", "cli", "config", "env", "tls"]),
+    ("chronik", &["allocator", "broker", "cli", "config", "env", "tls"]),
 ];
 /// Development crates, which are not part of the released binary.
 const DEVELOPMENT: &[&str] = &["bench", "sim", "xtask"];

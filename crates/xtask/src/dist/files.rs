@@ -28,9 +28,9 @@ pub fn empty_dir(dir: PathBuf) -> Result<PathBuf, Failed> {
 /// Returns the regular files below `dir`, sorted.
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
     let mut files = Vec::new();
-    for entry in ignore::WalkBuilder::new(dir).standard_filters(false).sort_by_file_path(Path::cmp).build() {
+    for entry in walkdir::WalkDir::new(dir).sort_by_file_name() {
         let entry = entry.map_err(|e| Failed(format!("cannot list {}: {e}", dir.display())))?;
-        if entry.file_type().is_some_and(|kind| kind.is_file()) {
+        if entry.file_type().is_file() {
             files.push(entry.into_path());
         }
     }
