@@ -58,10 +58,10 @@ impl Origin {
 
 /// The partitions on which the latest batch of an idempotent producer was rejected with a retriable error.
 ///
-/// A producer pipelines its batches, so the cause of the error can end between two of them, for example when this broker
-/// becomes the leader. The later batches must get the same error. `OUT_OF_ORDER_SEQUENCE_NUMBER` would make librdkafka
-/// raise its producer epoch and write its unacknowledged batches for other partitions a second time. If the partition
-/// does not know the producer yet, the later batches would even be appended before the rejected one.
+/// A producer pipelines its batches, so the cause of the error can end between two of them, for example when this
+/// broker becomes the leader. The later batches must get the same error. `OUT_OF_ORDER_SEQUENCE_NUMBER` would make
+/// librdkafka raise its producer epoch and write its unacknowledged batches for other partitions a second time. If the
+/// partition does not know the producer yet, the later batches would even be appended before the rejected one.
 #[derive(Default)]
 pub(crate) struct SequenceGaps(Mutex<BTreeMap<u64, (NextBatch, ErrorCode)>>);
 
