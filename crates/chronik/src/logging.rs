@@ -59,7 +59,6 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.network.listener",
     "chronik_broker.network.tls",
     "chronik_broker.partitions",
-    "chronik_broker.partitions.apply_image",
     "chronik_broker.partitions.eviction",
     "chronik_broker.partitions.opening",
     "chronik_broker.partitions.orphans",

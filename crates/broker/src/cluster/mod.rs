@@ -25,7 +25,7 @@ pub(crate) use joining::{JoiningNode, Membership, resolve_membership};
 pub(crate) use lifecycle::BrokerLifecycle;
 pub(crate) use min_insync_replicas::publish_min_insync_replicas;
 pub(crate) use peers::Peers;
-pub(crate) use reconciler::Reconciler;
+pub(crate) use reconciler::{Reconciler, Stage};
 pub(crate) use registration::{Registration, quorum_address};
 pub(crate) use replica_fetcher::ReplicaFetchers;
 pub(crate) use replica_repair::ReplicaRepairer;

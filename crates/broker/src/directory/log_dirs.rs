@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_env::Env;
-use chronik_env::fs::Disk;
+use chronik_env::fs::{Disk, is_resource_exhausted};
 use chronik_env::task::Tasks;
 use chronik_protocol::types::{PartitionId, TopicId, TopicName};
+use chronik_storage::OpenError;
 use chronik_storage::partition_metadata::{self, decode_id, encode_id};
 use parking_lot::Mutex;
 use tracing::error;
@@ -47,9 +48,12 @@ impl LogDirs {
     }
 
     /// Returns the topic ID from a partition's `partition.metadata` file, or `None` if the file is missing or
-    /// unreadable.
-    pub(crate) fn read_topic_id(&self, topic: &str, index: PartitionId) -> Option<TopicId> {
-        partition_metadata::read(&**self.dir.disk(), &self.path_of(topic, index)).ok().flatten()
+    /// unreadable. Fails if the broker has run out of file descriptors, because the file may then be intact.
+    pub(crate) fn read_topic_id(&self, topic: &str, index: PartitionId) -> io::Result<Option<TopicId>> {
+        match partition_metadata::read(&**self.dir.disk(), &self.path_of(topic, index)) {
+            Err(OpenError::Io { error, .. }) if is_resource_exhausted(&error) => Err(error),
+            read => Ok(read.ok().flatten()),
+        }
     }
 
     /// Returns the total size in bytes of a partition's `.log` files, or 0 if it has no directory.
@@ -63,7 +67,7 @@ impl LogDirs {
 
     /// Renames a partition's directory and deletes it in the background. The caller must have verified that the
     /// directory belongs to `topic_id` and that no checkpoint refers to it.
-    pub(crate) fn remove(&self, topic: &str, index: PartitionId, topic_id: TopicId) {
+    pub(crate) fn remove(&self, topic: &str, index: PartitionId, topic_id: TopicId) -> io::Result<()> {
         let from = self.path_of(topic, index);
         let to = self.dir.path().join(format!("{}-{index}{DELETE_SUFFIX}", encode_id(topic_id)));
         let renamed = self.dir.disk().rename(&from, &to).or_else(|e| match e.kind() {
@@ -79,9 +83,10 @@ impl LogDirs {
             Ok(()) => self.remove_later(to),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => {
-                error!(dir = %from.display(), "cannot rename the directory of a removed partition for deletion; its files remain on disk: {e}")
+                return Err(io::Error::new(e.kind(), format!("cannot rename {} for deletion: {e}", from.display())));
             }
         }
+        Ok(())
     }
 
     /// Deletes the `.log` files of a removed partition to free disk space. `partition.metadata` is kept, because it

@@ -125,6 +125,9 @@ impl Partitions {
         // The lock is held throughout, so that no other thread closes or deletes a log before this function knows
         // whether it closed cleanly.
         let _opening = self.opening.lock();
+        if let Err(e) = self.remove_queued() {
+            warn!("cannot remove the directories of deleted or reassigned partitions before shutdown: {e}");
+        }
         let mut clean = true;
         for partition in self.all_open() {
             clean &= partition.close();

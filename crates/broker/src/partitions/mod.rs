@@ -14,6 +14,7 @@ mod produce_rules;
 mod purgatory;
 mod readable;
 mod recovery;
+mod removal;
 mod replicas;
 mod retention;
 mod scrub;
@@ -22,8 +23,9 @@ mod tests;
 mod throttle;
 mod unclean_elections;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -42,6 +44,7 @@ use tracing::{error, warn};
 
 use self::open_partitions::OpenPartitions;
 use self::readable::MetaPartition;
+use self::removal::Removals;
 use crate::directory::{Checkpoints, DataDir, LogDirs, Strays};
 use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
@@ -68,15 +71,16 @@ pub(crate) struct Partitions {
     controller: ControllerHandle,
     metrics: Arc<LogMetrics>,
     open: RwLock<OpenPartitions>,
-    /// Lock held while a log is opened or closed, or while a partition directory is moved or deleted. Requests that
-    /// need to open a log wait for it. It must be acquired before the lock on `open`, the map of open partitions.
+    /// Lock held while a log is opened or closed, or while a partition directory is moved or queued for removal.
+    /// Requests that need to open a log wait for it. It must be acquired before the locks of `open` and `removals`.
     opening: Mutex<()>,
+    removals: Removals,
     /// Whether the broker is shutting down. If set, no more logs are opened and maintenance stops at the next
     /// partition.
     stopping: AtomicBool,
     /// For closed partitions, the wall-clock time in milliseconds until which retention has nothing to delete and can
     /// skip the partition.
-    retention_due_ms: Mutex<HashMap<PartitionKey, i64, foldhash::fast::FixedState>>,
+    retention_due_ms: Mutex<BTreeMap<PartitionKey, i64>>,
     /// Cached size in bytes of each closed log.
     closed_bytes: Mutex<HashMap<PartitionKey, u64, foldhash::fast::FixedState>>,
     corruption_found: Notify,
@@ -108,6 +112,7 @@ impl Partitions {
             metrics: Arc::default(),
             open: RwLock::default(),
             opening: Mutex::default(),
+            removals: Removals::default(),
             stopping: AtomicBool::new(false),
             retention_due_ms: Mutex::default(),
             closed_bytes: Mutex::default(),
@@ -137,15 +142,30 @@ impl Partitions {
         if !is_recovered || self.is_stopping() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        loop {
+            if let Some(partition) = self.try_open_replica(key, as_leader)? {
+                return Ok(partition);
+            }
+        }
+    }
+
+    /// Opens the log of a local replica. Returns `None` if its metadata or configuration changed in the meantime.
+    fn try_open_replica(&self, key: PartitionKey, as_leader: bool) -> Result<Option<Arc<Partition>>, ErrorCode> {
+        if let Some(Ok(name)) =
+            self.controller.image().topic_by_id(key.topic_id).map(|topic| TopicName::new(topic.name()))
+        {
+            // Waiting for a removal here keeps the lock free for other logs. `open_log` repeats it and reports errors.
+            let _ = self.finish_removal(&name, key.index);
+        }
         let _opening = self.opening.lock();
         if let Some(partition) = self.open.read().get(&key) {
-            return Ok(partition.clone());
+            return Ok(Some(partition.clone()));
         }
         if self.is_stopping() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         // The caller's metadata image may be stale, and a deleted topic must not be reopened.
-        let image = self.controller.image();
+        let (image, settings) = (self.controller.image(), self.settings.current());
         let topic = image.topic_by_id(key.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let metadata = topic.partition(key.index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let node_id = self.settings.node_id();
@@ -166,8 +186,19 @@ impl Partitions {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         self.retention_due_ms.lock().remove(&key);
-        self.open.write().insert(partition.clone());
-        Ok(partition)
+        // The reconciler finds the partition for every image that is published after this check.
+        let (mut open, latest) = (self.open.write(), self.controller.image());
+        let configs = [&image, &latest].map(|image| (image.topic_configs(name.as_str()), image.broker_configs(None)));
+        if latest.partition(key.topic_id, key.index) == Some(metadata)
+            && configs[0] == configs[1]
+            && Arc::ptr_eq(&settings, &self.settings.current())
+        {
+            open.insert(partition.clone());
+            return Ok(Some(partition));
+        }
+        drop(open);
+        partition.close();
+        Ok(None)
     }
 
     fn epoch_bump_request(&self, keys: &[PartitionKey], above_epoch: LeaderEpoch) -> RaiseLeaderEpochs {
@@ -221,9 +252,7 @@ impl Partitions {
     }
 
     fn all_open(&self) -> Vec<Arc<Partition>> {
-        let mut all: Vec<_> = self.open.read().all().cloned().collect();
-        all.sort_by_key(|p| p.key);
-        all
+        self.open.read().all()
     }
 
     /// Returns the partitions whose data was moved to `stray/` because they were not assigned to this broker.
@@ -267,7 +296,7 @@ impl Partitions {
         if let Some(bytes) = self.closed_bytes.lock().get(&key) {
             return Ok(*bytes);
         }
-        if self.directories.read_topic_id(topic.name(), index) != Some(topic.id) {
+        if self.directories.read_topic_id(topic.name(), index)? != Some(topic.id) {
             // The directory does not exist yet, or it belongs to a deleted topic with the same name and is about to be
             // removed.
             return Ok(0);
@@ -276,4 +305,9 @@ impl Partitions {
         // If the log was closed concurrently, the size that was cached at close is more recent and is kept.
         Ok(*self.closed_bytes.lock().entry(key).or_insert(bytes))
     }
+}
+
+/// Returns the range that contains the keys of all partitions of a topic.
+fn keys_of(topic_id: TopicId) -> RangeInclusive<PartitionKey> {
+    PartitionKey { topic_id, index: 0 }..=PartitionKey { topic_id, index: PartitionId::MAX }
 }

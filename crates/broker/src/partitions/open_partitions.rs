@@ -1,6 +1,6 @@
 //! The index of partitions whose logs are open.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
@@ -13,6 +13,8 @@ use crate::partitions::Partition;
 pub(super) struct OpenPartitions {
     by_key: HashMap<PartitionKey, Arc<Partition>, foldhash::fast::FixedState>,
     by_name: HashMap<(TopicName, PartitionId), TopicId, foldhash::fast::FixedState>,
+    /// The keys of `by_key` in order.
+    keys: BTreeSet<PartitionKey>,
     /// The partition that is being closed. Lookups no longer return it, but its log may still be written to.
     closing: Option<PartitionKey>,
 }
@@ -21,6 +23,11 @@ impl OpenPartitions {
     /// Returns the partition if it is open and not being closed.
     pub(super) fn get(&self, key: &PartitionKey) -> Option<&Arc<Partition>> {
         self.by_key.get(key).filter(|_| self.closing != Some(*key))
+    }
+
+    /// Returns the partition even if it is being closed, because it stays open if that fails.
+    pub(super) fn get_even_if_closing(&self, key: &PartitionKey) -> Option<&Arc<Partition>> {
+        self.by_key.get(key)
     }
 
     /// Returns the ID of the topic whose partition is open under this topic name and index.
@@ -41,11 +48,13 @@ impl OpenPartitions {
 
     pub(super) fn insert(&mut self, partition: Arc<Partition>) {
         self.by_name.insert((partition.topic.clone(), partition.key.index), partition.key.topic_id);
+        self.keys.insert(partition.key);
         self.by_key.insert(partition.key, partition);
     }
 
     pub(super) fn remove(&mut self, key: &PartitionKey) -> Option<Arc<Partition>> {
         let partition = self.by_key.remove(key)?;
+        self.keys.remove(key);
         self.by_name.remove(&(partition.topic.clone(), key.index));
         Some(partition)
     }
@@ -65,8 +74,14 @@ impl OpenPartitions {
         }
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Partition>> {
-        self.by_key.values()
+    /// Returns all partitions in the order of their keys, including one that is being closed.
+    pub(super) fn all(&self) -> Vec<Arc<Partition>> {
+        self.keys.iter().map(|key| self.by_key[key].clone()).collect()
+    }
+
+    /// Returns the partitions of one topic, including one that is being closed.
+    pub(super) fn of_topic(&self, topic_id: TopicId) -> Vec<Arc<Partition>> {
+        self.keys.range(super::keys_of(topic_id)).map(|key| self.by_key[key].clone()).collect()
     }
 
     pub(super) fn len(&self) -> usize {

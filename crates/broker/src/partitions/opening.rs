@@ -29,9 +29,10 @@ impl Partitions {
         // A partition of a deleted topic with the same name may still be open because the deletion has not been applied
         // locally yet. It is removed first, even if it has no files, because it could still create them.
         let earlier_topic_id = self.open.read().topic_id_of(topic, key.index).filter(|open| *open != key.topic_id);
-        earlier_topic_id
-            .map_or(Ok(()), |earlier_topic_id| self.remove(topic.as_str(), [key.index], earlier_topic_id))
-            .map_err(io)?;
+        if let Some(topic_id) = earlier_topic_id {
+            self.queue_removal(topic, PartitionKey { topic_id, index: key.index });
+        }
+        self.finish_removal(topic, key.index).map_err(io)?;
         if self.dir.has_failed() && self.dir.unclean().start_mode(key) == LastShutdown::Unclean {
             // This log needs crash recovery, but the data directory is marked as failed, for example after a write or
             // fsync error. An fsync can then no longer be trusted to make the recovered log durable.
@@ -49,8 +50,12 @@ impl Partitions {
             }
             let mut checkpointed = self.checkpoints.get(topic.as_str(), key.index);
             checkpointed.log_start_offset = checkpointed.log_start_offset.max(metadata.log_start_offset);
-            let dir_topic_id = || self.directories.read_topic_id(topic.as_str(), key.index).unwrap_or(key.topic_id);
-            let topic_id = if is_injected(Fault::DeletedTopicLogReused) { dir_topic_id() } else { key.topic_id };
+            let dir_topic_id = || self.directories.read_topic_id(topic.as_str(), key.index).ok().flatten();
+            let topic_id = if is_injected(Fault::DeletedTopicLogReused) {
+                dir_topic_id().unwrap_or(key.topic_id)
+            } else {
+                key.topic_id
+            };
             Log::open_in(&self.files, path.clone(), topic_id, options, checkpointed, start, now_ms)
         };
         let (log, recovery) = match open() {

@@ -1,13 +1,12 @@
 //! Handles orphaned log directories, which belong to no partition that is assigned to this broker.
 //!
 //! An orphan is deleted only if the metadata records its topic as deleted. Otherwise it is moved to `stray/`, which
-//! keeps its data. [`Partitions::sweep`] and [`Partitions::clean_up_orphan`] acquire the `opening` lock, and callers of
-//! all other functions must hold it.
+//! keeps its data. [`Partitions::sweep`] and [`Partitions::clean_up_orphans`] acquire the `opening` lock, and callers
+//! of all other functions must hold it.
 
 use std::io;
 use std::path::Path;
 
-use chronik_env::fs::is_resource_exhausted;
 use chronik_metadata::Image;
 use chronik_protocol::types::{PartitionId, PartitionKey, TopicId, TopicName};
 use chronik_storage::partition_metadata::encode_id;
@@ -17,6 +16,10 @@ use tracing::{info, warn};
 use super::Partitions;
 use super::opening::report_recovery;
 use crate::directory::Stray;
+
+/// The number of orphans that a running broker handles at a time. No log can be opened meanwhile, and moving a topic to
+/// `stray/` takes several fsyncs.
+const ORPHANS_PER_BATCH: usize = 32;
 
 /// The logs that still need recovery after the startup cleanup. That cleanup handles the directories of partitions that
 /// are not assigned to this broker: it deletes them or moves them to `stray/`.
@@ -30,19 +33,6 @@ pub(crate) struct SweepResult {
     pub(crate) unrecovered: unclean::Partitions,
 }
 
-/// The classification of a log directory that appears to belong to no partition on this broker.
-enum Orphan {
-    /// The topic was deleted, so the directory must be deleted.
-    Deleted(PartitionKey),
-    /// The topic is not known to be deleted, so its data is kept: the log directory is set aside under `stray/` in the
-    /// data directory.
-    Stray(Stray),
-    /// The directory has no readable topic ID.
-    NoTopicId,
-    /// The partition is assigned to this broker in the latest metadata image, so the directory is not orphaned.
-    Assigned,
-}
-
 impl Partitions {
     /// At startup, finds the log directories that belong to no partition on this broker and deletes them or moves them
     /// to `stray/`. Returns the partitions that need log recovery. Blocks the calling thread.
@@ -50,17 +40,15 @@ impl Partitions {
         let _opening = self.opening.lock();
         self.directories.resume_removals()?;
         self.strays.load()?;
-        let (mut to_recover, mut strays, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut to_recover, mut strays) = (Vec::new(), Vec::new());
         for (topic, index) in self.directories.list_partitions()? {
             match image.topic(topic.as_str()).filter(|assigned_topic| self.is_assigned(image, assigned_topic.id, index))
             {
                 Some(assigned_topic) if self.is_unclean(assigned_topic.id, index) => to_recover.push((topic, index)),
                 Some(_) => {}
-                None => match self.classify_orphan(&topic, index) {
-                    Orphan::Deleted(key) => deleted.push((topic, key)),
-                    Orphan::Assigned => {}
-                    Orphan::Stray(stray) => strays.push(stray),
-                    Orphan::NoTopicId => {
+                None => match self.directories.read_topic_id(topic.as_str(), index)? {
+                    Some(topic_id) => strays.extend(self.handle_orphan(&topic, PartitionKey { topic_id, index })),
+                    None => {
                         let directory = self.directories.path_of(topic.as_str(), index);
                         warn!(directory = %directory.display(),
                             "ignoring a log directory that belongs to no partition on this broker and has no \
@@ -69,8 +57,11 @@ impl Partitions {
                 },
             }
         }
-        // The directories are removed in one batch, because each removal rewrites the checkpoint files.
-        self.remove_all(deleted.iter().map(|(topic, key)| (topic.as_str(), *key)))?;
+        if let Err(e) = self.remove_queued() {
+            warn!(
+                "cannot delete the leftover log directories of deleted topics; retrying at the next retention run: {e}"
+            );
+        }
         let not_moved = self.set_aside(&strays)?.into_iter().map(|(key, _)| key);
         let unrecovered = not_moved.filter(|key| self.is_unclean(key.topic_id, key.index));
         let unrecovered = unrecovered.map(|key| (key.topic_id, key.index)).collect();
@@ -98,7 +89,7 @@ impl Partitions {
     /// Returns whether the partition has a replica on this broker. A replica that was reassigned away while the broker
     /// was offline is moved to `stray/` instead of being deleted, because the broker cannot verify that the new
     /// replicas have all of its records.
-    fn is_assigned(&self, image: &Image, topic_id: TopicId, index: PartitionId) -> bool {
+    pub(super) fn is_assigned(&self, image: &Image, topic_id: TopicId, index: PartitionId) -> bool {
         image.partition(topic_id, index).is_some_and(|metadata| metadata.has_replica_on(self.settings.node_id()))
     }
 
@@ -106,33 +97,33 @@ impl Partitions {
         self.dir.unclean().start_mode(PartitionKey { topic_id, index }) == LastShutdown::Unclean
     }
 
-    /// Deletes one log directory that belongs to no partition on this broker, or moves it to `stray/`, while the broker
+    /// Deletes log directories that belong to no partition on this broker, or moves them to `stray/`, while the broker
     /// is running.
-    pub(super) fn clean_up_orphan(&self, topic: &TopicName, index: PartitionId) -> io::Result<()> {
-        let _opening = self.opening.lock();
-        match self.classify_orphan(topic, index) {
-            Orphan::Stray(stray) => self.set_aside(&[stray]).map(drop),
-            Orphan::Deleted(key) => self.remove_all([(topic.as_str(), key)]),
-            Orphan::NoTopicId | Orphan::Assigned => Ok(()),
+    pub(super) fn clean_up_orphans(&self, orphans: &[(TopicName, PartitionId)]) -> io::Result<()> {
+        for batch in orphans.chunks(ORPHANS_PER_BATCH) {
+            let (_opening, mut strays) = (self.opening.lock(), Vec::new());
+            for (topic, index) in batch {
+                let Some(topic_id) = self.directories.read_topic_id(topic.as_str(), *index)? else { continue };
+                strays.extend(self.handle_orphan(topic, PartitionKey { topic_id, index: *index }));
+            }
+            self.set_aside(&strays)?;
         }
+        self.remove_queued()
     }
 
-    /// Decides what to do with a log directory that belonged to no partition on this broker in an earlier metadata
-    /// image, by checking it against the latest image.
-    fn classify_orphan(&self, topic: &TopicName, index: PartitionId) -> Orphan {
-        let Some(topic_id) = self.directories.read_topic_id(topic.as_str(), index) else { return Orphan::NoTopicId };
+    /// Checks a log directory that belonged to no partition on this broker in an earlier metadata image against the
+    /// latest image. Queues it for removal if its topic was deleted. Otherwise, returns it for the caller to move to
+    /// `stray/`, unless the partition is now assigned to this broker.
+    fn handle_orphan(&self, topic: &TopicName, key: PartitionKey) -> Option<Stray> {
         // The metadata image is read after the directory's topic ID. Metadata is durable before a log directory is
         // created, so the image is at least as new as the directory.
         let image = self.controller.image();
-        let key = PartitionKey { topic_id, index };
-        if self.is_assigned(&image, topic_id, index) {
-            return Orphan::Assigned;
+        if image.was_deleted(key.topic_id) {
+            info!(topic = %topic, partition = key.index, topic_id = %encode_id(key.topic_id), "deleting the leftover log directory of a deleted topic");
+            self.queue_removal(topic, key);
+            return None;
         }
-        if image.was_deleted(topic_id) {
-            info!(topic = %topic, partition = index, topic_id = %encode_id(topic_id), "deleting the leftover log directory of a deleted topic");
-            return Orphan::Deleted(key);
-        }
-        Orphan::Stray(self.stray(topic, key))
+        (!self.is_assigned(&image, key.topic_id, key.index)).then(|| self.stray(topic, key))
     }
 
     fn stray(&self, topic: &TopicName, key: PartitionKey) -> Stray {
@@ -153,10 +144,12 @@ impl Partitions {
         index: PartitionId,
         occupant_id: TopicId,
     ) -> io::Result<()> {
+        let occupant = PartitionKey { topic_id: occupant_id, index };
         if image.was_deleted(occupant_id) {
-            return self.remove(topic.as_str(), [index], occupant_id);
+            self.queue_removal(topic, occupant);
+            return self.finish_removal(topic, index);
         }
-        let not_moved = self.set_aside(&[self.stray(topic, PartitionKey { topic_id: occupant_id, index })])?;
+        let not_moved = self.set_aside(&[self.stray(topic, occupant)])?;
         not_moved.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
@@ -222,55 +215,6 @@ impl Partitions {
             info!(topic = %topic, partition = key.index, recovery_point, "restoring a stray partition");
             Ok(())
         })
-    }
-
-    /// Removes partitions of one topic from this broker: closes them, removes their checkpoint entries, and then
-    /// deletes their directories.
-    pub(super) fn remove(
-        &self,
-        topic: &str,
-        partitions: impl IntoIterator<Item = PartitionId>,
-        topic_id: TopicId,
-    ) -> io::Result<()> {
-        self.remove_all(partitions.into_iter().map(|index| (topic, PartitionKey { topic_id, index })))
-    }
-
-    /// Removes partitions of any number of topics, like [`Partitions::remove`], with a single checkpoint write.
-    fn remove_all<'a>(&self, partitions: impl IntoIterator<Item = (&'a str, PartitionKey)>) -> io::Result<()> {
-        let mut with_files = Vec::new();
-        for (topic, key) in partitions {
-            let PartitionKey { topic_id, index } = key;
-            let open = self.open.write().remove(&key);
-            if let Some(open) = open {
-                open.delete();
-            }
-            self.retention_due_ms.lock().remove(&key);
-            self.closed_bytes.lock().remove(&key);
-            // The log directory and its entries in the checkpoint files may belong to a newer topic with the same name,
-            // and are then kept. If the directory is missing, the entries are stale and are removed.
-            let dir_topic_id = self.directories.read_topic_id(topic, index);
-            if dir_topic_id.is_none_or(|found| found == topic_id) {
-                self.checkpoints.remove(topic, index);
-            }
-            if dir_topic_id == Some(topic_id) {
-                with_files.push((topic, key));
-            }
-        }
-        if with_files.is_empty() {
-            return Ok(());
-        }
-        match self.checkpoints.write() {
-            Err(e) if is_resource_exhausted(&e) => {
-                // Deleting the segments first may free the disk space that the checkpoint write needs.
-                with_files.iter().try_for_each(|(topic, key)| self.directories.remove_logs(topic, key.index))?;
-                self.checkpoints.write()?;
-            }
-            written => written?,
-        }
-        for (topic, PartitionKey { topic_id, index }) in with_files {
-            self.directories.remove(topic, index, topic_id);
-        }
-        Ok(())
     }
 
     /// Deletes the partitions of a deleted topic from `stray/`, where the data of unassigned partitions is kept.

@@ -20,16 +20,13 @@ impl Partitions {
                 return warn!(directory = %self.directories.root().display(), "skipping this retention run: cannot list the data directory: {e}");
             }
         };
+        let mut orphans = Vec::new();
         for (name, index) in names {
             if self.is_stopping() {
                 return;
             }
             let Some(topic) = image.topic(name.as_str()).filter(|topic| topic.partition(index).is_some()) else {
-                if let Err(e) = self.clean_up_orphan(&name, index) {
-                    warn!(topic = %name, partition = index,
-                        "cannot delete, or move to stray/, a log directory that belongs to no partition on this \
-                         broker: {e}");
-                }
+                orphans.push((name, index));
                 continue;
             };
             let key = PartitionKey { topic_id: topic.id, index };
@@ -46,6 +43,12 @@ impl Partitions {
                     }
                 }
             }
+        }
+        if let Err(e) = self.clean_up_orphans(&orphans) {
+            warn!(
+                "cannot delete, or move to stray/, the log directories that belong to no partition on this broker; \
+                 retrying at the next retention run: {e}"
+            );
         }
     }
 

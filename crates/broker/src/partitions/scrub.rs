@@ -15,7 +15,7 @@ const SCRUB_DELAY_PER_MIB: Duration = Duration::from_millis(50);
 impl Partitions {
     /// Returns the open partitions whose logs have corrupt or missing records.
     pub(crate) fn corrupt_partitions(&self) -> Vec<Arc<Partition>> {
-        self.open.read().all().filter(|partition| partition.has_corruption()).cloned().collect()
+        self.all_open().into_iter().filter(|partition| partition.has_corruption()).collect()
     }
 
     /// Wakes the repair task because a read found corruption.

@@ -68,14 +68,7 @@ impl Image {
 
     /// Creates an empty image with the offset and epoch of a snapshot that is about to be loaded.
     pub(crate) fn empty_at(offset: Offset, epoch: LeaderEpoch) -> Image {
-        Image {
-            offset,
-            epoch,
-            topics_version: offset,
-            partitions_version: offset,
-            replicas_version: offset,
-            ..Image::default()
-        }
+        Image { offset, epoch, topics_version: offset, partitions_version: offset, ..Image::default() }
     }
 
     fn register_broker(&mut self, r: &RegisterBroker) {
@@ -140,7 +133,6 @@ impl Image {
             }
             Ordering::Less => {
                 self.partitions_version = self.offset;
-                self.replicas_version = self.offset;
                 self.loads.replace(partitions, index, partition);
             }
         }
@@ -158,9 +150,6 @@ impl Image {
             partition.replica_lists = self.interner.intern(updated);
         }
         self.partitions_version = self.offset;
-        if r.replicas.is_some() {
-            self.replicas_version = self.offset;
-        }
         partition.leader = r.leader.unwrap_or(partition.leader);
         partition.leader_epoch = r.leader_epoch.unwrap_or(partition.leader_epoch);
         partition.partition_epoch = r.partition_epoch.unwrap_or(partition.partition_epoch);

@@ -41,7 +41,7 @@ pub(crate) use quotas::record as quota_record;
 pub use quotas::{QuotaEntity, Quotas};
 pub(crate) use scram::record as scram_record;
 pub use scram::{ScramCredentials, scram_credential, scram_hash, scram_mechanism};
-pub use topics::Topic;
+pub use topics::{PartitionDelta, Topic};
 
 use crate::features::feature;
 use crate::hash::Fnv128;
@@ -146,8 +146,6 @@ pub struct Image {
     topics_version: Offset,
     /// The offset of the last entry that changed or deleted an existing partition.
     partitions_version: Offset,
-    /// The offset of the last metadata log entry that changed the replicas of an existing partition.
-    replicas_version: Offset,
     loads: BrokerLoads,
     interner: Interner,
 }
@@ -177,7 +175,6 @@ impl Default for Image {
             partitions: 0,
             topics_version: -1,
             partitions_version: -1,
-            replicas_version: -1,
             loads: BrokerLoads::default(),
             interner: Interner::default(),
         }
@@ -292,9 +289,10 @@ impl Image {
         self.partitions_version
     }
 
-    /// Returns a version number that changes whenever the replicas of an existing partition may have changed.
-    pub fn replicas_version(&self) -> Offset {
-        self.replicas_version
+    /// Returns the partitions that were created, changed or deleted since `before`. Unchanged topics are skipped in
+    /// bulk, unless one of the images was loaded from a later snapshot than the other.
+    pub fn changed_partitions<'a>(&'a self, before: &'a Image) -> impl Iterator<Item = PartitionDelta<'a>> {
+        self.topics.changed_since(&before.topics).into_iter().flat_map(topics::partition_deltas)
     }
 
     /// Returns `true` if both images share the same config data, using a pointer comparison. A result of `false` does

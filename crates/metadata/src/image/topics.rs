@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use chronik_protocol::types::{PartitionId, TopicId};
+use chronik_protocol::types::{PartitionId, PartitionKey, TopicId};
 use imbl::Vector;
 
 use super::name::CompactName;
@@ -35,6 +35,32 @@ impl Topic {
     pub fn partition(&self, partition: PartitionId) -> Option<&Partition> {
         self.partitions().get(usize::try_from(partition).ok()?)
     }
+}
+
+/// The difference in one partition between two metadata images.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionDelta<'a> {
+    /// The topic ID and partition index.
+    pub key: PartitionKey,
+    /// The topic name.
+    pub topic: &'a str,
+    /// The state in the older image, or `None` if the partition is new.
+    pub old: Option<&'a Partition>,
+    /// The state in the newer image, or `None` if the partition no longer exists.
+    pub new: Option<&'a Partition>,
+}
+
+/// Returns the partitions that differ between two versions of a topic.
+pub(super) fn partition_deltas<'a>(
+    (old, new): (Option<&'a Topic>, Option<&'a Topic>),
+) -> impl Iterator<Item = PartitionDelta<'a>> {
+    let deltas = (0..).map_while(move |index| {
+        let topic = new.or(old)?;
+        let [old, new] = [old, new].map(|topic| topic?.partition(index));
+        let key = PartitionKey { topic_id: topic.id, index };
+        old.or(new).map(|_| PartitionDelta { key, topic: topic.name(), old, new })
+    });
+    deltas.filter(|delta| delta.old != delta.new)
 }
 
 /// All topics. Clones share the data until one of them changes.
@@ -92,6 +118,29 @@ impl Topics {
         self.by_name.iter_from(|slot| compare_name(&self.slab, slot, from)).map(|slot| topic_at(&self.slab, slot))
     }
 
+    /// Returns the old and new version of each topic that may differ from `before`. Skips every chunk of `slab` that
+    /// both sets share, without looking at its topics.
+    pub fn changed_since<'a>(&'a self, before: &'a Topics) -> Vec<(Option<&'a Topic>, Option<&'a Topic>)> {
+        let (mut old_slab, mut new_slab) = (before.slab.focus(), self.slab.focus());
+        let (mut changed, mut slot) = (Vec::new(), 0);
+        while slot < before.slab.len().max(self.slab.len()) {
+            if old_slab.get(slot).zip(new_slab.get(slot)).is_some_and(|(old, new)| std::ptr::eq(old, new)) {
+                slot = new_slab.chunk_at(slot).0.end;
+                continue;
+            }
+            let [old, new] = [before, self].map(|topics| topics.slab.get(slot).and_then(Option::as_ref));
+            if old.map(|topic| topic.id) != new.map(|topic| topic.id) {
+                // A topic can be in a different slot after a snapshot was loaded.
+                changed.extend(old.filter(|old| self.by_id(old.id).is_none()).map(|old| (Some(old), None)));
+                changed.extend(new.map(|new| (before.by_id(new.id), Some(new))));
+            } else if old.zip(new).is_some_and(|(old, new)| !std::ptr::eq(old.partitions(), new.partitions())) {
+                changed.push((old, new));
+            }
+            slot += 1;
+        }
+        changed
+    }
+
     /// Adds a topic without partitions. If the name or ID is in use, adds nothing and returns the ID of the conflicting
     /// topic as the error.
     pub fn insert(&mut self, id: TopicId, name: &str, created_ms: i64) -> Result<(), TopicId> {
@@ -142,6 +191,21 @@ impl Topics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn comparison_skips_shared_topics() {
+        let id = TopicId::from_u128;
+        let mut before = Topics::default();
+        (0..10_000).for_each(|n| assert_eq!(before.insert(id(n), &format!("t{n}"), 0), Ok(())));
+        assert!(before.clone().changed_since(&before).is_empty());
+        let mut after = before.clone();
+        after.remove(id(5_000));
+        after.remove(id(7));
+        assert_eq!(after.insert(id(20_000), "t7", 0), Ok(()));
+        let ids = |(old, new): (Option<&Topic>, Option<&Topic>)| [old, new].map(|topic| Some(topic?.id.as_u128()));
+        let changed: Vec<_> = after.changed_since(&before).into_iter().map(ids).collect();
+        assert_eq!(changed, [[Some(7), None], [None, Some(20_000)], [Some(5_000), None]]);
+    }
 
     #[test]
     fn struct_sizes_meet_the_memory_target() {

@@ -55,6 +55,32 @@ fn replay_snapshot_and_live_image_are_equal() {
     assert!(records > 30_000, "the random requests produced only {records} records; expected more than 30,000");
 }
 
+#[test]
+fn changed_partitions_turn_the_old_image_into_the_new_one() {
+    let partitions_of = |image: &Image| {
+        let all =
+            image.topics().flat_map(|topic| (0..).zip(topic.partitions()).map(|(i, p)| ((topic.id, i), p.clone())));
+        all.collect::<BTreeMap<_, _>>()
+    };
+    for seed in 0..100 {
+        let (mut rng, mut images) = (Rng(seed), vec![Image::default()]);
+        run(seed, 60, |live, _| {
+            let old = images[rng.below(images.len() as u64) as usize].clone();
+            for new in [live, &snapshot::decode(&snapshot::encode(live)).expect("the snapshot decodes")] {
+                let mut partitions = partitions_of(&old);
+                for delta in new.changed_partitions(&old) {
+                    let key = (delta.key.topic_id, delta.key.index);
+                    assert_ne!(delta.old, delta.new, "seed {seed}");
+                    assert_eq!(partitions.remove(&key).as_ref(), delta.old, "seed {seed}");
+                    partitions.extend(delta.new.map(|partition| (key, partition.clone())));
+                }
+                assert_eq!(partitions, partitions_of(new), "seed {seed}");
+            }
+            images.push(live.clone());
+        });
+    }
+}
+
 /// A snapshot at any offset plus the rest of the log must yield the same state as the whole log.
 #[test]
 fn snapshot_and_tail_equal_the_whole_log() {

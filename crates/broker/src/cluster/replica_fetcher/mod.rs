@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_env::task::blocking;
-use chronik_metadata::Image;
+use chronik_metadata::{Image, Partition};
 use chronik_protocol::messages::FetchResponse;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 use chronik_quorum::ControllerHandle;
@@ -71,42 +71,45 @@ impl ReplicaFetchers {
         ReplicaFetchers { env, settings, controller, partitions, peers, throttle, by_leader: Mutex::default() }
     }
 
-    /// Starts, updates and stops fetchers so that each of this broker's follower replicas fetches from its leader in
-    /// `image`.
-    pub(crate) fn apply_image(&self, image: &Image) {
+    /// Starts, updates and stops fetchers for the partitions that differ between two images, so that each of this
+    /// broker's follower replicas fetches from its leader in `new_image`.
+    pub(crate) fn apply_changes(&self, old_image: &Image, new_image: &Image) {
         let node_id = self.settings.node_id();
-        let mut assignments = BTreeMap::<BrokerId, BTreeMap<PartitionKey, FollowerAssignment>>::new();
-        for topic in image.topics() {
-            for (index, metadata) in (0..).zip(topic.partitions()) {
-                if metadata.leader >= 0 && metadata.leader != node_id && metadata.has_replica_on(node_id) {
-                    let key = PartitionKey { topic_id: topic.id, index };
-                    let (in_sync, is_complete) =
-                        (metadata.isr().contains(&node_id), metadata.is_in_isr_or_elr(node_id));
-                    let assignment = FollowerAssignment { epoch: metadata.leader_epoch, in_sync, is_complete };
-                    assignments.entry(metadata.leader).or_default().insert(key, assignment);
-                }
+        let is_followed =
+            |state: &&Partition| state.leader >= 0 && state.leader != node_id && state.has_replica_on(node_id);
+        let mut changes = BTreeMap::<BrokerId, BTreeMap<PartitionKey, Option<FollowerAssignment>>>::new();
+        for delta in new_image.changed_partitions(old_image) {
+            if let Some(old) = delta.old.filter(is_followed) {
+                changes.entry(old.leader).or_default().insert(delta.key, None);
+            }
+            if let Some(new) = delta.new.filter(is_followed) {
+                let (in_sync, is_complete) = (new.isr().contains(&node_id), new.is_in_isr_or_elr(node_id));
+                let assignment = FollowerAssignment { epoch: new.leader_epoch, in_sync, is_complete };
+                changes.entry(new.leader).or_default().insert(delta.key, Some(assignment));
             }
         }
         let mut by_leader = self.by_leader.lock();
-        by_leader.retain(|leader, followed| {
-            // Removing a leader's map entry closes the channel to its replica fetcher, which stops the fetcher.
-            let is_needed = assignments.contains_key(leader);
-            let updated = assignments.remove(leader).unwrap_or_default();
-            followed.send_if_modified(|current| {
-                // The in-flight fetch is interrupted only if the set of partitions or a leader epoch changes. The
-                // fetcher picks up ISR changes at its next fetch.
-                let epochs = |all: &BTreeMap<PartitionKey, FollowerAssignment>| {
-                    all.iter().map(|(key, state)| (*key, state.epoch)).collect::<Vec<_>>()
-                };
-                let has_changed = epochs(current) != epochs(&updated);
-                *current = Arc::new(updated);
-                has_changed
+        for (leader, changes) in changes {
+            let sender = by_leader.remove(&leader).unwrap_or_default();
+            // The in-flight fetch is interrupted only if the set of partitions or a leader epoch changes. The fetcher
+            // picks up ISR changes at its next fetch.
+            sender.send_if_modified(|followed| {
+                let followed = Arc::make_mut(followed);
+                changes.into_iter().fold(false, |has_changed, (key, new)| {
+                    let old = match new {
+                        Some(new) => followed.insert(key, new),
+                        None => followed.remove(&key),
+                    };
+                    has_changed || old.map(|old| old.epoch) != new.map(|new| new.epoch)
+                })
             });
-            is_needed
-        });
-        for (leader, followed) in assignments {
-            let (sender, followed) = watch::channel(Arc::new(followed));
+            // Dropping the sender closes the channel to the leader's replica fetcher, which stops the fetcher.
+            if sender.borrow().is_empty() {
+                continue;
+            }
+            let followed = sender.is_closed().then(|| sender.subscribe());
             by_leader.insert(leader, sender);
+            let Some(followed) = followed else { continue };
             let fetcher = Fetcher {
                 env: self.env.clone(),
                 settings: self.settings.clone(),

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::Context;
+use crate::cluster::Stage;
 use crate::handlers::admin::{
     broker_loggers,
     resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
@@ -87,7 +88,7 @@ pub(super) async fn alter_resources(
         let _ = done.send(response);
     }));
     let response = response.await.unwrap_or(Err(SubmitError::Stopping));
-    cx.broker.reconciler.wait_until_caught_up().await;
+    cx.broker.reconciler.wait_for(Stage::Logs).await;
     let response = match response {
         Ok(entries) => entries
             .into_iter()

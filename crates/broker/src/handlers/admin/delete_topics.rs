@@ -7,6 +7,7 @@ use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use chronik_quorum::SubmitError;
 
 use super::Context;
+use crate::cluster::Stage;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
@@ -85,7 +86,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteTopicsRequest) -> De
 /// function returns.
 async fn delete(cx: &Context<'_>, topics: Vec<TopicRef>) -> Result<Vec<DeleteTopicResult>, SubmitError> {
     let deleted = cx.broker.controller.delete_topics(DeleteTopics { topics }).await?;
-    cx.broker.reconciler.wait_until_caught_up().await;
+    cx.broker.reconciler.wait_for(Stage::Removals).await;
     Ok(deleted)
 }
 

@@ -13,6 +13,7 @@ use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use tracing::warn;
 
 use super::Context;
+use crate::cluster::Stage;
 use crate::partitions::Partition;
 use crate::topics::{self, ResolvedTopic};
 
@@ -30,7 +31,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
         }
         topics.push((topic, partitions));
     }
-    cx.broker.reconciler.wait_until_caught_up().await;
+    cx.broker.reconciler.wait_for(Stage::Logs).await;
     // A broker that has lost leadership cannot report the new log start offset, so the client must retry on the new
     // leader.
     let log_start = |partition: Arc<Partition>| {

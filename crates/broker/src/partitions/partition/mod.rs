@@ -174,19 +174,30 @@ impl Partition {
         self.state.lock().config.clone()
     }
 
-    /// Applies a new topic configuration and log options.
-    pub(crate) fn set_config(self: &Arc<Self>, config: Arc<TopicConfig>, options: LogOptions) {
+    /// Applies a new `min.insync.replicas`, which can advance the high watermark.
+    pub(crate) fn set_min_insync_replicas(&self, min_insync_replicas: i32) {
+        let mut state = self.state.lock();
+        Arc::make_mut(&mut state.config).min_insync_replicas = min_insync_replicas;
+        if let Role::Leader(leader) = &mut state.role
+            && leader.set_min_insync_replicas(min_insync_replicas)
+        {
+            self.on_progress(&mut state, true);
+        }
+    }
+
+    /// Applies a new topic configuration and log options, except for `min.insync.replicas`, which changes in step with
+    /// the ISR.
+    pub(crate) fn set_config(self: &Arc<Self>, mut config: Arc<TopicConfig>, options: LogOptions) {
         let mut state = self.state.lock();
         if *state.log.options() != options {
             state.log.set_options(options);
         }
+        if config.min_insync_replicas != state.config.min_insync_replicas {
+            Arc::make_mut(&mut config).min_insync_replicas = state.config.min_insync_replicas;
+        }
         if *state.config == *config {
             return;
         }
-        let hwm_advanced = match &mut state.role {
-            Role::Leader(leader) => leader.set_min_insync_replicas(config.min_insync_replicas),
-            Role::Follower(_) => false,
-        };
         state.config = config;
         if self.dir.has_failed() {
             // After the data directory has failed, no produce request is acknowledged, regardless of `flush.mode`.
@@ -200,9 +211,6 @@ impl Partition {
             // The topic may have just switched from `flush.mode=async` to `sync`, so records that are only in the page
             // cache must now be fsynced. If a running fsync does not cover them all, another one follows it.
             self.schedule_sync(&mut state);
-        }
-        if hwm_advanced {
-            self.on_progress(&mut state, true);
         }
     }
 

@@ -250,9 +250,12 @@ fn topic_deletion_frees_space_for_its_own_checkpoint_write() {
 #[test]
 fn interrupted_topic_deletion_completes_without_restart() {
     // The two cases simulate running out of disk space and running out of file descriptors.
-    for (call, path, times) in [(DiskCall::Write, "-checkpoint.tmp", 2), (DiskCall::Entry, "-delete", 1)] {
-        assert_eq!(dirs_left_after_deletion(call, path, times, 2).len(), 1, "{path}");
-        assert_eq!(dirs_left_after_deletion(call, path, times, 10), [""; 0], "{path}");
+    // The reconciler retries the checkpoint write, and the next retention run deletes a renamed directory.
+    for (call, path, times, [before, after]) in
+        [(DiskCall::Write, "-checkpoint.tmp", 2, [0, 2]), (DiskCall::Entry, "-delete", 1, [2, 10])]
+    {
+        assert_eq!(dirs_left_after_deletion(call, path, times, before).len(), 1, "{path}");
+        assert_eq!(dirs_left_after_deletion(call, path, times, after), [""; 0], "{path}");
     }
 }
 

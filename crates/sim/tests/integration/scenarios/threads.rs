@@ -28,15 +28,15 @@ async fn happens(within: Duration, mut condition: impl FnMut() -> bool) -> bool 
     tokio::time::timeout(within, happened).await.is_ok()
 }
 
-async fn until(event: &str, condition: impl FnMut() -> bool) {
+pub async fn until(event: &str, condition: impl FnMut() -> bool) {
     assert!(happens(EVENT_TIMEOUT, condition).await, "timed out waiting until {event}");
 }
 
-async fn client(threaded: &Threaded) -> Client {
+pub async fn client(threaded: &Threaded) -> Client {
     Client::new(threaded.connect().await.expect("the broker should accept connections"))
 }
 
-fn exists(disk: &SimDisk, path: &str) -> bool {
+pub fn exists(disk: &SimDisk, path: &str) -> bool {
     disk.exists(Path::new(path)).expect("the disk should be healthy")
 }
 
