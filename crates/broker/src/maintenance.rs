@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::Env;
-use chronik_env::task::blocking;
+use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::request::{ElectLeaders, Request};
 use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
@@ -40,7 +40,7 @@ pub(crate) struct MaintenanceContext {
 /// Starts the periodic disk check. It starts with the heartbeats, before the other tasks, because heartbeats report the
 /// disk state and the rest of startup may be waiting for disk space.
 pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
-    schedule_blocking(broker, Arc::default(), CHECK_INTERVAL, |broker| {
+    schedule_blocking(broker, Pool::DiskCheck, Arc::default(), CHECK_INTERVAL, |broker| {
         broker.dir.check_in_place();
         if let Some(free_bytes) = broker.controller.log().take_disk_full_free_bytes() {
             broker.dir.disk_space().record_write_error(&io::ErrorKind::StorageFull.into(), || free_bytes);
@@ -59,13 +59,17 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     // This interval bounds recovery time, because recovery scans only the records appended since the last checkpoint.
     let checkpoint_interval =
         Duration::from_millis(broker.settings.config().log_flush_offset_checkpoint_interval_ms.max(1));
-    schedule_blocking(broker, Arc::default(), CHECK_INTERVAL, |broker| broker.audit.rotate_windows());
-    schedule_blocking(broker, Arc::default(), CHECK_INTERVAL, |broker| broker.partitions.maybe_alter_isrs());
+    schedule_blocking(broker, Pool::Blocking, Arc::default(), CHECK_INTERVAL, |broker| broker.audit.rotate_windows());
+    schedule_blocking(broker, Pool::Blocking, Arc::default(), CHECK_INTERVAL, |broker| {
+        broker.partitions.maybe_alter_isrs()
+    });
     // Checkpointing and retention each visit all partitions and can be slow. They share a lock so that they occupy only
-    // one of the blocking threads that requests also need.
+    // one of the background threads.
     let scan_lock = Arc::<Mutex<()>>::default();
-    schedule_blocking(broker, scan_lock.clone(), checkpoint_interval, |broker| broker.partitions.checkpoint());
-    schedule_blocking(broker, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
+    schedule_blocking(broker, Pool::Background, scan_lock.clone(), checkpoint_interval, |broker| {
+        broker.partitions.checkpoint()
+    });
+    schedule_blocking(broker, Pool::Blocking, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
     let groups = broker.settings.config().groups.clone();
     let (period, retention_ms) =
         (groups.offsets_retention_check_interval_ms, i64::from(groups.offsets_retention_minutes) * 60_000);
@@ -93,7 +97,7 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
         move |broker| delay(broker).max(CHECK_INTERVAL),
         |broker| async move {
             let shared = broker.clone();
-            blocking(&*broker.env.tasks, move || shared.partitions.compact()).await;
+            blocking_on(&*broker.env.tasks, Pool::Background, move || shared.partitions.compact()).await;
         },
     );
     let shared = broker.clone();
@@ -112,7 +116,7 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
             () = scrub_loop => {}
         }
     }));
-    schedule_blocking(broker, scan_lock, retention_interval, |broker| {
+    schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.image())
     });
 }
@@ -155,9 +159,10 @@ fn schedule_with_delay<F: Future<Output = ()> + Send>(
     }));
 }
 
-/// Runs `work` on a blocking thread every `period`. Tasks that share `lock` never run concurrently.
+/// Runs `work` on `pool` every `period`. Tasks that share `lock` never run concurrently.
 fn schedule_blocking(
     broker: &Arc<MaintenanceContext>,
+    pool: Pool,
     lock: Arc<Mutex<()>>,
     period: Duration,
     work: fn(&MaintenanceContext),
@@ -177,7 +182,7 @@ fn schedule_blocking(
                     let _guard = lock.lock().await;
                     let shared = broker.clone();
                     // If the job panics or the thread pool has shut down, the next tick tries again.
-                    blocking(&*broker.env.tasks, move || work(&shared)).await;
+                    blocking_on(&*broker.env.tasks, pool, move || work(&shared)).await;
                 }
             }
         }

@@ -34,9 +34,15 @@ pub fn run(Run { start: args, supervision }: &Run) -> Result<(), Failure> {
     }
     let open_files = real::raise_open_file_limit();
     info!(version = VERSION, open_files, "starting broker");
-    let (env, tasks) =
-        real::env(&real::Options::default()).map_err(|e| Failure::Fatal(format!("cannot start threads: {e}")))?;
     let settings::ResolvedSettings { settings, config, .. } = resolved;
+    let ([workers, sync, replication, background], default) = (config.thread_counts, real::Options::default());
+    let threads = real::Options {
+        workers: workers.unwrap_or(default.workers),
+        sync_threads: sync.unwrap_or(default.sync_threads),
+        replication_threads: replication.unwrap_or(default.replication_threads),
+        background_threads: background.unwrap_or(default.background_threads),
+    };
+    let (env, tasks) = real::env(&threads).map_err(|e| Failure::Fatal(format!("cannot start threads: {e}")))?;
     let result = tasks.run(async move {
         let signal_failure = |e| Failure::Fatal(format!("cannot install signal handlers: {e}"));
         let mut signal = std::pin::pin!(real::stop_signal());

@@ -45,6 +45,9 @@ pub struct BrokerConfig {
     pub quorum: QuorumConfig,
     /// Listeners and credentials for connections between nodes.
     pub inter_broker: InterBrokerConfig,
+    /// `num.worker.threads`, `num.sync.threads`, `num.replication.threads` and `num.background.threads`. `None` selects
+    /// a size that suits the machine.
+    pub thread_counts: [Option<usize>; 4],
     /// `broker.session.timeout.ms`
     pub broker_session_timeout_ms: u64,
     /// `broker.replacement.timeout.ms`. `None` (-1) means that an offline broker's replicas are never reassigned.
@@ -223,6 +226,13 @@ impl BrokerConfig {
             is_node_id_set: configured_id.is_some(),
             quorum,
             inter_broker,
+            thread_counts: [
+                "num.worker.threads",
+                "num.sync.threads",
+                "num.replication.threads",
+                "num.background.threads",
+            ]
+            .map(|key| Some(get_usize(settings, key)).filter(|count| *count > 0)),
             broker_session_timeout_ms: get_u64(settings, "broker.session.timeout.ms"),
             broker_replacement_timeout_ms: optional_limit(settings, "broker.replacement.timeout.ms"),
             broker_heartbeat_interval_ms: get_u64(settings, "broker.heartbeat.interval.ms"),

@@ -7,6 +7,24 @@ use crate::net::BoxFuture;
 /// A closure that may block on disk I/O.
 pub type Job = Box<dyn FnOnce() + Send + 'static>;
 
+/// A pool of threads for jobs that block. Each pool has its own queue, so a job never waits behind the jobs of another
+/// pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pool {
+    /// Short jobs that a request or a metadata change waits for.
+    Blocking,
+    /// Writes and fsyncs of the metadata log.
+    Metadata,
+    /// Fsyncs of the partitions that this broker leads.
+    Sync,
+    /// Appends and fsyncs of follower replicas.
+    Replication,
+    /// Long jobs that no client waits for, such as retention, compaction and scrubbing.
+    Background,
+    /// The periodic disk check. It has its own thread so that its duration reflects only the disk.
+    DiskCheck,
+}
+
 /// An executor for async tasks and blocking jobs.
 ///
 /// In production there is one single-threaded runtime per worker, plus small pools of blocking threads. A simulation
@@ -23,12 +41,11 @@ pub trait Tasks: Send + Sync + 'static {
     fn spawn_handshake(&self, future: BoxFuture<'static, ()>) {
         self.spawn_on(0, future);
     }
-    /// Queues a job for the blocking thread pool. The job never runs inside this call. Callers must not depend on the
-    /// order of jobs, which the simulator varies.
+    /// Queues a job for [`Pool::Blocking`]. The job never runs inside this call. Callers must not depend on the order
+    /// of jobs, which the simulator varies.
     fn run_blocking(&self, job: Job);
-    /// Queues a job like [`Tasks::run_blocking`], but for the threads reserved for fsync, so that long jobs cannot
-    /// delay an acknowledgment.
-    fn run_sync(&self, job: Job) {
+    /// Queues a job like [`Tasks::run_blocking`], but for the given pool. By default, all pools share one queue.
+    fn run_on(&self, _pool: Pool, job: Job) {
         self.run_blocking(job);
     }
     /// Returns the resource usage of this process, or `None` if it is not available.
@@ -53,17 +70,24 @@ pub struct Usage {
     pub open_files: u64,
 }
 
-/// Queues `work` for the blocking thread pool immediately, and returns a future for its result. The future yields
-/// `None` if the work panicked or the pool has shut down.
+/// Runs `work` on [`Pool::Blocking`]. See [`blocking_on`].
 pub fn blocking<T, W>(tasks: &dyn Tasks, work: W) -> impl Future<Output = Option<T>> + Send + use<T, W>
 where
     T: Send + 'static,
     W: FnOnce() -> T + Send + 'static,
 {
+    blocking_on(tasks, Pool::Blocking, work)
+}
+
+/// Queues `work` for `pool` immediately, and returns a future for its result. The future yields `None` if the work
+/// panicked or the pool has shut down.
+pub fn blocking_on<T, W>(tasks: &dyn Tasks, pool: Pool, work: W) -> impl Future<Output = Option<T>> + Send + use<T, W>
+where
+    T: Send + 'static,
+    W: FnOnce() -> T + Send + 'static,
+{
     let (done, result) = oneshot::channel();
-    tasks.run_blocking(Box::new(move || {
-        // The send fails only if the caller dropped the future and no longer needs the result.
-        let _ = done.send(work());
-    }));
+    // The send fails only if the caller dropped the future and no longer needs the result.
+    tasks.run_on(pool, Box::new(move || drop(done.send(work()))));
     async move { result.await.ok() }
 }

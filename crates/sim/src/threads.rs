@@ -26,7 +26,6 @@ pub struct Threaded {
     /// The running broker.
     pub broker: Arc<Broker>,
     tasks: Arc<dyn Tasks>,
-    blocking_threads: usize,
 }
 
 impl Threaded {
@@ -48,7 +47,7 @@ impl Threaded {
     /// Panics if the blocking pool has shut down.
     pub async fn occupy_blocking_threads(&self) -> Vec<oneshot::Sender<()>> {
         let mut guards = Vec::new();
-        for _ in 0..self.blocking_threads {
+        for _ in 0..real::BLOCKING_THREADS {
             let (entered, has_entered) = oneshot::channel();
             let (release, released) = oneshot::channel::<()>();
             self.tasks.run_blocking(Box::new(move || {
@@ -82,8 +81,7 @@ where
     let started = tasks.run(async move { Broker::start(env, Arc::new(NoLoggers), settings, config).await });
     let broker = started.expect("the broker's threads should be running").expect("the broker should start");
     let runtime = Builder::new_current_thread().enable_all().build().expect("failed to create the script's runtime");
-    let result =
-        runtime.block_on(script(Threaded { broker, tasks: shared, blocking_threads: options.blocking_threads }));
+    let result = runtime.block_on(script(Threaded { broker, tasks: shared }));
     tasks.shutdown();
     result
 }

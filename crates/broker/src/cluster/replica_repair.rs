@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_env::Env;
-use chronik_env::task::blocking;
+use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Partition as PartitionMetadata;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::FetchRequest;
@@ -164,7 +164,7 @@ impl ReplicaRepairer {
         }
         let (partition, now_ms) = (partition.clone(), self.env.clock.wall_ms());
         let write_repair = move || partition.repair(&range, &batches[..bytes], now_ms);
-        match blocking(&*self.env.tasks, write_repair).await.flatten() {
+        match blocking_on(&*self.env.tasks, Pool::Background, write_repair).await.flatten() {
             Some(true) => RepairResult::Repaired,
             Some(false) => RepairResult::NotOnSource,
             None => RepairResult::RetryLater,
@@ -206,6 +206,9 @@ impl ReplicaRepairer {
     async fn maybe_reset_log(&self, partition: &Arc<Partition>, metadata: &PartitionMetadata) {
         let (node_id, metadata, partition) = (self.settings.node_id(), metadata.clone(), partition.clone());
         let (max_lag_ms, now_ms) = (self.settings.config().replica_lag_time_max_ms, self.env.clock.wall_ms());
-        blocking(&*self.env.tasks, move || partition.maybe_reset_log(node_id, &metadata, max_lag_ms, now_ms)).await;
+        blocking_on(&*self.env.tasks, Pool::Background, move || {
+            partition.maybe_reset_log(node_id, &metadata, max_lag_ms, now_ms)
+        })
+        .await;
     }
 }

@@ -226,7 +226,7 @@ pub(crate) mod tests {
     const DIR: &str = "/data";
 
     pub(crate) fn data_dir(disk: &SimDisk) -> Arc<DataDir> {
-        let options = real::Options { workers: 1, blocking_threads: 1, sync_threads: 1 };
+        let options = real::Options { workers: 1, ..real::Options::default() };
         let (mut env, _) = real::env(&options).expect("the environment starts");
         (env.random, env.disk) = (Random::from_seed(1), Arc::new(disk.clone()));
         Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"))

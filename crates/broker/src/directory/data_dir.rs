@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use chronik_env::Env;
 use chronik_env::fs::{self, DirLock, Disk};
-use chronik_env::task::Job;
+use chronik_env::task::{Job, Pool};
 use chronik_metadata::request::DiskState;
 use chronik_protocol::Uuid;
 use chronik_storage::LastShutdown;
@@ -280,7 +280,7 @@ impl DataDir {
 
     /// Runs a job on the dedicated fsync threads.
     pub(crate) fn run_sync(&self, job: Job) {
-        self.env.tasks.run_sync(job);
+        self.env.tasks.run_on(Pool::Sync, job);
     }
 
     pub(crate) fn has_failed(&self) -> bool {

@@ -72,13 +72,17 @@ impl Partitions {
         // which they were proposed.
         let queued = self.controller.queue(Request::AlterPartition(request));
         let partition = partition.clone();
-        self.env.tasks.spawn_control(Box::pin(async move {
-            let error_code = match queued.await {
-                Ok(Response::AlterPartition(altered)) => altered.map_or_else(|e| e.code(), |()| ErrorCode::None),
-                Ok(other) => unreachable!("unexpected response to an AlterPartition request: {other:?}"),
-                Err(e) => e.code(),
-            };
-            partition.handle_alter_isr_response(&change, error_code);
-        }));
+        // The response is handled on a worker, because it takes the partition lock, which a stalled disk can hold up.
+        self.env.tasks.spawn_on(
+            partition.key.index as usize,
+            Box::pin(async move {
+                let error_code = match queued.await {
+                    Ok(Response::AlterPartition(altered)) => altered.map_or_else(|e| e.code(), |()| ErrorCode::None),
+                    Ok(other) => unreachable!("unexpected response to an AlterPartition request: {other:?}"),
+                    Err(e) => e.code(),
+                };
+                partition.handle_alter_isr_response(&change, error_code);
+            }),
+        );
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_env::task::blocking;
+use chronik_env::task::{Pool, blocking_on};
 use tokio::time::sleep;
 
 use super::{Partition, Partitions};
@@ -38,7 +38,7 @@ impl Partitions {
             for (index, _) in (0..).zip(topic.partitions()).filter(|(_, metadata)| is_replicated(metadata)) {
                 let (shared, image, topic_id) = (self.clone(), image.clone(), topic.id);
                 let open = move || shared.get_replica(image.topic_by_id(topic_id)?, index).ok();
-                if let Some(Some(partition)) = blocking(&*self.env.tasks, open).await {
+                if let Some(Some(partition)) = blocking_on(&*self.env.tasks, Pool::Background, open).await {
                     self.scrub_partition(&partition).await;
                 }
             }
@@ -49,7 +49,7 @@ impl Partitions {
         let mut next = partition.offsets().log_start;
         loop {
             let shared = partition.clone();
-            let checked = blocking(&*self.env.tasks, move || shared.scrub_from(next)).await;
+            let checked = blocking_on(&*self.env.tasks, Pool::Background, move || shared.scrub_from(next)).await;
             if partition.has_corruption() {
                 self.notify_corruption();
             }

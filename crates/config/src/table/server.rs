@@ -5,7 +5,7 @@ use crate::key::Importance::{High, Low, Medium};
 use crate::key::Key;
 use crate::key::SupportStatus::{Extension, Supported, UnsupportedSecurity};
 use crate::key::UpdateMode::{ClusterWide, ReadOnly};
-use crate::key::Validator::{Any, AtLeast, Distinct};
+use crate::key::Validator::{Any, AtLeast, Between, Distinct};
 
 use super::broker;
 
@@ -47,6 +47,18 @@ pub(super) const KEYS: &[Key] = &[
         "Level of detail of the recorded metrics."),
     broker("metrics.sample.window.ms", Long, Some("30000"), AtLeast(1), Low, ReadOnly,
         "Length of each sample window for metrics."),
+    broker("num.background.threads", Int, Some("0"), Between(0, 1024), Low, ReadOnly,
+        "Number of threads for retention, compaction, scrubbing and checkpoints. 0 selects one for every four CPU \
+         cores, but at least 3 and at most 8.").is(Extension),
+    broker("num.replication.threads", Int, Some("0"), Between(0, 1024), Low, ReadOnly,
+        "Number of threads that append and fsync the records that followers fetch. 0 selects one for every two CPU \
+         cores, but at least 4 and at most 16.").is(Extension),
+    broker("num.sync.threads", Int, Some("0"), Between(0, 1024), Low, ReadOnly,
+        "Number of threads that fsync the partitions that the broker leads. 0 selects one for each CPU core, but at \
+         least 4 and at most 16. Raise it if many partitions are written at once and each fsync takes several \
+         milliseconds.").is(Extension),
+    broker("num.worker.threads", Int, Some("0"), Between(0, 1024), Low, ReadOnly,
+        "Number of threads that serve client connections. 0 selects one for each CPU core.").is(Extension),
     broker("producer.purgatory.purge.interval.requests", Int, Some("1000"), Any, Medium, ReadOnly,
         "Number of completed Produce requests that can accumulate in the purgatory before they are purged."),
     broker("quota.window.num", Int, Some("11"), AtLeast(1), Low, ReadOnly,

@@ -23,22 +23,33 @@ pub use tasks::{RealTasks, StopSignal, stop_process, stop_signal, stop_with_pare
 use crate::Env;
 use crate::random::Random;
 
+/// The number of threads in [`crate::task::Pool::Blocking`].
+pub const BLOCKING_THREADS: usize = 3;
+
 /// The sizes of the thread pools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The number of worker threads, each with its own async runtime. At least one is started.
     pub workers: usize,
-    /// The number of threads for blocking disk I/O. At least one is started.
-    pub blocking_threads: usize,
-    /// The number of threads reserved for fsync calls. At least one is started.
+    /// The number of threads for the fsyncs of leaders. At least one is started.
     pub sync_threads: usize,
+    /// The number of threads for the writes of followers. At least one is started.
+    pub replication_threads: usize,
+    /// The number of threads for retention, compaction, scrubbing and checkpoints. At least one is started.
+    pub background_threads: usize,
 }
 
 impl Default for Options {
-    /// Returns one worker per CPU core. The blocking and fsync pools have a small fixed size, because their threads
-    /// wait for the disk and use little CPU.
+    /// Returns one worker per CPU core. The other pools mostly wait for the disk, so they have several threads even on
+    /// a small machine.
     fn default() -> Self {
-        Options { workers: available_parallelism().map_or(1, NonZero::get), blocking_threads: 3, sync_threads: 4 }
+        let cores = available_parallelism().map_or(1, NonZero::get);
+        Options {
+            workers: cores,
+            sync_threads: cores.clamp(4, 16),
+            replication_threads: (cores / 2).clamp(4, 16),
+            background_threads: (cores / 4).clamp(3, 8),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The threads and signal handling of the process. Three kinds of thread each run a single-threaded async runtime: the
-//! workers, one thread for the controller and the metadata quorum, and one for TLS and SASL handshakes. Two small
-//! thread pools run blocking I/O and fsync calls.
+//! workers, one thread for the controller and the metadata quorum, and one for TLS and SASL handshakes. Each
+//! [`Pool`] has its own threads for blocking I/O.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -15,9 +15,9 @@ use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use super::{Options, usage};
+use super::{BLOCKING_THREADS, Options, usage};
 use crate::net::BoxFuture;
-use crate::task::{Job, Tasks, Usage};
+use crate::task::{Job, Pool, Tasks, Usage};
 
 /// The production executor. Dropping it without calling [`RealTasks::shutdown`] stops the threads but does not wait for
 /// them to exit.
@@ -25,9 +25,7 @@ pub struct RealTasks {
     workers: Vec<Handle>,
     control: Handle,
     handshake: Handle,
-    queue: Arc<JobQueue>,
-    /// The queue of fsync jobs, which has its own threads so that other blocking work cannot delay them.
-    syncs: Arc<JobQueue>,
+    queues: Vec<(Pool, Arc<JobQueue>)>,
     running: Mutex<ThreadHandles>,
 }
 
@@ -41,7 +39,7 @@ struct ThreadHandles {
 }
 
 impl RealTasks {
-    /// Starts the threads `worker-N`, `control`, `handshake`, `blocking-N` and `sync-N`.
+    /// Starts the threads `worker-N`, `control` and `handshake`, and the threads of each [`Pool`].
     ///
     /// # Errors
     ///
@@ -55,17 +53,17 @@ impl RealTasks {
         let control = start_runtime("control".to_owned(), &mut running)?;
         let handshake = start_runtime("handshake".to_owned(), &mut running)?;
         handshake.spawn(async { lower_thread_priority() });
-        let tasks = RealTasks {
-            workers,
-            control,
-            handshake,
-            queue: Arc::default(),
-            syncs: Arc::default(),
-            running: Mutex::new(running),
-        };
-        let pools =
-            [("blocking", &tasks.queue, options.blocking_threads), ("sync", &tasks.syncs, options.sync_threads)];
-        for (name, queue, threads) in pools {
+        let pools = [
+            (Pool::Blocking, "blocking", BLOCKING_THREADS),
+            (Pool::Metadata, "metadata", 1),
+            (Pool::Sync, "sync", options.sync_threads),
+            (Pool::Replication, "replication", options.replication_threads),
+            (Pool::Background, "background", options.background_threads),
+            (Pool::DiskCheck, "disk-check", 1),
+        ];
+        let queues = pools.iter().map(|(pool, ..)| (*pool, Arc::default())).collect();
+        let tasks = RealTasks { workers, control, handshake, queues, running: Mutex::new(running) };
+        for ((_, name, threads), (_, queue)) in pools.into_iter().zip(&tasks.queues) {
             for n in 0..threads.max(1) {
                 let queue = Arc::clone(queue);
                 let thread = thread::Builder::new().name(format!("{name}-{n}")).spawn(move || queue.serve())?;
@@ -93,16 +91,14 @@ impl RealTasks {
         let running = std::mem::take(&mut *self.running.lock());
         drop(running.runtime_stops);
         join(running.runtimes);
-        self.queue.close();
-        self.syncs.close();
+        self.queues.iter().for_each(|(_, queue)| queue.close());
         join(running.blocking);
     }
 }
 
 impl Drop for RealTasks {
     fn drop(&mut self) {
-        self.queue.close();
-        self.syncs.close();
+        self.queues.iter().for_each(|(_, queue)| queue.close());
     }
 }
 
@@ -124,11 +120,11 @@ impl Tasks for RealTasks {
     }
 
     fn run_blocking(&self, job: Job) {
-        self.queue.push(job);
+        self.run_on(Pool::Blocking, job);
     }
 
-    fn run_sync(&self, job: Job) {
-        self.syncs.push(job);
+    fn run_on(&self, pool: Pool, job: Job) {
+        self.queues.iter().find(|(found, _)| *found == pool).expect("every pool has a queue").1.push(job);
     }
 
     fn open_file_limit(&self) -> u64 {

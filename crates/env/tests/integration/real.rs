@@ -8,13 +8,14 @@ use std::time::Duration;
 use chronik_env::Env;
 use chronik_env::net::{ListenOptions, Stream};
 use chronik_env::real::{self, Options, RealTasks};
+use chronik_env::task::Pool;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The maximum time that a test waits for a result.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn start() -> (Env, Arc<RealTasks>) {
-    real::env(&Options { workers: 2, blocking_threads: 2, sync_threads: 1 }).unwrap()
+    real::env(&Options { workers: 2, sync_threads: 1, ..Options::default() }).unwrap()
 }
 
 fn thread_name() -> String {
@@ -45,17 +46,28 @@ fn tasks_run_on_the_requested_thread() {
 }
 
 #[test]
-fn long_jobs_do_not_delay_syncs() {
+fn full_pools_do_not_delay_the_metadata_log() {
     let (env, tasks) = start();
     let gate = Arc::new(Mutex::new(()));
     let (sender, receiver) = mpsc::channel();
     let guard = gate.lock().unwrap();
-    for _ in 0..10 {
-        let gate = Arc::clone(&gate);
-        env.tasks.run_blocking(Box::new(move || drop(gate.lock())));
+    // Each pool must still run a job after all pools before it are blocked.
+    for (pool, name) in [
+        (Pool::Background, "background-"),
+        (Pool::Blocking, "blocking-"),
+        (Pool::Replication, "replication-"),
+        (Pool::Sync, "sync-"),
+        (Pool::DiskCheck, "disk-check-"),
+        (Pool::Metadata, "metadata-"),
+    ] {
+        let sender = sender.clone();
+        env.tasks.run_on(pool, Box::new(move || sender.send(thread_name()).unwrap()));
+        assert!(receiver.recv_timeout(TEST_TIMEOUT).unwrap().starts_with(name), "{name}");
+        for _ in 0..20 {
+            let gate = Arc::clone(&gate);
+            env.tasks.run_on(pool, Box::new(move || drop(gate.lock())));
+        }
     }
-    env.tasks.run_sync(Box::new(move || sender.send(thread_name()).unwrap()));
-    assert_eq!(receiver.recv_timeout(TEST_TIMEOUT).as_deref(), Ok("sync-0"));
     drop(guard);
     tasks.shutdown();
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_consensus::{MemberId, RestoredState};
 use chronik_env::Env;
 use chronik_env::fs::is_disk_full;
-use chronik_env::task::blocking;
+use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::{Image, Record, entry};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
@@ -163,7 +163,7 @@ impl StandaloneWriter {
         image.quorum().next()?;
         let restored = disk::fully_committed_state(&image, log.latest_epoch());
         let (location, vote) = (self.location.clone(), restored.vote);
-        match blocking(&*self.env.tasks, move || disk::write_vote(&location, &vote)).await? {
+        match blocking_on(&*self.env.tasks, Pool::Metadata, move || disk::write_vote(&location, &vote)).await? {
             Ok(()) => Some(restored),
             Err(error) => {
                 tracing::warn!(dir = %self.location.dir.display(), %error,
@@ -197,15 +197,18 @@ impl StandaloneWriter {
         let (sender, write_result) = oneshot::channel();
         let (epoch, now_ms) = (self.epoch, self.env.clock.wall_ms());
         let (location, published) = (self.location.clone(), Arc::clone(&self.published));
-        self.env.tasks.run_sync(Box::new(move || {
-            let mut log = log;
-            let write_result = write(&mut log, epoch, now_ms, &proposal);
-            if write_result.is_disk_full {
-                published.record_disk_full(&location);
-            }
-            // The result is ignored because the receiver is only dropped when the control plane shuts down.
-            let _ = sender.send((log, proposal, write_result));
-        }));
+        self.env.tasks.run_on(
+            Pool::Metadata,
+            Box::new(move || {
+                let mut log = log;
+                let write_result = write(&mut log, epoch, now_ms, &proposal);
+                if write_result.is_disk_full {
+                    published.record_disk_full(&location);
+                }
+                // The result is ignored because the receiver is only dropped when the control plane shuts down.
+                let _ = sender.send((log, proposal, write_result));
+            }),
+        );
         // Returning without a reply drops the reply channel, which tells the caller that the outcome of the write is
         // unknown.
         let Ok((log, proposal, write_result)) = write_result.await else { return self.fail(IO_JOB_LOST.to_owned()) };
@@ -259,10 +262,13 @@ impl StandaloneWriter {
         }
         let (sender, result) = oneshot::channel();
         let (location, image) = (self.location.clone(), self.published.image());
-        self.env.tasks.run_blocking(Box::new(move || {
-            // The receiver is only dropped when the control plane shuts down.
-            let _ = sender.send(snapshots::write(&location, &image));
-        }));
+        self.env.tasks.run_on(
+            Pool::Background,
+            Box::new(move || {
+                // The receiver is only dropped when the control plane shuts down.
+                let _ = sender.send(snapshots::write(&location, &image));
+            }),
+        );
         self.snapshot = Some((result, self.since_snapshot));
     }
 
@@ -290,14 +296,16 @@ impl StandaloneWriter {
         };
         let (sender, cleanup) = oneshot::channel();
         let (location, now_ms) = (self.location.clone(), self.env.clock.wall_ms());
-        // No metadata can be committed until this deletion finishes. It therefore runs on the threads reserved for
-        // fsync, where it does not queue behind long-running jobs.
-        self.env.tasks.run_sync(Box::new(move || {
-            let mut log = log;
-            let result = snapshots::delete_covered_log(&location, &mut log, id, now_ms);
-            // A send error is ignored, because it only means that the task waiting for the result has shut down.
-            let _ = sender.send((log, result));
-        }));
+        // No metadata can be committed until this deletion finishes, so it must not queue behind background work.
+        self.env.tasks.run_on(
+            Pool::Metadata,
+            Box::new(move || {
+                let mut log = log;
+                let result = snapshots::delete_covered_log(&location, &mut log, id, now_ms);
+                // A send error is ignored, because it only means that the task waiting for the result has shut down.
+                let _ = sender.send((log, result));
+            }),
+        );
         let Ok((log, result)) = cleanup.await else { return self.fail(IO_JOB_LOST.to_owned()) };
         if let Err(error) = &result {
             tracing::warn!(dir = %self.location.dir.display(), %error, "cannot delete the metadata log segments or older snapshots that the latest snapshot covers");
@@ -313,11 +321,14 @@ impl StandaloneWriter {
             return;
         };
         let (sender, closed) = oneshot::channel();
-        self.env.tasks.run_blocking(Box::new(move || {
-            let mut log = log;
-            // The receiver is only dropped when the control plane shuts down.
-            let _ = sender.send(log.close().map_err(|error| error.to_string()));
-        }));
+        self.env.tasks.run_on(
+            Pool::Metadata,
+            Box::new(move || {
+                let mut log = log;
+                // The receiver is only dropped when the control plane shuts down.
+                let _ = sender.send(log.close().map_err(|error| error.to_string()));
+            }),
+        );
         if let Err(reason) = closed.await.unwrap_or_else(|_| Err(IO_JOB_LOST.to_owned())) {
             self.fail(reason);
         }

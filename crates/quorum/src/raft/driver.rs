@@ -12,6 +12,7 @@ use chronik_consensus::{
     RestoredState, Snapshot, Vote, WriteBatch,
 };
 use chronik_env::Env;
+use chronik_env::task::Pool;
 use chronik_metadata::record::QuorumMember;
 use chronik_metadata::{Image, entry, snapshot};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -494,24 +495,27 @@ impl Driver {
             (Vec::from(std::mem::take(&mut self.writes)), self.location.clone(), self.env.clock.wall_ms());
         let (pending_cleanup, published) =
             (self.pending_cleanup.take().or(self.retry_cleanup.take()), Arc::clone(&self.published));
-        self.env.tasks.run_sync(Box::new(move || {
-            // Deleting old segments first frees disk space for the writes.
-            let cleanup =
-                pending_cleanup.map(|id| (id, snapshots::delete_covered_log(&location, &mut log, id, now_ms)));
-            let failed_cleanup =
-                cleanup.and_then(|(id, cleanup)| cleanup.err().map(|error| (id, error))).map(|(id, error)| {
-                    tracing::warn!(%error,
+        self.env.tasks.run_on(
+            Pool::Metadata,
+            Box::new(move || {
+                // Deleting old segments first frees disk space for the writes.
+                let cleanup =
+                    pending_cleanup.map(|id| (id, snapshots::delete_covered_log(&location, &mut log, id, now_ms)));
+                let failed_cleanup =
+                    cleanup.and_then(|(id, cleanup)| cleanup.err().map(|error| (id, error))).map(|(id, error)| {
+                        tracing::warn!(%error,
                     "cannot delete the metadata log segments or older snapshots that the latest snapshot covers; \
                      retrying with the next write");
-                    id
-                });
-            let result = disk::store(&location, &mut log, &writes, now_ms);
-            if let Err(StoreError::OutOfResources { is_full: true }) = result {
-                published.record_disk_full(&location);
-            }
-            // The receiver is only dropped when the control plane shuts down.
-            let _ = sender.send(FlushResult { log, writes, result, failed_cleanup });
-        }));
+                        id
+                    });
+                let result = disk::store(&location, &mut log, &writes, now_ms);
+                if let Err(StoreError::OutOfResources { is_full: true }) = result {
+                    published.record_disk_full(&location);
+                }
+                // The receiver is only dropped when the control plane shuts down.
+                let _ = sender.send(FlushResult { log, writes, result, failed_cleanup });
+            }),
+        );
         self.flush_job = Some(flushed);
     }
 
@@ -574,9 +578,12 @@ impl Driver {
         self.since_snapshot = SinceSnapshot::default();
         let (sender, written) = oneshot::channel();
         let (location, image) = (self.location.clone(), self.published.image());
-        self.env.tasks.run_blocking(Box::new(move || {
-            let _ = sender.send(snapshots::write(&location, &image));
-        }));
+        self.env.tasks.run_on(
+            Pool::Background,
+            Box::new(move || {
+                let _ = sender.send(snapshots::write(&location, &image));
+            }),
+        );
         self.snapshot = Some(written);
     }
 
@@ -619,11 +626,15 @@ impl Driver {
         let vote = Vote { commit_end: self.published.image().offset() + 1, ..self.engine.vote() };
         let location = self.location.clone();
         let (sender, closed) = oneshot::channel();
-        self.env.tasks.run_blocking(Box::new(move || {
-            // Persisting the commit offset lets the next start apply these entries before it has contact with a leader.
-            let result = disk::close(&location, &mut log, &vote);
-            let _ = sender.send(result);
-        }));
+        self.env.tasks.run_on(
+            Pool::Metadata,
+            Box::new(move || {
+                // Persisting the commit offset lets the next start apply these entries before it has contact with a
+                // leader.
+                let result = disk::close(&location, &mut log, &vote);
+                let _ = sender.send(result);
+            }),
+        );
         if let Ok(Err(error)) = closed.await {
             tracing::error!(dir = %self.location.dir.display(), ?error, "cannot close the metadata log cleanly during shutdown; marking the log as failed");
             self.published.fail();

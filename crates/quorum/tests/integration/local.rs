@@ -9,7 +9,7 @@ use chronik_env::Env;
 use chronik_env::fs::Disk;
 use chronik_env::net::BoxFuture;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, SimDisk};
-use chronik_env::task::{Job, Tasks};
+use chronik_env::task::{Job, Pool, Tasks};
 use chronik_metadata::Record;
 use chronik_metadata::entry::EntryError;
 use chronik_metadata::record::{FeatureLevel, QuorumMember, RecordError};
@@ -261,13 +261,16 @@ impl Tasks for SaturatedTasks {
     fn run_blocking(&self, job: Job) {
         let take = |threads: usize| threads.checked_sub(1);
         match self.threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
-            Ok(_) => self.run_sync(job),
+            Ok(_) => self.run_on(Pool::Metadata, job),
             Err(_) => self.stalled.lock().expect("no task has panicked").push(job),
         }
     }
 
-    fn run_sync(&self, job: Job) {
-        tokio::spawn(async move { job() });
+    fn run_on(&self, pool: Pool, job: Job) {
+        match pool {
+            Pool::Metadata => drop(tokio::spawn(async move { job() })),
+            _ => self.run_blocking(job),
+        }
     }
 }
 

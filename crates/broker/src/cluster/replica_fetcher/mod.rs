@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::Env;
-use chronik_env::task::blocking;
+use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::{Image, Partition};
 use chronik_protocol::messages::FetchResponse;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
@@ -192,7 +192,7 @@ impl Fetcher {
                 session.open_logs(|key| partitions.get_follower(key));
                 session
             };
-            return blocking(&*self.env.tasks, open).await.unwrap_or_default();
+            return blocking_on(&*self.env.tasks, Pool::Replication, open).await.unwrap_or_default();
         }
         session
     }
@@ -227,7 +227,7 @@ impl Fetcher {
             session.handle_response(response, clock.wall_ms(), &throttle);
             session
         };
-        match blocking(&*self.env.tasks, apply).await {
+        match blocking_on(&*self.env.tasks, Pool::Replication, apply).await {
             Some(session) => session,
             None => {
                 warn!(

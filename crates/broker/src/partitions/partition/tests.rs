@@ -72,8 +72,8 @@ impl Fixture {
     fn new(mode: &str) -> Self {
         let disk = SimDisk::new(1);
         let syncs = Arc::new(ManualSyncs::default());
-        let (mut env, _) = real::env(&real::Options { workers: 1, blocking_threads: 1, sync_threads: 1 })
-            .expect("the environment starts");
+        let (mut env, _) =
+            real::env(&real::Options { workers: 1, ..real::Options::default() }).expect("the environment starts");
         (env.random, env.disk, env.tasks) = (Random::from_seed(1), Arc::new(disk.clone()), syncs.clone());
         let dir = Arc::new(DataDir::open(env, Path::new(DIR), (1, true), None).expect("the data directory opens"));
         dir.unclean().finish_recovery(BTreeSet::new()).expect("recovery finishes");
