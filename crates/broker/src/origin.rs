@@ -35,6 +35,9 @@ pub(crate) struct Origin {
     pub(crate) has_pending_effects: Arc<AtomicBool>,
     /// The rejected batches that an idempotent producer on this connection has yet to send again.
     pub(crate) sequence_gaps: Arc<SequenceGaps>,
+    /// Whether the client has sent a request that has not started yet. The connection polls its running request after
+    /// it sets this flag, so a handler can wait for the flag without a waker.
+    pub(crate) has_queued_request: Arc<AtomicBool>,
 }
 
 impl Origin {
@@ -52,6 +55,7 @@ impl Origin {
             connection_id,
             has_pending_effects: Arc::default(),
             sequence_gaps: Arc::default(),
+            has_queued_request: Arc::default(),
         }
     }
 }

@@ -116,6 +116,9 @@ pub struct OutgoingMessage {
     /// Whether the message contains a snapshot. If so, the caller must report the result of sending it with
     /// [`Engine::on_snapshot_sent`].
     pub is_snapshot: bool,
+    /// Whether the recipient needs the message to follow a leader or to vote. The other messages serve only to make or
+    /// keep the recipient the leader.
+    pub is_for_follower: bool,
 }
 
 /// State that the caller must flush to disk. Batches must be flushed completely and in order, and then reported with

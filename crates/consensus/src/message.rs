@@ -126,7 +126,16 @@ pub(crate) fn encode(message: eraftpb::Message) -> OutgoingMessage {
         context: message.context.clone(),
         snapshot,
     };
-    OutgoingMessage { to: message.to, bytes: wire.encode_to_vec().into(), is_snapshot }
+    let is_for_follower = matches!(
+        kind,
+        MessageType::MsgAppend
+            | MessageType::MsgSnapshot
+            | MessageType::MsgHeartbeat
+            | MessageType::MsgReadIndexResp
+            | MessageType::MsgRequestVote
+            | MessageType::MsgRequestPreVote
+    );
+    OutgoingMessage { to: message.to, bytes: wire.encode_to_vec().into(), is_snapshot, is_for_follower }
 }
 
 pub(crate) fn decode(
@@ -221,7 +230,7 @@ mod tests {
             (append, "0803100218012003280230093a04080a10033a0b080b10031a0576616c75653a0c080c10031a066368616e67654008"),
             (snapshot, "08071002180120037211083210021a01012201022a05696d616765"),
         ] {
-            let OutgoingMessage { to, bytes, is_snapshot } = encode(message.clone());
+            let OutgoingMessage { to, bytes, is_snapshot, .. } = encode(message.clone());
             assert_eq!((to, is_snapshot), (2, message.get_msg_type() == MessageType::MsgSnapshot));
             assert_eq!(hex(&bytes), pinned);
             assert_eq!(decode(&bytes, parse_change), Ok(message));

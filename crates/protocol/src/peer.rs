@@ -32,10 +32,18 @@ pub enum PeerRequestType {
     Controller,
     /// A [`Chunk`] of a Raft message that is too large for one frame.
     Chunk,
+    /// Asks for the Raft messages that the receiver cannot send, because it cannot connect to the sender. The payload
+    /// is the sender's directory ID. [`put_polled`] defines the response.
+    Poll,
 }
 
-const REQUEST_TYPES: [PeerRequestType; 4] =
-    [PeerRequestType::Discovery, PeerRequestType::Raft, PeerRequestType::Controller, PeerRequestType::Chunk];
+const REQUEST_TYPES: [PeerRequestType; 5] = [
+    PeerRequestType::Discovery,
+    PeerRequestType::Raft,
+    PeerRequestType::Controller,
+    PeerRequestType::Chunk,
+    PeerRequestType::Poll,
+];
 
 /// A part of a large Raft message, such as a snapshot. Chunks are sent in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,6 +172,21 @@ impl PeerRequest {
     }
 }
 
+/// Appends a Raft message or a chunk to the body of a Poll response, as its request type (1 byte), its length (4 bytes)
+/// and its payload.
+pub fn put_polled(response: &mut BytesMut, request_type: PeerRequestType, payload: &[u8]) {
+    response.put_u8(request_type as u8);
+    response.put_u32(payload.len() as u32);
+    response.put_slice(payload);
+}
+
+/// Removes the next message from the body of a Poll response. Returns `None` if the rest is empty or malformed.
+pub fn take_polled(response: &mut Bytes) -> Option<(PeerRequestType, Bytes)> {
+    let request_type = *REQUEST_TYPES.get(usize::from(response.try_get_u8().ok()?))?;
+    let len = response.try_get_u32().ok()? as usize;
+    (len <= response.len()).then(|| (request_type, response.split_to(len)))
+}
+
 /// Encodes a response as a frame with its length prefix.
 pub fn response(correlation_id: i32, body: &[u8]) -> ResponseFrame {
     let mut frame = ResponseFrame::new();
@@ -223,6 +246,17 @@ mod tests {
         assert_eq!(take_response(&mut received), Ok(None));
         received.put_slice(b"\x03");
         assert_eq!(take_response(&mut received), Err(PeerError::InvalidResponseLength(3)));
+    }
+
+    #[test]
+    fn poll_response_encoding_is_pinned() {
+        let mut response = BytesMut::new();
+        put_polled(&mut response, PeerRequestType::Raft, b"ab");
+        put_polled(&mut response, PeerRequestType::Chunk, b"c");
+        assert_eq!((PeerRequestType::Poll as u8, &response[..]), (4, &b"\x01\0\0\0\x02ab\x03\0\0\0\x01c"[..]));
+        let mut truncated = response.freeze().slice(..12);
+        assert_eq!(take_polled(&mut truncated), Some((PeerRequestType::Raft, Bytes::from_static(b"ab"))));
+        assert_eq!(take_polled(&mut truncated), None);
     }
 
     #[test]

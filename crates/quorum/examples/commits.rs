@@ -29,7 +29,7 @@ const COMMITS: usize = 300_000;
 struct NoPeers;
 
 impl Peers for NoPeers {
-    fn send(&self, _: &QuorumMember, _: OutgoingMessage) {}
+    fn send(&self, _: Option<&QuorumMember>, _: OutgoingMessage) {}
 
     fn is_connection_refused(&self, _: &QuorumMember) -> bool {
         false

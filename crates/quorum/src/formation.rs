@@ -10,6 +10,7 @@ use bytes::Bytes;
 use chronik_consensus::MemberId;
 use chronik_metadata::Image;
 use chronik_metadata::error::JoinQuorumError;
+use chronik_metadata::record::QuorumMember;
 use chronik_metadata::request::{JoinQuorum, JoinedQuorum, Request, Response};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
@@ -43,7 +44,7 @@ pub struct DiscoveryInfo {
 
 /// The quorum membership according to one member's metadata image. Of two views, the one with the greater (`epoch`,
 /// `offset`) is newer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumView {
     /// The leader epoch of the last committed entry that the member has applied.
     pub epoch: LeaderEpoch,
@@ -51,13 +52,28 @@ pub struct QuorumView {
     pub offset: Offset,
     /// The IDs of all voters and observers.
     pub members: BTreeSet<MemberId>,
+    /// The ID of the member that reports this view, if its image lists it.
+    #[serde(default)]
+    pub own_id: Option<MemberId>,
+    /// The host and port of each voter.
+    #[serde(default)]
+    pub voter_addresses: Vec<(String, u16)>,
 }
 
 impl QuorumView {
-    /// Returns the membership recorded in `image`, or `None` if the image has no quorum members.
-    pub fn from_image(image: &Image) -> Option<Self> {
-        let members: BTreeSet<_> = image.quorum().map(|member| member.member_id).collect();
-        (!members.is_empty()).then(|| QuorumView { epoch: image.epoch(), offset: image.offset(), members })
+    /// Returns the view of the node with the data directory `directory_id`, or `None` if `image` has no quorum members.
+    pub fn from_image(image: &Image, directory_id: Uuid) -> Option<Self> {
+        image.quorum().next()?;
+        let own_member = image.quorum().find(|member| member.directory_id.uuid() == directory_id);
+        let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER);
+        let address = |voter: &QuorumMember| Some((voter.host.clone(), voter.port.try_into().ok()?));
+        Some(QuorumView {
+            epoch: image.epoch(),
+            offset: image.offset(),
+            members: image.quorum().map(|member| member.member_id).collect(),
+            own_id: own_member.map(|member| member.member_id),
+            voter_addresses: voters.filter_map(address).collect(),
+        })
     }
 }
 
@@ -282,7 +298,7 @@ pub fn decode_join_response(response: &[u8]) -> Option<Result<Result<JoinedQuoru
 #[cfg(test)]
 mod tests {
     use chronik_metadata::Record;
-    use chronik_metadata::record::{ClusterCreated, QuorumMember};
+    use chronik_metadata::record::ClusterCreated;
 
     use super::*;
 
@@ -381,7 +397,7 @@ mod tests {
             detect_removal(2, &image, &[("n0".to_owned(), None), ("n1".to_owned(), Some(response))])
         };
         let quorum = |epoch, offset, members: &[u64]| {
-            Some(QuorumView { epoch, offset, members: members.iter().copied().collect() })
+            Some(QuorumView { epoch, offset, members: members.iter().copied().collect(), ..QuorumView::default() })
         };
         // Both memberships exclude this node. The first results from a forced recovery after a lost majority, and the
         // second from a normal removal.

@@ -31,6 +31,7 @@ pub mod files;
 mod history;
 mod independent;
 mod machine;
+pub mod network_faults;
 pub mod quorum;
 pub mod script;
 mod settings;

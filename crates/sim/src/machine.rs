@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use chronik_env::net::BoxFuture;
 use chronik_protocol::rng::Rng;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use crate::network_faults::NetworkFaults;
 use crate::sim_env::elapsed_ms;
 
 /// The maximum number of task polls per machine within one simulated millisecond. More polls indicate a busy loop,
@@ -41,6 +42,7 @@ struct Inner {
     /// The reading of the monotonic clock at the start of the simulation, in milliseconds.
     monotonic_offset_ms: u64,
     state: Mutex<State>,
+    network: Mutex<NetworkFaults>,
 }
 
 #[derive(Default)]
@@ -82,8 +84,8 @@ struct Task {
 impl Machine {
     /// Creates a machine whose wall clock and monotonic clock are ahead by the given offsets, in milliseconds.
     pub fn new(name: &str, wall_offset_ms: i64, monotonic_offset_ms: u64) -> Self {
-        let state = Mutex::default();
-        Machine(Arc::new(Inner { name: name.to_owned(), wall_offset_ms, monotonic_offset_ms, state }))
+        let (state, network) = (Mutex::default(), Mutex::default());
+        Machine(Arc::new(Inner { name: name.to_owned(), wall_offset_ms, monotonic_offset_ms, state, network }))
     }
 
     /// Returns the machine whose task is being polled on this thread, if any.
@@ -93,6 +95,11 @@ impl Machine {
 
     pub fn name(&self) -> &str {
         &self.0.name
+    }
+
+    /// Returns the faults and counters of this machine's DNS lookups and outgoing connections.
+    pub fn network(&self) -> MutexGuard<'_, NetworkFaults> {
+        self.0.network.lock()
     }
 
     pub fn wall_offset_ms(&self) -> i64 {

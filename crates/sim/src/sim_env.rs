@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::machine::{Machine, TaskKind};
+use crate::network_faults;
 
 /// The wall clock time at which every simulation starts (2026-01-01), in milliseconds since the Unix epoch.
 const EPOCH_MS: i64 = 1_767_225_600_000;
@@ -102,6 +103,9 @@ impl Net for SimNet {
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
+            if network_faults::attempt_is_blocked(addr.ip()) {
+                std::future::pending::<()>().await;
+            }
             let stream = TcpStream::connect(addr).await?;
             Ok(Box::new(SimStream(stream)) as Box<dyn Stream>)
         })
@@ -112,7 +116,7 @@ impl Net for SimNet {
     }
 
     fn resolve<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(vec![SocketAddr::new(turmoil::lookup(host), port)]) })
+        Box::pin(async move { Ok(vec![SocketAddr::new(network_faults::resolve(host).await?, port)]) })
     }
 }
 

@@ -88,7 +88,7 @@ impl Net for NoNet {
 struct NoPeers;
 
 impl Peers for NoPeers {
-    fn send(&self, _: &QuorumMember, _: OutgoingMessage) {}
+    fn send(&self, _: Option<&QuorumMember>, _: OutgoingMessage) {}
 
     fn is_connection_refused(&self, _: &QuorumMember) -> bool {
         false

@@ -37,8 +37,9 @@ fn request(bytes: &[u8]) {
 
 fn responses(bytes: &[u8]) {
     let mut received = BytesMut::from(bytes);
-    while let Ok(Some((_, body))) = peer::take_response(&mut received) {
+    while let Ok(Some((_, mut body))) = peer::take_response(&mut received) {
         assert!(body.len() < bytes.len());
+        while peer::take_polled(&mut body).is_some() {}
     }
 }
 
@@ -67,7 +68,13 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         cluster_id: Some("c".to_owned()),
         controller: Some(("host".to_owned(), 9092)),
         visible_nodes: [chronik_protocol::Uuid::from_u128(5)].into(),
-        quorum: Some(QuorumView { epoch: 3, offset: 42, members: [1, 7].into() }),
+        quorum: Some(QuorumView {
+            epoch: 3,
+            offset: 42,
+            members: [1, 7].into(),
+            own_id: Some(7),
+            voter_addresses: vec![("host".to_owned(), 9092)],
+        }),
     };
     let other_seeds =
         [b"\x01\0\0\0\x07\0\0\0\x07yes\0\0\0\x04\0\0\0\x08".to_vec(), [b"\x02", &info.encode()[..]].concat(), vec![3]];

@@ -40,10 +40,31 @@ impl Connection {
         version: i16,
         io_timeout: Duration,
     ) -> io::Result<R::Response> {
+        let correlation_id = self.write_request(request, version, io_timeout).await?;
+        self.read_response::<R>(correlation_id, version, io_timeout).await
+    }
+
+    /// Sends a request without waiting for its response, and returns its correlation ID.
+    pub(super) async fn write_request<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        io_timeout: Duration,
+    ) -> io::Result<i32> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = request::encode(request, version, self.correlation_id, "replica-fetcher");
         with_timeout(io_timeout, self.stream.write_all(&frame.map_err(io::Error::other)?)).await?;
         with_timeout(io_timeout, self.stream.flush()).await?;
+        Ok(self.correlation_id)
+    }
+
+    /// Waits for the next response, which must have `correlation_id`. This method is cancel safe.
+    pub(super) async fn read_response<R: Request>(
+        &mut self,
+        correlation_id: i32,
+        version: i16,
+        io_timeout: Duration,
+    ) -> io::Result<R::Response> {
         let length = loop {
             if let Some(length) = self.input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
                 break length;
@@ -56,13 +77,13 @@ impl Connection {
                  bytes"
             )));
         }
-        self.input.advance(4);
-        while self.input.len() < length {
+        while self.input.len() < 4 + length {
             self.read(io_timeout).await?;
         }
+        self.input.advance(4);
         let response_bytes = self.input.split_to(length).freeze();
         let (id, response) = request::decode_response::<R>(response_bytes, version).map_err(io::Error::other)?;
-        match id == self.correlation_id {
+        match id == correlation_id {
             true => Ok(response),
             false => Err(io::Error::other("the remote node sent a response with an unexpected correlation ID")),
         }

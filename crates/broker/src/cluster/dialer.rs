@@ -18,10 +18,9 @@ use chronik_tls::{Connector, TlsError};
 use tokio::time::timeout;
 
 use super::connection::Connection;
+use super::resolver::Resolver;
 use crate::error::StartError;
 
-/// Timeout for resolving the address and establishing the TCP connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the TLS handshake and SASL authentication together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// SaslHandshake API version. Every Chronik node supports this version and `AUTHENTICATE_VERSION`, so neither is
@@ -32,6 +31,7 @@ const AUTHENTICATE_VERSION: i16 = 1;
 /// Factory for outgoing connections to one inter-node listener.
 pub(crate) struct Dialer {
     env: Env,
+    resolver: Arc<Resolver>,
     listener: NodeListener,
     /// TLS connector, or `None` if the listener does not use TLS.
     tls: Option<Arc<ArcSwap<Connector>>>,
@@ -44,12 +44,18 @@ impl Dialer {
     ///
     /// Fails if the keystore or truststore cannot be loaded, or if other nodes would treat this node's principal as a
     /// client instead of a cluster node.
-    pub(super) fn new(env: &Env, config: &BrokerConfig, node_listener: &NodeListener) -> Result<Arc<Self>, StartError> {
+    pub(super) fn new(
+        env: &Env,
+        config: &BrokerConfig,
+        resolver: &Arc<Resolver>,
+        node_listener: &NodeListener,
+    ) -> Result<Arc<Self>, StartError> {
         let listener = &config.listeners[node_listener.index];
         let tls = connector(env, listener);
         let tls = tls.map_err(|source| StartError::Tls { listener: listener.name.clone(), source })?;
         let dialer = Dialer {
             env: env.clone(),
+            resolver: resolver.clone(),
             listener: node_listener.clone(),
             tls: tls.map(|tls| Arc::new(ArcSwap::from_pointee(tls))),
         };
@@ -107,15 +113,14 @@ impl Dialer {
         Ok(())
     }
 
-    /// Connects to a node and authenticates. The host name is resolved on every call because its address may have
-    /// changed.
+    /// Connects to a node and authenticates.
     ///
     /// # Errors
     ///
     /// Returns an error of kind `ConnectionRefused` if the port is closed, and other I/O errors for timeouts and for
     /// TLS or SASL failures.
     pub(super) async fn connect(&self, address: &HostPort) -> io::Result<Box<dyn Stream>> {
-        let stream = with_timeout(CONNECT_TIMEOUT, connect_to_host(&self.env, address)).await?;
+        let stream = self.resolver.connect(address).await?;
         with_timeout(HANDSHAKE_TIMEOUT, self.establish_session(stream, &address.host)).await
     }
 

@@ -15,6 +15,7 @@ mod reconciler;
 mod registration;
 mod replica_fetcher;
 mod replica_repair;
+mod resolver;
 
 pub(crate) use advertised::{AdvertisedEndpoints, NodeEndpoint};
 pub(crate) use audit_topic::AuditTopicWriter;

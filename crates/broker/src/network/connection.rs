@@ -423,6 +423,8 @@ impl Connection {
     /// Started requests are polled even if the client is not reading, because they may own resources that other clients
     /// are waiting for.
     fn poll_responses(&mut self, cx: &mut Context<'_>) -> bool {
+        let has_queued_request = self.requests.has_waiting() || self.input.buffered_bytes() > 0;
+        self.origin.has_queued_request.store(has_queued_request, Ordering::Relaxed);
         let mut progress = false;
         while self.closing.is_none()
             && let Some(handled) = self.requests.poll_response(cx)

@@ -189,9 +189,8 @@ pub(super) async fn open(
             let mut images = controller.subscribe();
             while timeout(WARNING_INTERVAL, images.wait_for(|image| node.is_member(image))).await.is_err() {
                 warn!(
-                    "still waiting to receive the metadata log from the cluster; check that the other nodes can \
-                     reach this node at {}",
-                    node.address
+                    "still waiting to receive the metadata log from the cluster; check that a majority of the voters \
+                     is running and that this node can connect to them"
                 );
             }
             // `is_behind` reports lost metadata log entries. It is always false for a quorum member, which fetches any

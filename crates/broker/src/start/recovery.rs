@@ -240,7 +240,7 @@ mod tests {
             cluster_id: Some("c".to_owned()),
             controller: controller.map(|host| (host.to_owned(), 9092)),
             visible_nodes: Default::default(),
-            quorum: Some(QuorumView { epoch, offset, members: [1, 2, 3].into() }),
+            quorum: Some(QuorumView { epoch, offset, members: [1, 2, 3].into(), ..QuorumView::default() }),
         }
     }
 

@@ -306,6 +306,11 @@ impl LocalLog {
         let _ = self.commands.try_send(LogCommand::Receive(message));
     }
 
+    /// Returns whether the log has neither failed nor been closed.
+    pub fn is_running(&self) -> bool {
+        !self.commands.is_closed() && !self.published.has_failed()
+    }
+
     /// Reports whether a snapshot message was sent completely to the member `to`.
     pub fn on_snapshot_sent(&self, to: MemberId, is_sent: bool) {
         // If the queue is full, the Raft engine never learns the result of this snapshot transfer. Replication to that

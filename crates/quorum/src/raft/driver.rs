@@ -402,9 +402,7 @@ impl Driver {
         }
         let image = self.published.image();
         for message in messages {
-            if let Some(member) = self.membership.find(&image, message.to) {
-                self.membership.peers.send(member, message);
-            }
+            self.membership.peers.send(self.membership.find(&image, message.to), message);
         }
     }
 

@@ -22,7 +22,9 @@ pub use recovery::{LogPosition, SurvivingLog};
 pub trait Peers: Send + Sync + 'static {
     /// Sends a message without blocking. The message may be lost. For a snapshot message, the implementation must
     /// report the result to [`crate::LocalLog::on_snapshot_sent`].
-    fn send(&self, to: &QuorumMember, message: OutgoingMessage);
+    ///
+    /// `to` is `None` if the local metadata is too old to list the recipient, which has then contacted this node.
+    fn send(&self, to: Option<&QuorumMember>, message: OutgoingMessage);
 
     /// Returns whether the last connection attempt to `member` was refused. This detects an exited process sooner than
     /// a timeout does.

@@ -82,7 +82,8 @@ struct Network {
 }
 
 impl Peers for Network {
-    fn send(&self, to: &QuorumMember, message: OutgoingMessage) {
+    fn send(&self, to: Option<&QuorumMember>, message: OutgoingMessage) {
+        let Some(to) = to else { return };
         let (cluster, from, member, to) = (Arc::clone(&self.cluster), self.from, to.member_id, to.node_id as MemberId);
         let latency = Duration::from_micros(200 + cluster.random.next_u64() % 3_000);
         let is_lost = cluster.random.next_u64().is_multiple_of(100);

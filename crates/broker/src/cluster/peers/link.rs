@@ -2,21 +2,24 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use chronik_config::HostPort;
-use chronik_env::Env;
 use chronik_env::net::Stream;
+use chronik_protocol::Uuid;
 use chronik_protocol::peer::{self, PeerRequest, PeerRequestType};
 use chronik_quorum::SubmitError;
+use chronik_quorum::formation::DiscoveryInfo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
+use super::{Peers, TrafficClass};
 use crate::cluster::dialer::Dialer;
 
 /// Maximum number of requests waiting to be sent. Further requests fail immediately.
@@ -36,39 +39,37 @@ pub(super) struct QueuedRequest {
     pub reply: oneshot::Sender<Result<Bytes, SubmitError>>,
 }
 
+/// The state that all links to one address share.
+#[derive(Default)]
+pub(super) struct AddressStatus {
+    /// The signal for all links to reconnect, sent if a request on one of them times out. It is needed because a TCP
+    /// connection can stay stalled long after a network partition has healed.
+    lost: watch::Sender<()>,
+    /// Whether the last connection attempt was refused because the port was closed.
+    pub is_refused: AtomicBool,
+    /// The directory ID of the node that the Raft link is connected to, or `None` if it has no working connection.
+    pub connected_to: Mutex<Option<Uuid>>,
+}
+
 /// Handle to the task that owns the connection. Dropping the handle stops the task.
 pub(super) struct Link(mpsc::Sender<QueuedRequest>);
 
 impl Link {
-    /// Spawns the task that maintains a connection to the node at `address`.
-    ///
-    /// If the oldest in-flight request gets no response within `request_timeout`, the task signals `lost`, and every
-    /// connection that shares that channel reconnects. This is needed because a TCP connection can stay stalled long
-    /// after a network partition has healed.
-    ///
-    /// After each connection attempt, the task stores in `connection_refused` whether the port was closed.
-    pub fn new(
-        env: &Env,
-        dialer: Arc<Dialer>,
-        address: HostPort,
-        request_timeout: Duration,
-        lost: watch::Sender<()>,
-        connection_refused: Arc<AtomicBool>,
-    ) -> Self {
+    /// Spawns the task that maintains a connection to the node at `address` for one class of traffic.
+    pub fn new(peers: &Peers, address: HostPort, class: TrafficClass, status: Arc<AddressStatus>) -> Self {
         let (requests, inbox) = mpsc::channel(MAX_QUEUED);
-        let id = env.random.next_u64();
         let task = LinkTask {
-            dialer,
-            id,
+            peers: peers.weak_self.clone(),
+            dialer: peers.controller_dialer.clone(),
+            id: peers.env.random.next_u64(),
             connections: 0,
             address,
-            request_timeout,
-            lost,
-            connection_refused,
+            class,
+            status,
             last_warning: None,
             inbox,
         };
-        env.tasks.spawn_control(Box::pin(task.run()));
+        peers.env.tasks.spawn_control(Box::pin(task.run()));
         Link(requests)
     }
 
@@ -90,15 +91,15 @@ impl QueuedRequest {
 }
 
 struct LinkTask {
+    peers: Weak<Peers>,
     dialer: Arc<Dialer>,
     /// Random ID that stays the same across reconnects. Each [`PeerRequest`] carries it together with a count of the
     /// connections opened so far, so the receiver can reject a request that arrives on a superseded connection.
     id: u64,
     connections: u64,
     address: HostPort,
-    request_timeout: Duration,
-    lost: watch::Sender<()>,
-    connection_refused: Arc<AtomicBool>,
+    class: TrafficClass,
+    status: Arc<AddressStatus>,
     /// The last connection error that was logged as a warning.
     last_warning: Option<String>,
     inbox: mpsc::Receiver<QueuedRequest>,
@@ -122,7 +123,7 @@ impl LinkTask {
             }
             let stream = self.dialer.connect(&self.address).await;
             let is_refused = stream.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-            self.connection_refused.store(is_refused, Ordering::Relaxed);
+            self.status.is_refused.store(is_refused, Ordering::Relaxed);
             match stream {
                 Ok(stream) => {
                     // Unsent data is discarded on close, because a request that was reported as lost must not take
@@ -179,10 +180,21 @@ impl LinkTask {
             );
             in_flight.push_back(InFlightRequest { correlation_id: last_id, sent_at: Instant::now(), reply });
         };
+        // A Raft connection starts with an announcement, because the other node's metadata may be too old to contain
+        // this node's address. The response shows which node has accepted the connection.
+        let (reply, mut announced) = oneshot::channel();
+        let is_raft = self.class == TrafficClass::Raft;
+        if let Some(own) = self.peers.upgrade().filter(|_| is_raft).and_then(|peers| peers.own_info()) {
+            let (cluster_id, kind) = (first.cluster_id.clone(), PeerRequestType::Discovery);
+            push(QueuedRequest { cluster_id, kind, body: own.encode(), reply }, &mut output, &mut in_flight);
+        }
         push(first, &mut output, &mut in_flight);
-        let (mut lost, mut needs_flush) = (self.lost.subscribe(), false);
+        let (mut lost, mut needs_flush) = (self.status.lost.subscribe(), false);
         let close_reason = loop {
-            let deadline = in_flight.front().map(|oldest| oldest.sent_at + self.request_timeout);
+            if is_raft && let Ok(Ok(response)) = announced.try_recv() {
+                *self.status.connected_to.lock() = DiscoveryInfo::decode(&response).map(|info| info.directory_id);
+            }
+            let deadline = in_flight.front().map(|oldest| oldest.sent_at + self.class.request_timeout());
             tokio::select! {
                 biased;
                 read = reader.read_buf(&mut input) => match read {
@@ -199,11 +211,14 @@ impl LinkTask {
                 },
                 _ = lost.changed() => break io::ErrorKind::ConnectionAborted.into(),
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    self.lost.send_replace(());
+                    self.status.lost.send_replace(());
                     break io::ErrorKind::TimedOut.into();
                 }
             }
         };
+        if is_raft {
+            *self.status.connected_to.lock() = None;
+        }
         for InFlightRequest { reply, .. } in in_flight {
             let _ = reply.send(Err(SubmitError::OutcomeUnknown));
         }

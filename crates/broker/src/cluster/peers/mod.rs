@@ -3,12 +3,14 @@
 //!
 //! These messages use the Kafka listeners, with their own frame format (`chronik_protocol::peer`).
 
+mod addresses;
 mod chunks;
 mod link;
+mod polling;
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -28,12 +30,16 @@ use chronik_security::Principal;
 use chronik_tls::TlsError;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
 
+use addresses::ReportedAddresses;
 use chunks::Reassembler;
-use link::{Link, QueuedRequest};
+use link::{AddressStatus, Link, QueuedRequest};
+use polling::Polling;
 
 use super::connection::Connection;
 use super::dialer::Dialer;
+use super::resolver::Resolver;
 use crate::error::StartError;
 
 /// A class of inter-node traffic. Each class has its own connection to a node, which avoids head-of-line blocking
@@ -45,13 +51,14 @@ enum TrafficClass {
     Snapshots,
     ControllerRequests,
     Heartbeats,
+    Polls,
 }
 
 impl TrafficClass {
     /// Returns how long the oldest in-flight request may wait for a response before the connection is considered lost.
     fn request_timeout(self) -> Duration {
         match self {
-            TrafficClass::Discovery | TrafficClass::Heartbeats => Duration::from_secs(2),
+            TrafficClass::Discovery | TrafficClass::Heartbeats | TrafficClass::Polls => Duration::from_secs(2),
             // The receiver responds to a Raft message as soon as it arrives, without waiting for it to be processed.
             TrafficClass::Raft => Duration::from_millis(1500),
             // These timeouts are long because a snapshot chunk takes time to transfer, and a controller request has to
@@ -65,14 +72,15 @@ impl TrafficClass {
 #[derive(Default)]
 struct Links {
     by_class: HashMap<TrafficClass, Link>,
-    lost: watch::Sender<()>,
-    /// Whether the last attempt to connect to this node was refused because the port was closed.
-    connection_refused: Arc<AtomicBool>,
+    status: Arc<AddressStatus>,
 }
 
 /// Client and server of the inter-node protocol. Owns the connections to all other nodes.
 pub(crate) struct Peers {
     env: Env,
+    resolver: Arc<Resolver>,
+    /// The addresses from `--join` or the quorum settings.
+    seeds: Vec<HostPort>,
     /// Opens the connections to other nodes that carry cluster discovery, Raft and controller requests.
     controller_dialer: Arc<Dialer>,
     /// A pair: the dialer that opens replication connections, and the name of the inter-broker listener that it
@@ -92,16 +100,14 @@ pub(crate) struct Peers {
     /// A request from an older connection is stale, because its sender has given up on it and may have sent newer
     /// requests.
     latest_connections: Mutex<HashMap<u64, u64>>,
-    /// The addresses that other nodes announced directly to this node, keyed by their directory IDs.
-    ///
-    /// Each value is a pair: the announced address, and a copy of that node's address in the cluster metadata. The
-    /// announced address is used for as long as the metadata still matches the copy.
-    reported_addresses: Mutex<HashMap<Uuid, (HostPort, Option<HostPort>)>>,
+    reported_addresses: Mutex<ReportedAddresses>,
+    polling: Polling,
 }
 
-/// Maximum number of entries in each of the maps `latest_connections` and `reported_addresses`, which remote nodes add
-/// to. It is many times the number that a cluster needs.
-const MAX_LINKS: usize = 1_000;
+/// Maximum number of entries in each map that remote nodes add to. It is many times the number that a cluster needs.
+const MAX_NODES: usize = 1_000;
+/// Interval between lookups of a member's host name that has never been resolved.
+const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Peers {
     /// Creates the dialers for the controller and inter-broker listeners. No connection is opened yet.
@@ -112,14 +118,19 @@ impl Peers {
     /// ordinary client.
     pub(crate) fn new(env: &Env, config: &BrokerConfig) -> Result<Arc<Self>, StartError> {
         let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
-        let controller_dialer = Dialer::new(env, config, controllers)?;
+        let resolver = Resolver::new(env);
+        let controller_dialer = Dialer::new(env, config, &resolver, controllers)?;
         let broker_dialer = match brokers.index == controllers.index {
             true => (controller_dialer.clone(), None),
-            false => (Dialer::new(env, config, brokers)?, Some(config.listeners[brokers.index].name.clone())),
+            false => {
+                (Dialer::new(env, config, &resolver, brokers)?, Some(config.listeners[brokers.index].name.clone()))
+            }
         };
         let (log, controller) = (OnceLock::new(), OnceLock::new());
         Ok(Arc::new_cyclic(|weak_self| Peers {
             env: env.clone(),
+            resolver,
+            seeds: config.quorum.peers.clone(),
             controller_dialer,
             broker_dialer,
             weak_self: weak_self.clone(),
@@ -130,6 +141,7 @@ impl Peers {
             links: Mutex::default(),
             latest_connections: Mutex::default(),
             reported_addresses: Mutex::default(),
+            polling: Polling::default(),
         }))
     }
 
@@ -176,10 +188,29 @@ impl Peers {
     }
 
     /// Starts routing incoming Raft messages to `log` and forwarded requests to `controller`.
-    pub(crate) fn set_log(&self, log: Arc<LocalLog>, controller: ControllerHandle) {
+    pub(crate) fn set_log(self: &Arc<Self>, log: Arc<LocalLog>, controller: ControllerHandle) {
         // Setting these cells cannot fail, because this function is called only once: a broker has one metadata log and
         // one controller handle.
-        let _ = (self.log.set(log), self.controller.set(controller));
+        let _ = (self.log.set(log.clone()), self.controller.set(controller));
+        self.env.tasks.spawn_control(Box::pin(self.clone().poll_while_unreachable(log.clone())));
+        self.env.tasks.spawn_control(Box::pin(self.clone().prefetch_addresses(log)));
+    }
+
+    /// Resolves the host names of all nodes in advance, until `log` stops. Followers have no connection to each other
+    /// before an election or a leader change, and DNS may be failing by then.
+    async fn prefetch_addresses(self: Arc<Self>, log: Arc<LocalLog>) {
+        let mut images = log.subscribe();
+        while images.wait_for(|image| image.quorum().nth(1).is_some()).await.is_ok() && log.is_running() {
+            let image = log.image();
+            for member in image.quorum() {
+                self.resolver.prefetch(&self.address(member).host);
+                let listener = self.broker_dialer.1.as_ref();
+                if let Some(address) = listener.and_then(|listener| endpoint(&image, member.node_id, listener)) {
+                    self.resolver.prefetch(&address.host);
+                }
+            }
+            sleep(PREFETCH_INTERVAL).await;
+        }
     }
 
     /// Handles a request from another node. An error is the reason why the connection must be closed.
@@ -187,7 +218,7 @@ impl Peers {
         if request.request_type == PeerRequestType::Discovery {
             // The sender's address can be trusted: a node announces it only after verifying that its data directory is
             // not a copy of another running node's.
-            DiscoveryInfo::decode(&request.body).iter().for_each(|info| self.record_address(info));
+            DiscoveryInfo::decode(&request.body).iter().for_each(|info| self.reported_addresses.lock().record(info));
             let peers = self.clone();
             return Box::pin(async move {
                 peers.discovery_response().await.ok_or_else(|| "this node is shutting down".to_owned())
@@ -216,35 +247,34 @@ impl Peers {
                     ),
                 }
             }
-            PeerRequestType::Chunk => match Chunk::decode(request.body).map_err(|error| error.to_string()) {
-                Ok(chunk) => {
-                    let added = self.incoming.lock().add(&chunk);
-                    added.map(|message| {
-                        message.into_iter().for_each(|message| self.receive(message));
-                        Bytes::new()
-                    })
-                }
-                Err(error) => Err(error),
+            PeerRequestType::Poll => match self.polling.serve(&request.body) {
+                Ok(response) => return Box::pin(async move { Ok(response.await) }),
+                Err(reason) => Err(reason),
             },
-            _ => {
-                self.receive(request.body);
-                Ok(Bytes::new())
+            kind => {
+                self.polling.was_contacted.store(true, Ordering::Relaxed);
+                self.receive(kind, request.body).map(|()| Bytes::new())
             }
         };
         Box::pin(async move { response })
     }
 
-    /// Passes a Raft message to the metadata log. If the log is not running yet, the message is dropped and Raft
-    /// resends it.
-    fn receive(&self, message: Bytes) {
-        if let Some(log) = self.log.get() {
+    /// Passes a Raft message, or the message that a chunk completes, to the metadata log. If the log is not running
+    /// yet, the message is dropped and Raft resends it.
+    fn receive(&self, kind: PeerRequestType, body: Bytes) -> Result<(), String> {
+        let message = match kind {
+            PeerRequestType::Chunk => self.incoming.lock().add(&Chunk::decode(body).map_err(|e| e.to_string())?)?,
+            _ => Some(body),
+        };
+        if let Some((log, message)) = self.log.get().zip(message) {
             log.receive(message);
         }
+        Ok(())
     }
 
     fn is_stale(&self, request: &PeerRequest) -> bool {
         let mut latest_connections = self.latest_connections.lock();
-        if latest_connections.len() >= MAX_LINKS && !latest_connections.contains_key(&request.link) {
+        if latest_connections.len() >= MAX_NODES && !latest_connections.contains_key(&request.link) {
             latest_connections.clear();
         }
         let latest = latest_connections.entry(request.link).or_default();
@@ -252,24 +282,9 @@ impl Peers {
         request.connection < *latest
     }
 
-    fn record_address(&self, info: &DiscoveryInfo) {
-        let (host, port) = info.address.clone();
-        let mut addresses = self.reported_addresses.lock();
-        if addresses.len() < MAX_LINKS {
-            addresses.insert(info.directory_id, (HostPort { host, port }, None));
-        }
-    }
-
-    /// Returns a quorum member's address. The address that the member reported during discovery takes precedence,
-    /// unless its address in the metadata has changed since that report.
     fn address(&self, member: &QuorumMember) -> HostPort {
-        let recorded = HostPort { host: member.host.clone(), port: u16::try_from(member.port).unwrap_or(0) };
-        let mut addresses = self.reported_addresses.lock();
-        let Some((reported, recorded_at_report)) = addresses.get_mut(&member.directory_id.uuid()) else {
-            return recorded;
-        };
-        let is_newer = *recorded_at_report.get_or_insert_with(|| recorded.clone()) == recorded;
-        if is_newer { reported.clone() } else { recorded }
+        let image_offset = self.image().offset();
+        self.reported_addresses.lock().of(member, image_offset)
     }
 
     /// Returns the address of the quorum member with the given node ID, or `None` if there is no such member.
@@ -279,15 +294,20 @@ impl Peers {
     }
 
     async fn discovery_response(&self) -> Option<Bytes> {
-        let mut info = self.discovery_info.subscribe();
-        let info = info.wait_for(Option::is_some).await.ok()?.clone()?;
+        self.discovery_info.subscribe().wait_for(Option::is_some).await.ok()?;
+        self.own_info().as_ref().map(DiscoveryInfo::encode)
+    }
+
+    /// Returns this node's current identity and cluster state, or `None` until startup has determined them.
+    fn own_info(&self) -> Option<DiscoveryInfo> {
+        let info = self.discovery_info.borrow().clone()?;
         let controller = self.log.get().and_then(|log| log.leader().controller);
         let controller = match controller {
             Some(id) if id == info.node_id => Some(info.address.clone()),
             id => id.and_then(|id| self.address_of(id)).map(|address| (address.host, address.port)),
         };
-        let quorum = self.log.get().and_then(|log| QuorumView::from_image(&log.image()));
-        Some(DiscoveryInfo { controller, quorum, ..info }.encode())
+        let quorum = self.log.get().and_then(|log| QuorumView::from_image(&log.image(), info.directory_id));
+        Some(DiscoveryInfo { controller, quorum, ..info })
     }
 
     /// Returns this node's cluster ID, or an empty string if the node does not belong to a cluster yet.
@@ -316,17 +336,8 @@ impl Peers {
     ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
         let (reply, response) = oneshot::channel();
         let mut links = self.links.lock();
-        let Links { by_class, lost, connection_refused } = links.entry(address.clone()).or_default();
-        let link = by_class.entry(class).or_insert_with(|| {
-            Link::new(
-                &self.env,
-                self.controller_dialer.clone(),
-                address,
-                class.request_timeout(),
-                lost.clone(),
-                connection_refused.clone(),
-            )
-        });
+        let Links { by_class, status } = links.entry(address.clone()).or_default();
+        let link = by_class.entry(class).or_insert_with(|| Link::new(self, address, class, status.clone()));
         link.send(QueuedRequest { cluster_id, kind, body, reply });
         response
     }
@@ -355,7 +366,7 @@ impl Peers {
         let mut responses = Vec::new();
         for (address, response) in pending {
             let info = response.await.ok().and_then(Result::ok).and_then(|response| DiscoveryInfo::decode(&response));
-            info.iter().for_each(|info| self.record_address(info));
+            info.iter().for_each(|info| self.reported_addresses.lock().record(info));
             responses.push((address, info));
         }
         responses
@@ -387,32 +398,73 @@ fn endpoint(image: &Image, broker: BrokerId, listener: &str) -> Option<HostPort>
     Some(HostPort { host: endpoint.host.clone(), port: u16::try_from(endpoint.port).ok()? })
 }
 
+/// The recipient of a Raft message.
+struct Route {
+    directory_id: Uuid,
+    address: HostPort,
+    /// Whether the recipient may receive the message by polling. A node that others cannot connect to must not become
+    /// or stay the controller, because brokers could not send it their heartbeats.
+    may_poll: bool,
+}
+
+impl Peers {
+    /// Queues a Raft message or a chunk on this node's connection to the recipient or, if there is no working
+    /// connection and the recipient is polling, in its mailbox.
+    fn send_raft(
+        &self,
+        to: &Route,
+        kind: PeerRequestType,
+        body: Bytes,
+    ) -> oneshot::Receiver<Result<Bytes, SubmitError>> {
+        let class = if kind == PeerRequestType::Chunk { TrafficClass::Snapshots } else { TrafficClass::Raft };
+        let connected_to = self.links.lock().get(&to.address).and_then(|links| *links.status.connected_to.lock());
+        let needs_mailbox = to.may_poll && connected_to != Some(to.directory_id);
+        let Some(mailbox) = needs_mailbox.then(|| self.polling.mailbox(to.directory_id)).flatten() else {
+            return self.send_request(to.address.clone(), class, kind, body);
+        };
+        if class == TrafficClass::Raft {
+            // This copy makes the link try to connect. Raft tolerates duplicate messages.
+            drop(self.send_request(to.address.clone(), class, kind, body.clone()));
+        }
+        let (reply, response) = oneshot::channel();
+        // If the mailbox is full, dropping the request closes its response channel.
+        let _ = mailbox.try_send(QueuedRequest { cluster_id: String::new(), kind, body, reply });
+        response
+    }
+
+    /// Sends a snapshot in chunks, and returns whether all of them were sent.
+    async fn send_snapshot(&self, to: &Route, snapshot: &Bytes) -> bool {
+        for chunk in chunks::split(self.env.random.next_u64(), snapshot) {
+            let response = self.send_raft(to, PeerRequestType::Chunk, chunk.encode());
+            if !matches!(timeout(TrafficClass::Snapshots.request_timeout(), response).await, Ok(Ok(Ok(_)))) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
 impl raft::Peers for Peers {
-    fn send(&self, to: &QuorumMember, message: OutgoingMessage) {
-        let address = self.address(to);
+    fn send(&self, to: Option<&QuorumMember>, message: OutgoingMessage) {
+        let recipient = match to {
+            Some(member) => Some((member.directory_id.uuid(), self.address(member))),
+            None => self.reported_addresses.lock().find_member(&self.cluster_id(), message.to),
+        };
+        let Some((directory_id, address)) = recipient else { return };
+        let route = Route { directory_id, address, may_poll: message.is_for_follower };
         if !message.is_snapshot {
             // Raft messages are one-way, so the response is discarded.
-            return drop(self.send_request(address, TrafficClass::Raft, PeerRequestType::Raft, message.bytes));
+            return drop(self.send_raft(&route, PeerRequestType::Raft, message.bytes));
         }
         let Some((peers, log)) = self.weak_self.upgrade().zip(self.log.get().cloned()) else { return };
         self.env.tasks.spawn_control(Box::pin(async move {
-            let mut is_sent = true;
-            for chunk in chunks::split(peers.env.random.next_u64(), &message.bytes) {
-                let response = peers
-                    .send_request(address.clone(), TrafficClass::Snapshots, PeerRequestType::Chunk, chunk.encode())
-                    .await;
-                is_sent = matches!(response, Ok(Ok(_)));
-                if !is_sent {
-                    break;
-                }
-            }
-            log.on_snapshot_sent(message.to, is_sent);
+            log.on_snapshot_sent(message.to, peers.send_snapshot(&route, &message.bytes).await);
         }));
     }
 
     fn is_connection_refused(&self, member: &QuorumMember) -> bool {
-        let links = self.links.lock();
-        links.get(&self.address(member)).is_some_and(|links| links.connection_refused.load(Ordering::Relaxed))
+        let address = self.address(member);
+        self.links.lock().get(&address).is_some_and(|links| links.status.is_refused.load(Ordering::Relaxed))
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use chronik_env::Env;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::{Image, Partition};
-use chronik_protocol::messages::FetchResponse;
+use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
 use chronik_quorum::ControllerHandle;
 use parking_lot::Mutex;
@@ -149,16 +149,11 @@ impl Fetcher {
             let followed = self.followed.borrow_and_update().clone();
             session.set_assignment(&followed);
             session = self.open_logs(session).await;
-            let mut changes = self.followed.clone();
+            let mut assignments = self.followed.clone();
             let fetched = tokio::select! {
                 biased;
-                // The set of partitions to fetch has changed. The leader may hold the in-flight fetch for a long time,
-                // so the fetcher abandons it and starts a new fetch session immediately.
-                changed = changes.changed() => {
-                    connection = None;
-                    session.reset();
-                    if changed.is_err() { return } else { continue }
-                }
+                // The wait ends only if the channel closes, which stops the fetcher.
+                _ = assignments.wait_for(|_| false) => return,
                 fetched = self.fetch(&mut connection, &mut session, fetch_timeout) => fetched,
             };
             match fetched {
@@ -215,7 +210,20 @@ impl Fetcher {
             *connection = Some(self.peers.connect(self.leader).await?);
         }
         let Some(connection) = connection else { return Err(io::ErrorKind::NotConnected.into()) };
-        connection.send_request(&request, FETCH_VERSION, fetch_timeout).await
+        let fetch_id = connection.write_request(&request, FETCH_VERSION, fetch_timeout).await?;
+        let mut changes = self.followed.clone();
+        tokio::select! {
+            biased;
+            response = connection.read_response::<FetchRequest>(fetch_id, FETCH_VERSION, fetch_timeout) => return response,
+            _ = changes.changed() => {}
+        }
+        // The set of partitions has changed while the leader waits for records. A leader ends that wait as soon as the
+        // follower sends another request, so an empty fetch outside the session interrupts it.
+        let empty = FetchRequest::default().with_replica_state(request.replica_state).with_session_epoch(-1);
+        let empty_id = connection.write_request(&empty, FETCH_VERSION, INITIAL_FETCH_TIMEOUT).await?;
+        let response = connection.read_response::<FetchRequest>(fetch_id, FETCH_VERSION, INITIAL_FETCH_TIMEOUT).await?;
+        connection.read_response::<FetchRequest>(empty_id, FETCH_VERSION, INITIAL_FETCH_TIMEOUT).await?;
+        Ok(response)
     }
 
     /// Appends the fetched records and waits until they are flushed as `flush.mode` requires, because the next fetch

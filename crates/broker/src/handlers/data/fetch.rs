@@ -284,7 +284,7 @@ async fn read_min_bytes<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: 
         if wait::for_new_data(cx, targets, params, meta, missing, deadline).await || has_records {
             result = read_pending(cx, targets, params).await;
         }
-        if deadline <= Instant::now() {
+        if deadline <= Instant::now() || wait::is_interrupted(cx, params) {
             break;
         }
     }

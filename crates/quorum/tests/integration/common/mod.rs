@@ -99,7 +99,7 @@ pub fn options(start: LastShutdown) -> LocalOptions {
 pub struct NoPeers;
 
 impl Peers for NoPeers {
-    fn send(&self, _: &QuorumMember, _: OutgoingMessage) {}
+    fn send(&self, _: Option<&QuorumMember>, _: OutgoingMessage) {}
 
     fn is_connection_refused(&self, _: &QuorumMember) -> bool {
         false

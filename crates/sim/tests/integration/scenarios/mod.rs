@@ -15,6 +15,7 @@ mod full_disk;
 mod groups;
 mod hangs;
 mod lost_files;
+mod peers;
 mod reconciler;
 mod regressions;
 mod replicas;

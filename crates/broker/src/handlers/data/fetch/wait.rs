@@ -1,6 +1,9 @@
 //! Delayed fetch: waits until enough new data is available.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
 
 use chronik_metadata::Image;
 use tokio::sync::watch;
@@ -12,8 +15,8 @@ use super::{FetchContext, FetchParams};
 use crate::handlers::data::fetch_session::{Target, Targets};
 use crate::partitions::{NO_EPOCH, Readable, Waiter};
 
-/// Waits until the partitions have grown by `missing` bytes since the last read, another change has to be reported, or
-/// `deadline` passes. Returns whether anything changed.
+/// Waits until the partitions have grown by `missing` bytes since the last read, another change has to be reported,
+/// `deadline` passes, or the fetch is interrupted. Returns whether anything changed.
 pub(super) async fn for_new_data(
     cx: &Context<'_>,
     targets: &mut Targets,
@@ -25,7 +28,12 @@ pub(super) async fn for_new_data(
     // Subscribing before checking the metadata log ensures that no change is missed.
     let mut metadata = meta.map(|_| cx.broker.controller.subscribe());
     let mut grown = growth(cx, targets, params, meta);
-    while grown < missing && timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())).await.is_ok() {
+    while grown < missing {
+        tokio::select! {
+            biased;
+            () = poll_fn(|_| if is_interrupted(cx, params) { Poll::Ready(()) } else { Poll::Pending }) => break,
+            changed = timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())) => if changed.is_err() { break },
+        }
         grown = grown.saturating_add(growth(cx, targets, params, meta));
         if grown < missing {
             // With a steady stream of records this loop would never block, so it yields to other tasks.
@@ -36,6 +44,11 @@ pub(super) async fn for_new_data(
         }
     }
     grown > 0
+}
+
+/// Returns whether a follower has sent another request behind this fetch, which it does if its partitions have changed.
+pub(super) fn is_interrupted(cx: &Context<'_>, params: &FetchParams) -> bool {
+    params.is_node && cx.origin.has_queued_request.load(Ordering::Relaxed)
 }
 
 async fn next_change(waiter: &Waiter, metadata: Option<&mut watch::Receiver<Arc<Image>>>) {
