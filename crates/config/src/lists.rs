@@ -1,5 +1,7 @@
 //! The APPEND and SUBTRACT operations of IncrementalAlterConfigs on list settings (KIP-339).
 
+use std::collections::BTreeSet;
+
 use crate::key::{ConfigType, Key, Scope};
 use crate::table;
 
@@ -11,11 +13,8 @@ use crate::table;
 /// Returns a message for the client if `key` is unknown or is not a list setting.
 pub fn append_to_list(scope: Scope, key: &str, current: Option<&str>, added: &str) -> Result<String, String> {
     let mut elements = elements(find_list_key(scope, key, "APPEND to")?, current);
-    for element in split(added) {
-        if !elements.contains(&element) {
-            elements.push(element);
-        }
-    }
+    let mut present: BTreeSet<_> = elements.iter().cloned().collect();
+    elements.extend(split(added).into_iter().filter(|element| present.insert(element.clone())));
     Ok(elements.join(","))
 }
 
@@ -26,7 +25,7 @@ pub fn append_to_list(scope: Scope, key: &str, current: Option<&str>, added: &st
 ///
 /// Returns a message for the client if `key` is unknown or is not a list setting.
 pub fn subtract_from_list(scope: Scope, key: &str, current: Option<&str>, removed: &str) -> Result<String, String> {
-    let removed = split(removed);
+    let removed = BTreeSet::from_iter(split(removed));
     let mut elements = elements(find_list_key(scope, key, "SUBTRACT from")?, current);
     elements.retain(|element| !removed.contains(element));
     Ok(elements.join(","))

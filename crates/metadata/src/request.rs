@@ -5,6 +5,7 @@
 
 mod groups;
 mod security;
+mod size;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ pub use self::security::{
     AclFilter, AlterQuotas, AlterScramCredentials, ChangeDelegationToken, CreateAcls, CreateDelegationToken,
     DeleteAcls, NewCredential, QuotaChanges, ScramChange,
 };
+pub use self::size::MAX_CHANGES;
 use crate::error::{
     AclError, ActivateError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError,
     ChangeLogStartError, CreatePartitionsError, CreateTopicError, DelegationTokenError, DeleteTopicError,

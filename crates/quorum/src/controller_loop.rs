@@ -3,7 +3,6 @@
 //! While this node leads the metadata log, the task runs an active controller that lasts for that one epoch. At other
 //! times it forwards requests to the active controller, queues them during an election, or rejects them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,17 +10,25 @@ use chronik_env::Env;
 use chronik_metadata::request::Activate;
 use chronik_protocol::types::BrokerId;
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::StartError;
-use crate::forward::{self, Forward, ForwardedRequest};
-use crate::handle::{ControllerHandle, ControllerMessage, ControllerOptions, Heartbeat, RequestOrigin, SubmitError};
+use crate::forward::{self, Forward, ForwardedRequest, Lane};
+use crate::handle::{ControllerHandle, ControllerOptions, RequestOrigin, SubmitError, UrgentMessage};
+use crate::inbox::{self, Inbox, Submission};
 use crate::log::{LeaderInfo, MetadataLog};
 use crate::term::{ActiveController, PROPOSAL_RETRY_BACKOFF};
 
-/// The capacity of the heartbeat queue. Each broker has at most one heartbeat in flight.
-const MAX_QUEUED_HEARTBEATS: usize = 1024;
+/// The capacity of the queue of urgent messages. Each node has one heartbeat and a few status queries in flight.
+const MAX_URGENT_MESSAGES: usize = 4096;
+/// The time in milliseconds that the task may spend on requests before it lets Raft and the other tasks of its thread
+/// run.
+const TIME_SLICE_MS: u64 = 2;
+/// The time after which a queued administrative request is rejected. It is shorter than the timeout of the connections
+/// that carry forwarded requests, so that a flood of requests does not look like a network failure.
+const ADMIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time for which requests are queued during an election. An election takes at most half this long if the
 /// voters are reachable.
 const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,10 +42,8 @@ pub fn run_controller(
     options: ControllerOptions,
     forward: Option<Arc<dyn Forward>>,
 ) -> (ControllerHandle, oneshot::Receiver<Result<(), StartError>>) {
-    let limit = options.queue_limit.max(1);
-    let (messages, inbox) = mpsc::channel(limit);
-    let inbox = Inbox { messages: inbox, deferred: VecDeque::new(), released: VecDeque::new(), limit };
-    let (heartbeat_sender, heartbeats) = mpsc::channel(MAX_QUEUED_HEARTBEATS);
+    let (queues, inbox) = inbox::queues(options.queue_limit.max(1));
+    let (urgent_sender, urgent) = mpsc::channel(MAX_URGENT_MESSAGES);
     let (activation_sender, first_activation) = oneshot::channel();
     let leader = log.subscribe_leader();
     let (env, loop_log) = (env.clone(), Arc::clone(&log));
@@ -50,12 +55,13 @@ pub fn run_controller(
         activate,
         options,
         inbox,
-        heartbeats,
+        urgent,
+        busy_ms: 0,
         forward,
         first_activation: Some(activation_sender),
     };
     tasks.spawn_control(Box::pin(controller.run()));
-    (ControllerHandle::new(messages, heartbeat_sender, log), first_activation)
+    (ControllerHandle::new(queues, urgent_sender, log), first_activation)
 }
 
 /// The reason that the controller task stopped running as the active controller or as a standby.
@@ -63,51 +69,8 @@ enum StateExit {
     /// Leadership of the metadata log has changed, or it is time to retry a failed attempt to become the active
     /// controller.
     RecheckLeader,
-    /// The node is shutting down. The sender, if any, is notified when the shutdown is complete.
-    Stopping(Option<oneshot::Sender<()>>),
-}
-
-/// The controller's request queue. Requests that arrive during an election are deferred without losing their order.
-struct Inbox {
-    messages: mpsc::Receiver<ControllerMessage>,
-    deferred: VecDeque<ControllerMessage>,
-    /// Previously deferred messages, which are delivered before any new ones.
-    released: VecDeque<ControllerMessage>,
-    limit: usize,
-}
-
-impl Inbox {
-    /// Returns the next message, or `None` if all senders have been dropped. This method is cancel safe.
-    async fn recv(&mut self) -> Option<ControllerMessage> {
-        match self.released.pop_front() {
-            Some(message) => Some(message),
-            None => self.messages.recv().await,
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.released.is_empty() && self.messages.is_empty()
-    }
-
-    fn can_defer(&self) -> bool {
-        self.deferred.len() < self.limit
-    }
-
-    fn defer(&mut self, message: ControllerMessage) {
-        self.deferred.push_back(message);
-    }
-
-    fn release(&mut self) {
-        self.deferred.append(&mut self.released);
-        std::mem::swap(&mut self.deferred, &mut self.released);
-    }
-
-    /// Closes the queue and returns the messages that remain in it.
-    fn close(&mut self) -> impl Iterator<Item = ControllerMessage> {
-        self.messages.close();
-        self.release();
-        self.released.drain(..).chain(std::iter::from_fn(|| self.messages.try_recv().ok()))
-    }
+    /// The node is shutting down, and the request queues are empty.
+    Stopping,
 }
 
 struct ControllerLoop {
@@ -117,7 +80,9 @@ struct ControllerLoop {
     activate: Activate,
     options: ControllerOptions,
     inbox: Inbox,
-    heartbeats: mpsc::Receiver<Heartbeat>,
+    urgent: mpsc::Receiver<UrgentMessage>,
+    /// The time in milliseconds spent on requests since the task last yielded.
+    busy_ms: u64,
     /// The transport for requests to a controller on another node, or `None` if requests are never forwarded.
     forward: Option<Arc<dyn Forward>>,
     /// The channel that reports the result of this node's first attempt to become the active controller.
@@ -126,31 +91,21 @@ struct ControllerLoop {
 
 impl ControllerLoop {
     async fn run(mut self) {
-        let done = loop {
+        loop {
             let leader = *self.leader.borrow_and_update();
-            self.inbox.release();
             let exit =
                 if leader.is_active_leader { self.run_active(leader).await } else { self.stand_by(leader, None).await };
-            if let StateExit::Stopping(done) = exit {
-                break done;
-            }
-        };
-        for message in self.inbox.close() {
-            if let ControllerMessage::Submit { reply, .. } = message {
-                let _ = reply.send(Err(SubmitError::Stopping));
+            if let StateExit::Stopping = exit {
+                break;
             }
         }
         self.log.close().await;
-        // A send error is ignored because the caller may have stopped waiting.
-        if let Some(done) = done {
-            let _ = done.send(());
-        }
     }
 
     /// Runs as a standby until leadership changes or `retry_after` elapses.
     async fn stand_by(&mut self, leader: LeaderInfo, retry_after: Option<Duration>) -> StateExit {
         let retry_after = sleep(retry_after);
-        // Requests that arrive during an election are queued in order for the next leader.
+        // Requests that arrive during an election stay in their queues for the next leader.
         let is_election = self.forward.is_some() && !self.log.has_failed() && self.remote_controller(leader).is_none();
         let election = sleep(Some(if is_election { ELECTION_WAIT_TIMEOUT } else { Duration::ZERO }));
         tokio::pin!(retry_after, election);
@@ -160,37 +115,47 @@ impl ControllerLoop {
                 biased;
                 () = leader_changed(&mut self.leader, leader) => return StateExit::RecheckLeader,
                 () = &mut retry_after => return StateExit::RecheckLeader,
-                () = &mut election, if is_deferring => {
-                    is_deferring = false;
-                    self.inbox.release();
-                }
-                Some(Heartbeat { heartbeat, reply, is_forwarded }) = self.heartbeats.recv() => {
-                    self.forward_request(leader, ForwardedRequest::Heartbeat(heartbeat), reply, is_forwarded);
-                }
-                message = self.inbox.recv(), if !is_deferring || self.inbox.can_defer() => match message {
-                    Some(message @ ControllerMessage::Submit { .. }) if is_deferring => self.inbox.defer(message),
-                    Some(ControllerMessage::Submit { request, reply, origin }) => {
-                        let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request };
-                        self.forward_request(leader, forwarded, reply, origin != RequestOrigin::Local);
+                () = &mut election, if is_deferring => is_deferring = false,
+                Some(message) = self.urgent.recv() => match message {
+                    UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded } => {
+                        self.forward_request(leader, ForwardedRequest::Heartbeat(heartbeat), reply, is_forwarded, None);
                     }
-                    Some(ControllerMessage::Members { reply, is_forwarded }) => {
-                        self.forward_request(leader, ForwardedRequest::Members, reply, is_forwarded);
+                    UrgentMessage::Members { reply, is_forwarded } => {
+                        self.forward_request(leader, ForwardedRequest::Members, reply, is_forwarded, None);
                     }
-                    Some(ControllerMessage::Shutdown { done }) => return StateExit::Stopping(Some(done)),
-                    None => return StateExit::Stopping(None),
+                    UrgentMessage::Shutdown => self.inbox.close(),
                 },
+                submission = self.inbox.recv(|_| true), if !is_deferring || self.inbox.is_closed() => {
+                    let Some(Submission { request, reply, origin, permit, .. }) = submission else {
+                        return StateExit::Stopping;
+                    };
+                    let started_ms = self.env.clock.monotonic_ms();
+                    let forwarded = ForwardedRequest::Submit { epoch: Some(leader.epoch), request };
+                    self.forward_request(leader, forwarded, reply, origin != RequestOrigin::Local, permit);
+                    self.busy_ms += self.env.clock.monotonic_ms() - started_ms;
+                    self.yield_if_busy().await;
+                }
             }
         }
     }
 
+    async fn yield_if_busy(&mut self) {
+        if self.busy_ms >= TIME_SLICE_MS {
+            self.busy_ms = 0;
+            yield_now().await;
+        }
+    }
+
     /// Forwards a request to the active controller, preserving the order of calls. Rejects the request if no remote
-    /// controller is known or if another node has already forwarded it.
+    /// controller is known or if another node has already forwarded it. Holds `permit` until the response
+    /// arrives.
     fn forward_request<T: DeserializeOwned + Send + 'static>(
         &self,
         leader: LeaderInfo,
         forwarded: ForwardedRequest,
         reply: oneshot::Sender<Result<T, SubmitError>>,
         is_forwarded: bool,
+        permit: Option<OwnedSemaphorePermit>,
     ) {
         let to = self.forward.as_ref().filter(|_| !is_forwarded).zip(self.remote_controller(leader));
         let Some((forward, controller)) = to else {
@@ -200,6 +165,7 @@ impl ControllerLoop {
         let (response, log) = (forward.forward(controller, lane, forwarded.encode()), Arc::clone(&self.log));
         self.env.tasks.spawn_control(Box::pin(async move {
             let result = forward::await_response(response, leader, Arc::clone(&log)).await;
+            drop(permit);
             log.metrics().record_forwarded(lane, started_at.elapsed(), result.as_ref().err());
             // A send error is ignored because the caller may have stopped waiting.
             let _ = reply.send(result);
@@ -231,6 +197,7 @@ impl ControllerLoop {
         }
         let exit = loop {
             let due_in = term.next_tick_in();
+            let [for_cluster, for_clients] = [Lane::Cluster, Lane::Groups].map(|lane| term.has_capacity(lane));
             tokio::select! {
                 biased;
                 Some(result) = term.wait_for_commit() => {
@@ -238,29 +205,44 @@ impl ControllerLoop {
                     term.propose();
                 }
                 () = leader_changed(&mut self.leader, leader) => break StateExit::RecheckLeader,
-                Some(Heartbeat { heartbeat, reply, .. }) = self.heartbeats.recv() => term.heartbeat(heartbeat, reply),
-                () = sleep(due_in) => term.tick(),
-                message = self.inbox.recv(), if term.has_capacity() => match message {
-                    Some(ControllerMessage::Submit { reply, origin, .. }) if !origin.accepts_epoch(leader.epoch) => {
-                        // A send error is ignored because the caller may have stopped waiting.
-                        let _ = reply.send(Err(SubmitError::NotController));
-                    }
-                    Some(ControllerMessage::Submit { request, reply, .. }) => term.handle_request(request, reply),
-                    Some(ControllerMessage::Members { reply, .. }) => drop(reply.send(Ok(term.members()))),
-                    Some(ControllerMessage::Shutdown { done }) => break StateExit::Stopping(Some(done)),
-                    None => break StateExit::Stopping(None),
+                Some(message) = self.urgent.recv() => match message {
+                    UrgentMessage::Heartbeat { heartbeat, reply, .. } => term.heartbeat(heartbeat, reply),
+                    UrgentMessage::Members { reply, .. } => drop(reply.send(Ok(term.members()))),
+                    UrgentMessage::Shutdown => self.inbox.close(),
                 },
+                () = sleep(due_in) => term.tick(),
+                submission = self.inbox.recv(|lane| if lane == Lane::Cluster { for_cluster } else { for_clients }) => {
+                    let Some(submission) = submission else { break StateExit::Stopping };
+                    self.handle_request(&mut term, leader, submission);
+                }
             }
-            // Proposing only when the queue is empty or the batch is full lets concurrent requests share one write.
-            if self.inbox.is_empty() || !term.has_capacity() {
+            // Waiting until the queues are empty or the batch is full lets concurrent requests share one write.
+            if !self.inbox.has_ready() || !term.has_capacity(Lane::Groups) || self.busy_ms >= TIME_SLICE_MS {
                 term.propose();
             }
+            self.yield_if_busy().await;
         };
         match &exit {
             StateExit::RecheckLeader => term.resign().await,
-            StateExit::Stopping(_) => term.finish().await,
+            StateExit::Stopping => term.finish().await,
         }
         exit
+    }
+
+    fn handle_request(&mut self, term: &mut ActiveController, leader: LeaderInfo, submission: Submission) {
+        let Submission { request, reply, origin, queued_at, .. } = submission;
+        let (lane, started_ms) = (Lane::of(&request), self.env.clock.monotonic_ms());
+        // Send errors are ignored because the caller may have stopped waiting.
+        if !origin.accepts_epoch(leader.epoch) {
+            return drop(reply.send(Err(SubmitError::NotController)));
+        }
+        if lane == Lane::Admin && queued_at.elapsed() >= ADMIN_QUEUE_TIMEOUT {
+            return drop(reply.send(Err(SubmitError::Busy)));
+        }
+        term.handle_request(request, reply);
+        let elapsed_ms = self.env.clock.monotonic_ms() - started_ms;
+        self.inbox.record_handling_time(lane, elapsed_ms);
+        self.busy_ms += elapsed_ms;
     }
 }
 

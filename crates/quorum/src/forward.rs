@@ -3,6 +3,7 @@
 //! Requests and responses are encoded as MessagePack with field names, so that nodes running adjacent versions are
 //! compatible.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,14 +23,30 @@ use crate::log::{LeaderInfo, MetadataLog};
 /// it.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One of two independently ordered channels for requests forwarded to the controller. A request in one channel never
-/// waits behind a request in the other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A class of requests to the controller. Each class has its own queue and its own connection for forwarding, so
+/// requests keep their order within a class and never wait behind those of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// The channel for requests that can change metadata. The controller responds after the change is committed.
-    Writes,
-    /// The channel for broker heartbeats and quorum status queries, which do not wait for a metadata commit.
+    /// The requests that brokers make for themselves, such as registrations and ISR changes.
+    Cluster,
+    /// Offset commits and changes of group state.
+    Groups,
+    /// The administrative requests of clients.
+    Admin,
+    /// Broker heartbeats and quorum status queries, which do not wait for a metadata commit.
     Heartbeats,
+}
+
+impl Lane {
+    /// Returns the lane of a request that can change metadata, which is never [`Lane::Heartbeats`].
+    pub(crate) fn of(request: &Request) -> Lane {
+        match request {
+            Request::CoordinatorWrite(_) => Lane::Groups,
+            Request::ElectLeaders(_) | Request::ChangeLogStart(_) => Lane::Admin,
+            request if request.is_administrative() => Lane::Admin,
+            _ => Lane::Cluster,
+        }
+    }
 }
 
 /// The transport for sending requests to the controller on another node.
@@ -68,6 +85,26 @@ pub(crate) struct ForwardedResponse<T> {
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(value).expect("forwarded types are always serializable").into()
+}
+
+/// Returns the size of `request` when it is forwarded, or `None` if that exceeds `max_bytes`.
+pub(crate) fn encoded_len(request: &Request, max_bytes: usize) -> Option<usize> {
+    /// A writer that discards its input and fails after the given number of bytes.
+    struct Remaining(usize);
+
+    impl io::Write for Remaining {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 = self.0.checked_sub(bytes.len()).ok_or(io::ErrorKind::WriteZero)?;
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let mut remaining = Remaining(max_bytes);
+    rmp_serde::encode::write_named(&mut remaining, request).ok().map(|()| max_bytes - remaining.0)
 }
 
 /// The maximum nesting depth of a message from another node, which prevents stack overflow during decoding. Valid
@@ -115,7 +152,7 @@ impl ForwardedRequest {
 
     pub fn lane(&self) -> Lane {
         match self {
-            ForwardedRequest::Submit { .. } => Lane::Writes,
+            ForwardedRequest::Submit { request, .. } => Lane::of(request),
             ForwardedRequest::Heartbeat(_) | ForwardedRequest::Members => Lane::Heartbeats,
         }
     }
@@ -137,7 +174,7 @@ impl ControllerHandle {
             // rejected.
             ForwardedRequest::Submit { request: Request::Activate(_), .. } => None,
             ForwardedRequest::Submit { epoch, request } => {
-                let queued = self.send(request, RequestOrigin::Remote { epoch });
+                let queued = self.send(request, RequestOrigin::Remote { epoch }, None);
                 Some(Box::pin(async move {
                     let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
                         // This node's own metadata log has failed, so the sender must retry with the next

@@ -25,9 +25,11 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use chronik_storage::LogReader;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::forward::{self, Lane};
+use crate::inbox::{Queues, Submission};
 use crate::log::{BarrierError, MetadataLog, ProposeError};
 
 /// The maximum time that an administrative request waits for an active controller. It is several times the duration of
@@ -39,11 +41,17 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The maximum time that a linearizable read waits for a majority of voters to confirm the commit offset and for the
 /// local metadata image to reach it.
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum encoded size in bytes of one administrative request, and of all that a node has outstanding together.
+const MAX_ADMIN_BYTES: usize = 8 << 20;
+/// The size that a small administrative request counts as, which limits a node to 64 outstanding requests.
+const MIN_ADMIN_BYTES: usize = MAX_ADMIN_BYTES / 64;
+/// The maximum number of quorum status queries that a node has outstanding. They share a queue with the heartbeats.
+const MAX_STATUS_QUERIES: usize = 16;
 
 /// The configuration of the controller task.
 #[derive(Clone, Debug)]
 pub struct ControllerOptions {
-    /// The capacity of the controller's request queue. Requests that do not fit fail with [`SubmitError::Busy`]. The
+    /// The capacity of each of the controller's queues. Requests that do not fit fail with [`SubmitError::Busy`]. The
     /// same limit applies separately to requests that have been processed and are waiting for a commit.
     pub queue_limit: usize,
     /// The limits and timeouts that the controller applies.
@@ -86,6 +94,9 @@ pub enum SubmitError {
     /// The request was not committed because the node is shutting down.
     #[error("the controller is shutting down")]
     Stopping,
+    /// The request was not processed because it would occupy the controller for too long.
+    #[error("the request is too large for the controller to process at once; split it into smaller requests")]
+    TooLarge,
 }
 
 impl SubmitError {
@@ -105,15 +116,16 @@ impl SubmitError {
 
     /// Returns whether an immediate retry may succeed, on this node or on another controller.
     pub fn is_retriable(&self) -> bool {
-        !matches!(self, SubmitError::Failed { .. } | SubmitError::OutOfResources { .. })
+        !matches!(self, SubmitError::Failed { .. } | SubmitError::OutOfResources { .. } | SubmitError::TooLarge)
     }
 
-    /// Returns the corresponding Kafka error code, which clients treat as retriable.
+    /// Returns the corresponding Kafka error code. Clients treat all but `POLICY_VIOLATION` as retriable.
     pub fn code(&self) -> ErrorCode {
         match self {
             SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::RequestTimedOut,
             SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotController,
             SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::KafkaStorageError,
+            SubmitError::TooLarge => ErrorCode::PolicyViolation,
         }
     }
 }
@@ -155,13 +167,6 @@ pub(crate) type Reply = oneshot::Sender<Result<Response, SubmitError>>;
 type HeartbeatResult = Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError>;
 pub(crate) type HeartbeatReply = oneshot::Sender<HeartbeatResult>;
 
-pub(crate) struct Heartbeat {
-    pub heartbeat: BrokerHeartbeat,
-    pub reply: HeartbeatReply,
-    /// Whether the heartbeat came from another node.
-    pub is_forwarded: bool,
-}
-
 /// The node that a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestOrigin {
@@ -182,28 +187,29 @@ impl RequestOrigin {
     }
 }
 
-pub(crate) enum ControllerMessage {
-    Submit { request: Request, reply: Reply, origin: RequestOrigin },
+/// A message that the controller task handles ahead of all queued requests, without waiting for the log.
+/// `is_forwarded` is true if the message came from another node.
+pub(crate) enum UrgentMessage {
+    Heartbeat { heartbeat: BrokerHeartbeat, reply: HeartbeatReply, is_forwarded: bool },
     Members { reply: oneshot::Sender<Result<Vec<MemberState>, SubmitError>>, is_forwarded: bool },
-    Shutdown { done: oneshot::Sender<()> },
+    Shutdown,
 }
 
 /// A handle for submitting requests to the controller and reading the metadata image. It is cheap to clone.
 #[derive(Clone)]
 pub struct ControllerHandle {
-    messages: mpsc::Sender<ControllerMessage>,
-    /// A separate queue for heartbeats, so that they are not delayed by requests that wait for the log.
-    heartbeats: mpsc::Sender<Heartbeat>,
+    queues: Arc<Queues>,
+    urgent: mpsc::Sender<UrgentMessage>,
+    /// The bytes of administrative requests that this node may still submit before it has to wait.
+    admin_bytes: Arc<Semaphore>,
+    status_queries: Arc<Semaphore>,
     log: Arc<dyn MetadataLog>,
 }
 
 impl ControllerHandle {
-    pub(crate) fn new(
-        messages: mpsc::Sender<ControllerMessage>,
-        heartbeats: mpsc::Sender<Heartbeat>,
-        log: Arc<dyn MetadataLog>,
-    ) -> Self {
-        ControllerHandle { messages, heartbeats, log }
+    pub(crate) fn new(queues: Queues, urgent: mpsc::Sender<UrgentMessage>, log: Arc<dyn MetadataLog>) -> Self {
+        let [admin_bytes, status_queries] = [MAX_ADMIN_BYTES, MAX_STATUS_QUERIES].map(Semaphore::new).map(Arc::new);
+        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, log }
     }
 
     /// Returns the replication status of each quorum member from the active controller. The list is empty on a
@@ -213,6 +219,7 @@ impl ControllerHandle {
     ///
     /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
     pub async fn members(&self) -> Result<Vec<MemberState>, SubmitError> {
+        let _permit = self.status_queries.acquire().await;
         self.request_members(false).await
     }
 
@@ -223,23 +230,25 @@ impl ControllerHandle {
 
     async fn request_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
         let (reply, response) = oneshot::channel();
-        self.messages.try_send(ControllerMessage::Members { reply, is_forwarded }).map_err(queue_error)?;
+        self.urgent.try_send(UrgentMessage::Members { reply, is_forwarded }).map_err(queue_error)?;
         response.await.unwrap_or(Err(SubmitError::Stopping))
     }
 
-    /// Enqueues a request at the time of the call, behind all earlier requests. The future resolves when the request's
-    /// records are committed and published. Dropping the future does not cancel the request.
+    /// Enqueues a request at the time of the call, behind all earlier requests of its [`Lane`]. The future resolves
+    /// when the request's records are committed and published. Dropping the future does not cancel the request.
     pub fn queue(&self, request: Request) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        self.send(request, RequestOrigin::Local)
+        self.send(request, RequestOrigin::Local, None)
     }
 
     pub(crate) fn send(
         &self,
         request: Request,
         origin: RequestOrigin,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
         let (reply, response) = oneshot::channel();
-        let queued = self.messages.try_send(ControllerMessage::Submit { request, reply, origin }).map_err(queue_error);
+        let submission = Submission { request, reply, origin, queued_at: Instant::now(), permit };
+        let queued = self.queues.of(&submission.request).try_send(submission).map_err(queue_error);
         async move {
             queued?;
             response.await.unwrap_or(Err(SubmitError::OutcomeUnknown))
@@ -247,7 +256,7 @@ impl ControllerHandle {
     }
 
     /// Submits a request and waits until its records are committed and published. Dropping the future does not cancel
-    /// the request.
+    /// a request that has been queued.
     ///
     /// If there is no active controller, an [administrative](Request::is_administrative) request is retried for up to 5
     /// seconds.
@@ -256,12 +265,16 @@ impl ControllerHandle {
     ///
     /// Returns [`SubmitError`] if the request was not committed or its outcome is unknown.
     pub async fn submit(&self, request: Request) -> Result<Response, SubmitError> {
-        if !request.is_administrative() {
+        if Lane::of(&request) != Lane::Admin {
             return self.queue(request).await;
         }
-        let deadline = Instant::now() + CONTROLLER_WAIT_TIMEOUT;
+        let bytes = forward::encoded_len(&request, MAX_ADMIN_BYTES).filter(|_| !request.has_too_many_changes());
+        let bytes = bytes.ok_or(SubmitError::TooLarge)?.max(MIN_ADMIN_BYTES) as u32;
+        let timeout = if request.is_administrative() { CONTROLLER_WAIT_TIMEOUT } else { Duration::ZERO };
+        let deadline = Instant::now() + timeout;
         loop {
-            match self.queue(request.clone()).await {
+            let permit = Arc::clone(&self.admin_bytes).acquire_many_owned(bytes).await.ok();
+            match self.send(request.clone(), RequestOrigin::Local, permit).await {
                 // Retrying is safe because the request was definitely not committed.
                 Err(SubmitError::NotController) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
                 response => return response,
@@ -287,7 +300,7 @@ impl ControllerHandle {
 
     async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
         let (reply, response) = oneshot::channel();
-        self.heartbeats.try_send(Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
+        self.urgent.try_send(UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
         response.await.unwrap_or(Err(SubmitError::Stopping))
     }
 
@@ -335,11 +348,9 @@ impl ControllerHandle {
 
     /// Completes the pending requests, closes the metadata log and waits for the controller task to stop.
     pub async fn shutdown(&self) {
-        let (done, finished) = oneshot::channel();
-        if self.messages.send(ControllerMessage::Shutdown { done }).await.is_ok() {
-            // An error is ignored because it means that the controller task has already stopped.
-            let _ = finished.await;
-        }
+        // An error is ignored because it means that the controller task has already stopped.
+        let _ = self.urgent.send(UrgentMessage::Shutdown).await;
+        self.urgent.closed().await;
     }
 }
 

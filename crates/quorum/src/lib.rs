@@ -39,6 +39,7 @@ mod controller_loop;
 pub mod formation;
 mod forward;
 mod handle;
+mod inbox;
 pub mod local;
 mod log;
 mod metrics;

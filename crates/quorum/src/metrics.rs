@@ -92,7 +92,7 @@ impl QuorumMetrics {
             Some(SubmitError::NotController) => "not_controller",
             Some(SubmitError::OutcomeUnknown) => "unknown",
             Some(SubmitError::OutOfResources { .. }) => "out_of_resources",
-            Some(SubmitError::Failed { .. }) => "failed",
+            Some(SubmitError::Failed { .. } | SubmitError::TooLarge) => "failed",
             Some(SubmitError::Stopping) => "stopping",
         };
         let mut forwarded = self.forwarded.lock();

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::StartError;
 use crate::brokers;
+use crate::forward::Lane;
 use crate::handle::{ControllerOptions, HeartbeatReply, MemberState, Reply, SubmitError};
 use crate::log::{MetadataLog, NotCommitted, Proposal};
 
@@ -111,10 +112,12 @@ impl ActiveController {
         }
     }
 
-    /// Returns whether another request can be processed without first waiting for a commit.
-    pub fn has_capacity(&self) -> bool {
-        let in_flight = self.in_flight.as_ref().map_or(0, |in_flight| in_flight.responses.len());
-        in_flight + self.responses.len() < self.limit && self.bytes < MAX_PROPOSAL_BYTES && !self.has_membership_change
+    /// Returns whether another request of `lane` can be processed without first waiting for a commit. Clients cannot
+    /// use up the capacity for ISR changes, because [`Lane::Cluster`] has twice the limits.
+    pub fn has_capacity(&self, lane: Lane) -> bool {
+        let factor = if lane == Lane::Cluster { 2 } else { 1 };
+        let pending = self.responses.len() + self.in_flight.as_ref().map_or(0, |in_flight| in_flight.responses.len());
+        pending < self.limit * factor && self.bytes < MAX_PROPOSAL_BYTES * factor && !self.has_membership_change
     }
 
     pub fn handle_request(&mut self, request: Request, reply: Reply) {

@@ -154,6 +154,7 @@ pub(super) fn coordinator_error(error: &SubmitError) -> ErrorCode {
         SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::CoordinatorNotAvailable,
         SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotCoordinator,
         SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::CoordinatorNotAvailable,
+        SubmitError::TooLarge => error.code(),
     }
 }
 

@@ -169,7 +169,9 @@ fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
     );
     for ((lane, outcome), forwarded) in metrics.forward_stats() {
         let request = match lane {
-            Lane::Writes => "metadata_change",
+            Lane::Cluster => "broker_change",
+            Lane::Groups => "group_change",
+            Lane::Admin => "metadata_change",
             Lane::Heartbeats => "heartbeat",
         };
         let labels: [(&str, &dyn std::fmt::Display); 2] = [("request", &request), ("outcome", &outcome)];

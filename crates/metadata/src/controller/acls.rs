@@ -15,7 +15,9 @@ use crate::request::{AclFilter, CreateAcls, DeleteAcls};
 const MAX_DELETED: usize = 10_000;
 /// The maximum number of comparisons (filters multiplied by existing ACLs) for one DeleteAcls request. It is limited
 /// because matching blocks all other controller work.
-const MAX_COMPARISONS: usize = 50_000_000;
+const MAX_COMPARISONS: usize = 10_000_000;
+/// The maximum number of matches that one DeleteAcls request may collect, including those of rejected filters.
+const MAX_COLLECTED: usize = 5 * MAX_DELETED;
 
 impl EntryBuilder<'_> {
     /// Creates ACLs and returns one result per ACL, in request order. A rejected ACL does not affect the rest.
@@ -44,8 +46,9 @@ impl EntryBuilder<'_> {
         if request.filters.len().saturating_mul(before.len()) > MAX_COMPARISONS {
             return request.filters.iter().map(|_| Err(AclError::TooManyFilters)).collect();
         }
-        let mut remaining = MAX_DELETED;
-        request.filters.iter().map(|filter| self.delete_matching(&before, filter, &mut remaining)).collect()
+        let (mut remaining, mut collected) = (MAX_DELETED, 0);
+        let delete = |filter| self.delete_matching(&before, filter, &mut remaining, &mut collected);
+        request.filters.iter().map(delete).collect()
     }
 
     fn delete_matching(
@@ -53,9 +56,14 @@ impl EntryBuilder<'_> {
         before: &Acls,
         filter: &AclFilter,
         remaining: &mut usize,
+        collected: &mut usize,
     ) -> Result<Vec<AclRecord>, AclError> {
+        if *collected > MAX_COLLECTED {
+            return Err(AclError::TooManyFilters);
+        }
         let filter = AclBindingFilter::try_from(filter)?;
         let matches: Vec<AclBinding> = before.matching(&filter).take(*remaining + 1).collect();
+        *collected += matches.len();
         if matches.len() > *remaining {
             return Err(AclError::TooManyMatches(MAX_DELETED));
         }

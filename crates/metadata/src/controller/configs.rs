@@ -84,8 +84,8 @@ impl EntryBuilder<'_> {
     /// exists only through its configs (a group or a client metrics subscription).
     fn check_implicit_resource(&self, resource_type: i32, name: &str) -> Result<(i32, String), SetConfigsError> {
         let limit = self.limits.max_configured_resources;
-        let configured = || self.image.configured_resources(resource_type);
-        if !configured().any(|existing| existing == name) && configured().count() as u64 >= limit {
+        let is_new = self.image.configs_of(resource_type, name).is_empty();
+        if is_new && self.image.configured_resource_count(resource_type) as u64 >= limit {
             return Err(SetConfigsError::TooManyResources(limit));
         }
         Ok((resource_type, name.to_owned()))

@@ -37,7 +37,8 @@ impl EntryBuilder<'_> {
     fn alter_entity(&mut self, request: &QuotaChanges) -> Result<(), AlterQuotasError> {
         let valid_keys = check_entity(&request.entity)?;
         let before = self.image.quotas().get(&request.entity);
-        let mut records = Vec::new();
+        // Only the last change of a key counts, so that repeats do not each copy the entity into a record.
+        let mut changed: Vec<(&String, Option<f64>)> = Vec::new();
         for (key, value) in &request.changes {
             let Some((_, value_type)) = valid_keys.iter().find(|(name, _)| name == key) else {
                 return Err(AlterQuotasError::UnknownKey(key.clone()));
@@ -46,10 +47,13 @@ impl EntryBuilder<'_> {
                 check_value(key, *value_type, *value)?;
             }
             let current = before.and_then(|quotas| quotas.get(key)).copied();
+            changed.retain(|(earlier, _)| *earlier != key);
             if current != *value {
-                records.push(Record::ClientQuota(quota_record(&request.entity, key, *value)));
+                changed.push((key, *value));
             }
         }
+        let record = |(key, value): (&String, _)| Record::ClientQuota(quota_record(&request.entity, key, value));
+        let records: Vec<_> = changed.into_iter().map(record).collect();
         if before.is_none() && !records.is_empty() && self.image.quotas().len() as u64 >= self.limits.max_quota_entities
         {
             return Err(AlterQuotasError::TooManyEntities(self.limits.max_quota_entities));

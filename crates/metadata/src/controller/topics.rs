@@ -7,7 +7,7 @@ use chronik_protocol::types::{BrokerId, TopicId, TopicName};
 use super::{AUDIT_TOPIC, AUDIT_TOPIC_ID, EntryBuilder, RECOVERY_EPOCH_BUMP, RESERVED_TOPICS};
 use crate::error::{AssignmentError, CreateTopicError, DeleteTopicError, LimitError};
 use crate::ids::TopicIdGenerator;
-use crate::image::{Image, RESOURCE_TOPIC};
+use crate::image::RESOURCE_TOPIC;
 use crate::placement;
 use crate::record::{Config, Id, Record, RemoveTopic, TopicRecord};
 use crate::request::{
@@ -99,7 +99,8 @@ impl EntryBuilder<'_> {
         if RESERVED_TOPICS.contains(&name.as_str()) {
             return Err(CreateTopicError::Internal(name.as_str().to_owned()));
         }
-        if let Some(existing) = find_colliding_topic(&self.image, name.as_str()) {
+        if let Some(existing) = self.image.colliding_topic(name.as_str()) {
+            let existing = existing.name().to_owned();
             return Err(CreateTopicError::Collision { name: name.as_str().to_owned(), existing });
         }
         if self.image.topic_count() >= self.limits.max_topics {
@@ -210,29 +211,4 @@ impl EntryBuilder<'_> {
         self.try_add(vec![Record::RemoveTopic(RemoveTopic { topic_id: id.into() })])?;
         Ok(DeletedTopic { topic_id: id, name, partitions })
     }
-}
-
-/// Returns the name of a topic that equals `name` if `.` and `_` are treated as the same character.
-///
-/// The search tries both characters at each such position, from left to right. It abandons a spelling as soon as no
-/// topic name starts with it, so it needs few lookups.
-fn find_colliding_topic(image: &Image, name: &str) -> Option<String> {
-    fn search(image: &Image, prefix: &mut String, parts: &[&str]) -> Option<String> {
-        let first =
-            image.topics_from(prefix).next().map(|topic| topic.name()).filter(|found| found.starts_with(&*prefix))?;
-        let Some((part, rest)) = parts.split_first() else {
-            return (first == prefix.as_str()).then(|| first.to_owned());
-        };
-        let length = prefix.len();
-        ['.', '_'].into_iter().find_map(|separator| {
-            prefix.push(separator);
-            prefix.push_str(part);
-            let found = search(image, prefix, rest);
-            prefix.truncate(length);
-            found
-        })
-    }
-    let parts: Vec<_> = name.split(['.', '_']).collect();
-    let (first, rest) = parts.split_first()?;
-    search(image, &mut (*first).to_owned(), rest)
 }

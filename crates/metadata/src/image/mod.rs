@@ -268,9 +268,9 @@ impl Image {
         self.topics.iter()
     }
 
-    /// Returns the topics whose name is not less than `name`, in order of name.
-    pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Topic> {
-        self.topics.iter_from(name)
+    /// Returns a topic whose name equals `name` if `.` and `_` are treated as the same character.
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&Topic> {
+        self.topics.colliding(name)
     }
 
     /// Returns the number of topics.
@@ -346,6 +346,11 @@ impl Image {
         self.configs.get(&resource_type).into_iter().flat_map(|by_name| by_name.keys().map(|name| &**name))
     }
 
+    /// Returns the number of resources of this type that have dynamic configs.
+    pub(crate) fn configured_resource_count(&self, resource_type: i32) -> usize {
+        self.configs.get(&resource_type).map_or(0, OrdMap::len)
+    }
+
     /// Returns the dynamic configs of one broker, or the cluster-wide defaults if `id` is `None`.
     pub fn broker_configs(&self, id: Option<BrokerId>) -> &Configs {
         self.configs_of(RESOURCE_BROKER, &id.map(|id| id.to_string()).unwrap_or_default())
@@ -361,7 +366,7 @@ impl Image {
         }
     }
 
-    fn configs_of(&self, resource_type: i32, name: &str) -> &Configs {
+    pub(crate) fn configs_of(&self, resource_type: i32, name: &str) -> &Configs {
         self.configs.get(&resource_type).and_then(|by_name| by_name.get(name)).map_or(&NO_CONFIGS, |configs| configs)
     }
 

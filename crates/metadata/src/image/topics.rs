@@ -72,6 +72,8 @@ pub(super) struct Topics {
     by_name: SortedList<u32>,
     /// The position of each topic in `slab`, sorted by topic ID.
     by_id: SortedList<u32>,
+    /// The position of each topic whose name contains a period, sorted by [`compare_unified`] and then by name.
+    with_periods: SortedList<u32>,
     len: usize,
 }
 
@@ -85,6 +87,17 @@ fn compare_name(slab: &Vector<Option<Topic>>, slot: &u32, name: &str) -> Orderin
 
 fn compare_id(slab: &Vector<Option<Topic>>, slot: &u32, id: TopicId) -> Ordering {
     topic_at(slab, slot).id.cmp(&id)
+}
+
+/// Compares two names as if their periods were underscores.
+fn compare_unified(a: &str, b: &str) -> Ordering {
+    let unify = |byte| if byte == b'.' { b'_' } else { byte };
+    a.bytes().map(unify).cmp(b.bytes().map(unify))
+}
+
+fn compare_with_periods(slab: &Vector<Option<Topic>>, slot: &u32, name: &str) -> Ordering {
+    let other = topic_at(slab, slot).name();
+    compare_unified(other, name).then_with(|| other.cmp(name))
 }
 
 impl Topics {
@@ -113,9 +126,13 @@ impl Topics {
         self.by_name.iter().map(|slot| topic_at(&self.slab, slot))
     }
 
-    /// Returns the topics whose name is not less than `from`, in order of name.
-    pub fn iter_from(&self, from: &str) -> impl Iterator<Item = &Topic> {
-        self.by_name.iter_from(|slot| compare_name(&self.slab, slot, from)).map(|slot| topic_at(&self.slab, slot))
+    /// Returns a topic whose name equals `name` if `.` and `_` are treated as the same character.
+    pub fn colliding(&self, name: &str) -> Option<&Topic> {
+        self.by_name(&name.replace('.', "_")).or_else(|| {
+            let mut from = self.with_periods.iter_from(|slot| compare_unified(topic_at(&self.slab, slot).name(), name));
+            let first = topic_at(&self.slab, from.next()?);
+            compare_unified(first.name(), name).is_eq().then_some(first)
+        })
     }
 
     /// Returns the old and new version of each topic that may differ from `before`. Skips every chunk of `slab` that
@@ -159,6 +176,9 @@ impl Topics {
             self.by_id.remove(|other| if *other == slot { Ordering::Equal } else { compare_id(&self.slab, other, id) });
             return Err(in_use(&self.slab, conflicting));
         }
+        if name.contains('.') {
+            self.with_periods.put(slot, |other| compare_with_periods(&self.slab, other, name));
+        }
         let topic = Some(Topic { id, name: CompactName::new(name), created_ms, partitions: Partitions::empty() });
         if self.free.pop_back().is_some() {
             self.slab.set(slot as usize, topic);
@@ -173,6 +193,7 @@ impl Topics {
         let slot = self.by_id.remove(|slot| compare_id(&self.slab, slot, id))?;
         let name = topic_at(&self.slab, &slot).name().to_owned();
         self.by_name.remove(|slot| compare_name(&self.slab, slot, &name));
+        self.with_periods.remove(|slot| compare_with_periods(&self.slab, slot, &name));
         self.free.push_back(slot);
         self.len -= 1;
         self.slab.set(slot as usize, None)
@@ -185,6 +206,7 @@ impl Topics {
             + 4 * self.free.len()
             + self.by_name.memory_bytes()
             + self.by_id.memory_bytes()
+            + self.with_periods.memory_bytes()
     }
 }
 

@@ -152,3 +152,12 @@ fn acl_count_and_deletion_limits_are_enforced() {
     assert_eq!(delete(&mut controller, vec![any_acl(); 5_001]).1, vec![Err(AclError::TooManyFilters); 5_001]);
     assert_eq!(delete(&mut controller, vec![any_acl()]).0.len(), 10_000);
 }
+
+#[test]
+fn filters_that_match_too_many_acls_are_not_evaluated_without_limit() {
+    let mut controller = controller(1);
+    create(&mut controller, (0..10_001).map(|number| acl_on(LITERAL, &format!("t{number}"))).collect());
+    let results = delete(&mut controller, vec![any_acl(); 100]).1;
+    assert_eq!(results[0], Err(AclError::TooManyMatches(10_000)));
+    assert_eq!(results[5..], vec![Err(AclError::TooManyFilters); 95]);
+}

@@ -6,4 +6,5 @@ mod controller;
 mod format_1;
 mod leadership;
 mod local;
+mod queues;
 mod raft;

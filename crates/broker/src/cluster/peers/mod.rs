@@ -49,7 +49,7 @@ enum TrafficClass {
     Discovery,
     Raft,
     Snapshots,
-    ControllerRequests,
+    ControllerRequests(Lane),
     Heartbeats,
     Polls,
 }
@@ -63,7 +63,7 @@ impl TrafficClass {
             TrafficClass::Raft => Duration::from_millis(1500),
             // These timeouts are long because a snapshot chunk takes time to transfer, and a controller request has to
             // be committed.
-            TrafficClass::Snapshots | TrafficClass::ControllerRequests => Duration::from_secs(30),
+            TrafficClass::Snapshots | TrafficClass::ControllerRequests(_) => Duration::from_secs(30),
         }
     }
 }
@@ -383,7 +383,7 @@ impl Peers {
             .send_request_as(
                 cluster_id,
                 address,
-                TrafficClass::ControllerRequests,
+                TrafficClass::ControllerRequests(Lane::Cluster),
                 PeerRequestType::Controller,
                 request,
             )
@@ -471,8 +471,8 @@ impl raft::Peers for Peers {
 impl Forward for Peers {
     fn forward(&self, to: BrokerId, lane: Lane, request: Bytes) -> BoxFuture<'static, Result<Bytes, SubmitError>> {
         let class = match lane {
-            Lane::Writes => TrafficClass::ControllerRequests,
             Lane::Heartbeats => TrafficClass::Heartbeats,
+            lane => TrafficClass::ControllerRequests(lane),
         };
         let response =
             self.address_of(to).map(|address| self.send_request(address, class, PeerRequestType::Controller, request));
