@@ -15,7 +15,7 @@ use chronik_security::{AuthorizerRules, Principal, Requester};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::audit::{Actor, Audit};
+use crate::audit::{Actor, Audit, MAX_REJECTIONS_PER_ACTOR};
 use crate::origin::Origin;
 use crate::topics;
 
@@ -104,6 +104,8 @@ pub(crate) struct Access {
     pub(crate) version: i16,
     /// Cached Read decisions by topic name. See [`Access::authorize_read`].
     readable: Mutex<BTreeMap<String, bool>>,
+    /// The first denials that this request has audited, so that repeating a resource does not repeat that work.
+    denied: Mutex<BTreeSet<(Operation, ResourceType, String)>>,
 }
 
 impl Access {
@@ -116,14 +118,15 @@ impl Access {
     ) -> Option<Arc<Self>> {
         config.authorizer.as_ref()?;
         let (host, audit) = (host(origin).into(), audit.clone());
-        let (origin, readable) = (origin.clone(), Mutex::default());
-        Some(Arc::new(Access { origin, host, config, image, audit, api, version, readable }))
+        let (origin, readable, denied) = (origin.clone(), Mutex::default(), Mutex::default());
+        Some(Arc::new(Access { origin, host, config, image, audit, api, version, readable, denied }))
     }
 
     /// Returns a copy that uses the ACLs in `image`, so that a long-running request can be authorized again.
     pub(crate) fn with_image(&self, image: Arc<Image>) -> Arc<Self> {
         let (origin, host, config) = (self.origin.clone(), self.host.clone(), self.config.clone());
-        Arc::new(Access { origin, host, config, image, audit: self.audit.clone(), readable: Mutex::default(), ..*self })
+        let (audit, readable, denied) = (self.audit.clone(), Mutex::default(), Mutex::default());
+        Arc::new(Access { origin, host, config, image, audit, readable, denied, ..*self })
     }
 
     pub(crate) fn principal(&self) -> &Principal {
@@ -173,13 +176,19 @@ impl Access {
     /// Returns whether the principal may perform the operation, and writes an audit event if it is denied.
     pub(crate) fn authorize(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         let allowed = self.is_allowed(operation, resource_type, name);
-        if !allowed {
+        if !allowed && self.is_new_denial((operation, resource_type, name.to_owned())) {
             self.audit.log_rejection("denied", &self.actor(), || {
                 let resource = format!("{}:{name}", resource_type.name());
                 json!({ "api": self.api, "resource": resource, "operation": operation.name() })
             });
         }
         allowed
+    }
+
+    fn is_new_denial(&self, denial: (Operation, ResourceType, String)) -> bool {
+        // Beyond this many denials, the audit log's rate limit applies and only counts them.
+        let mut denied = self.denied.lock();
+        if denied.len() < MAX_REJECTIONS_PER_ACTOR { denied.insert(denial) } else { !denied.contains(&denial) }
     }
 
     /// Writes an audit event for a principal that sent an inter-node request without being a node.

@@ -27,7 +27,7 @@ use crate::settings::LiveSettings;
 const WINDOW_MS: u64 = 10_000;
 /// The maximum number of denials and failed authentications that are logged for one principal and address in one
 /// rate-limit window. Further ones are only counted.
-const MAX_REJECTIONS_PER_ACTOR: usize = 100;
+pub(crate) const MAX_REJECTIONS_PER_ACTOR: usize = 100;
 const MAX_REJECTIONS: usize = 1_000;
 /// The maximum total size of the events queued for the audit topic. Events beyond it appear only in the broker log and
 /// leave a gap in the topic's `sequence` numbers.

@@ -78,6 +78,8 @@ mod topics;
 
 mod settings;
 
+mod offload;
+
 mod time_slice;
 
 mod origin;

@@ -8,7 +8,7 @@ use chronik_env::clock::Clock;
 use tokio::task::yield_now;
 
 /// Length of a time slice in milliseconds.
-const SLICE_MS: u64 = 10;
+const SLICE_MS: u64 = 3;
 
 /// The period for which a task may run before it yields.
 pub(crate) struct TimeSlice {

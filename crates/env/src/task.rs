@@ -41,6 +41,11 @@ pub trait Tasks: Send + Sync + 'static {
     fn spawn_handshake(&self, future: BoxFuture<'static, ()>) {
         self.spawn_on(0, future);
     }
+    /// Spawns a future on one of the low-priority bulk threads. Use this for client requests that take more than a few
+    /// milliseconds of CPU time, so that they cannot delay the workers.
+    fn spawn_bulk(&self, future: BoxFuture<'static, ()>) {
+        self.spawn_on(0, future);
+    }
     /// Queues a job for [`Pool::Blocking`]. The job never runs inside this call. Callers must not depend on the order
     /// of jobs, which the simulator varies.
     fn run_blocking(&self, job: Job);

@@ -16,10 +16,19 @@ const MAX_FIXED_FIELD_BYTES: usize = 16;
 /// The maximum total size, in bytes, of the strings in one request that contain invalid UTF-8 and are decoded lossily.
 const MAX_LOSSY_BYTES: usize = 1 << 16;
 
-/// A request body that appears to end once `MAX_FIELDS` fields have been read from it.
+/// The limits at which the decoding of a request fails.
+#[derive(Clone, Copy)]
+pub(crate) struct DecodeLimits {
+    pub fields: usize,
+    /// The maximum length of a string. It does not apply to requests with binary fields.
+    pub string_bytes: usize,
+}
+
+/// A request body that appears to end once it exceeds its [`DecodeLimits`].
 pub(crate) struct FieldLimitedBuf {
     bytes: Bytes,
     fields_left: usize,
+    max_string_bytes: usize,
     /// How many more bytes of strings with invalid UTF-8 this request may contain. As in Kafka, such strings are
     /// accepted, with U+FFFD replacing the invalid bytes. The limit is 0 if the request has binary fields, because this
     /// buffer cannot distinguish them from strings and would corrupt them.
@@ -29,10 +38,11 @@ pub(crate) struct FieldLimitedBuf {
 impl FieldLimitedBuf {
     /// Wraps a request body for decoding. The buffer normally replaces invalid UTF-8 with U+FFFD. Set
     /// `has_binary_fields` to turn that off, because the buffer cannot distinguish binary fields from strings.
-    pub(crate) fn new(bytes: Bytes, has_binary_fields: bool) -> Self {
+    pub(crate) fn new(bytes: Bytes, has_binary_fields: bool, limits: DecodeLimits) -> Self {
         FieldLimitedBuf {
             bytes,
-            fields_left: MAX_FIELDS,
+            fields_left: limits.fields,
+            max_string_bytes: if has_binary_fields { usize::MAX } else { limits.string_bytes },
             lossy_bytes_left: if has_binary_fields { 0 } else { MAX_LOSSY_BYTES },
         }
     }
@@ -77,6 +87,10 @@ impl ByteBuf for FieldLimitedBuf {
     }
 
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
-        if size > self.bytes.len() { Err(NotEnoughBytesError) } else { Ok(self.get_bytes(size)) }
+        if size > self.bytes.len().min(self.max_string_bytes) {
+            Err(NotEnoughBytesError)
+        } else {
+            Ok(self.get_bytes(size))
+        }
     }
 }

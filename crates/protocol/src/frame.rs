@@ -13,7 +13,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::api::{self, RequestBody};
-use crate::fields::{FieldLimitedBuf, MAX_FIELDS};
+use crate::fields::{DecodeLimits, FieldLimitedBuf, MAX_FIELDS};
 
 /// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +91,30 @@ pub fn api_key(frame: &[u8]) -> Option<i16> {
 ///
 /// Returns a [`FrameError`] if the API or version is unsupported, the header or body is malformed, or the request has
 /// too many fields.
-pub fn parse_request(mut frame: Bytes) -> Result<Frame, FrameError> {
+pub fn parse_request(frame: Bytes) -> Result<Frame, FrameError> {
+    parse(frame, DecodeLimits { fields: MAX_FIELDS, string_bytes: usize::MAX })
+}
+
+/// Parses a request frame like [`parse_request`], but only if that is quick and the request is small enough to handle
+/// in a few milliseconds. Returns `None` if the request is large or invalid.
+pub fn parse_small_request(frame: Bytes) -> Option<Frame> {
+    const PRODUCE: i16 = 0;
+    const FETCH: i16 = 1;
+    // The limit on strings exists because handlers may compare a topic name once for each of its partitions.
+    const STRING_BYTES: usize = 4_096;
+    let (max_bytes, fields) = match api_key(&frame)? {
+        PRODUCE | FETCH => (8 << 20, 32_768),
+        _ => (256 << 10, 4_096),
+    };
+    (frame.len() <= max_bytes).then(|| parse(frame, DecodeLimits { fields, string_bytes: STRING_BYTES }).ok())?
+}
+
+/// Returns whether the header of a request frame (without its length prefix) has this client ID.
+pub fn has_client_id(frame: &Bytes, expected: &str) -> bool {
+    frame.len() >= 8 && client_id(&mut frame.slice(8..)).is_ok_and(|id| id.as_deref() == Some(expected))
+}
+
+fn parse(mut frame: Bytes, limits: DecodeLimits) -> Result<Frame, FrameError> {
     if frame.len() < 8 {
         return Err(FrameError::TruncatedHeader);
     }
@@ -121,11 +144,15 @@ pub fn parse_request(mut frame: Bytes) -> Result<Frame, FrameError> {
         return Err(unsupported);
     }
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
-    let mut fields = FieldLimitedBuf::new(frame, api::has_binary_fields(api_key));
+    let mut fields = FieldLimitedBuf::new(frame, api::has_binary_fields(api_key), limits);
     let body = RequestBody::decode(api_key, api_version, &mut fields).map_err(|reason| FrameError::MalformedBody {
         name: row.name,
         version: api_version,
-        reason: if fields.is_limit_reached() { format!("request has more than {MAX_FIELDS} fields") } else { reason },
+        reason: if fields.is_limit_reached() {
+            format!("request has more than {} fields", limits.fields)
+        } else {
+            reason
+        },
     })?;
     Ok(Frame::Request(Box::new((header, body))))
 }

@@ -126,6 +126,12 @@ pub fn apps(args: &[String]) -> Result<(), Failed> {
     system::run(&[&long_tests("system/apps"), args].concat())
 }
 
+/// Measures how the largest requests of every API affect a well-behaved client of the `dist` build.
+pub fn worst_case_requests() -> Result<(), Failed> {
+    let mut command = cargo(&["test", "--quiet", "--test", "wire", "--", "--nocapture", "--ignored", "worst_case::"]);
+    run(command.env("CHRONIK_BIN", system::optimized_broker("dist")?))
+}
+
 /// Runs a pytest file that measures the `dist` build. `args` are passed to pytest.
 pub fn measure(file: &str, args: &[String]) -> Result<(), Failed> {
     let mut all = long_tests(file);

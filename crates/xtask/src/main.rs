@@ -53,6 +53,8 @@ enum Task {
     Apps(Arguments),
     /// Flood a secured broker with connections, and check its memory use and client latency
     Floods(Arguments),
+    /// Send the largest requests of every API to a large cluster, and check a well-behaved client's latency
+    WorstCaseRequests,
     /// Compare the CPU time and throughput of large produce and fetch requests with and without TLS
     TlsCost(Arguments),
     /// Compare how long authentication takes to fail for an unknown user and for a wrong password
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
         Task::Chaos(options) => long_runs::chaos(&options),
         Task::Apps(Arguments { args }) => long_runs::apps(&args),
         Task::Floods(Arguments { args }) => long_runs::measure(long_runs::FLOODS, &args),
+        Task::WorstCaseRequests => long_runs::worst_case_requests(),
         Task::TlsCost(Arguments { args }) => long_runs::measure(long_runs::TLS_COST, &args),
         Task::AuthTiming(Arguments { args }) => long_runs::measure(long_runs::AUTH_TIMING, &args),
         Task::Compat(options) => compat::measure(&options),

@@ -4,6 +4,7 @@
 //! plain functions that take the latest version of a request and return the latest version of its response.
 
 mod audited;
+mod cost;
 mod guards;
 mod outgoing;
 
@@ -29,6 +30,7 @@ use crate::access::Access;
 use crate::audit::Audit;
 use crate::handlers::{Meter, RequestContext, Throttled, Timed, admin, cluster, data, group};
 use crate::metrics::Metrics;
+use crate::offload::offload_if_many;
 use crate::origin::Origin;
 use crate::quotas::ClientQuotas;
 
@@ -159,7 +161,8 @@ impl Api {
         body: RequestBody,
     ) -> BoxFuture<'static, HandledRequest> {
         let start = Instant::now();
-        let quotas = self.image().quotas().clone();
+        let image = self.image();
+        let (quotas, items) = (image.quotas().clone(), cost::items(&body, &image));
         // Follower fetches are exempt from client quotas, because a throttled follower would delay producers.
         let is_follower_fetch =
             || matches!(&body, RequestBody::Fetch(fetch) if data::fetch::is_from_follower(&self.data, &origin, fetch));
@@ -167,6 +170,7 @@ impl Api {
             .then(|| Arc::new(Meter::new(quotas, self.quotas.clone(), self.clock.clone())));
         let mut call = ApiCall { origin, header, access: None, meter: meter.clone() };
         let work = async move {
+            offload_if_many(&self.cluster.env, items).await;
             let reply = match self.catch_up(&body).await {
                 Ok(()) => {
                     // The metadata image is taken only after catching up with the quorum (`metadata.read.quorum`), so

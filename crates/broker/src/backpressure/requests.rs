@@ -10,6 +10,7 @@
 //! stalls or arrives too slowly is closed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Waker};
 
@@ -24,6 +25,15 @@ pub(crate) struct RequestMemory {
     finishing: AtomicU64,
     /// The wakers of the connections that are waiting for memory, by connection ID.
     waiting: Mutex<BTreeMap<u64, Waker>>,
+}
+
+/// Bytes that count toward the limit until this value is dropped.
+pub(crate) struct RequestCharge(Arc<RequestMemory>, usize);
+
+impl Drop for RequestCharge {
+    fn drop(&mut self) {
+        self.0.update_usage(self.1, 0);
+    }
 }
 
 impl RequestMemory {
@@ -57,6 +67,11 @@ impl RequestMemory {
         if self.limit.is_some() && !self.is_exhausted() {
             self.wake_all();
         }
+    }
+
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> RequestCharge {
+        self.update_usage(0, bytes);
+        RequestCharge(self.clone(), bytes)
     }
 
     fn wake_all(&self) {

@@ -10,6 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::dialer::with_timeout;
 
+/// The client ID of the Kafka requests that nodes send to each other.
+pub(crate) const NODE_CLIENT_ID: &str = "replica-fetcher";
+
 /// Fetch API version used between nodes. It carries topic IDs (KIP-516) and the follower's broker epoch (KIP-903).
 pub(super) const FETCH_VERSION: i16 = 17;
 /// Maximum size of a response in bytes. The limit is high because a fetch returns its first batch in full, regardless
@@ -52,7 +55,7 @@ impl Connection {
         io_timeout: Duration,
     ) -> io::Result<i32> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = request::encode(request, version, self.correlation_id, "replica-fetcher");
+        let frame = request::encode(request, version, self.correlation_id, NODE_CLIENT_ID);
         with_timeout(io_timeout, self.stream.write_all(&frame.map_err(io::Error::other)?)).await?;
         with_timeout(io_timeout, self.stream.flush()).await?;
         Ok(self.correlation_id)

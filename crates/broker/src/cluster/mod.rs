@@ -19,6 +19,7 @@ mod resolver;
 
 pub(crate) use advertised::{AdvertisedEndpoints, NodeEndpoint};
 pub(crate) use audit_topic::AuditTopicWriter;
+pub(crate) use connection::NODE_CLIENT_ID;
 pub(crate) use dialer::connect_to_host;
 pub(crate) use initial_topics::create_initial_topics;
 pub(crate) use initial_users::create_initial_users;

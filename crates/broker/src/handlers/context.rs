@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use chronik_env::Env;
 use chronik_protocol::frame::RequestHeader;
 
 use super::metering::Meter;
 use crate::access::Access;
+use crate::offload::offload;
 use crate::origin::Origin;
 use crate::time_slice::TimeSlice;
 
@@ -44,9 +46,16 @@ impl<B> RequestContext<'_, B> {
         }
     }
 
+    /// Continues this request on a bulk thread. As after a yield, this connection starts no further request until
+    /// [`RequestContext::mark_applied`] is called.
+    pub(crate) async fn offload(&self, env: &Env) {
+        self.origin.has_pending_effects.store(true, Ordering::Relaxed);
+        offload(env).await;
+    }
+
     /// Signals that the request has taken effect (for example, its records are appended), which allows the connection
     /// to start its next request.
     pub(crate) fn mark_applied(&self) {
-        self.origin.has_pending_effects.store(false, Ordering::Relaxed);
+        self.origin.has_pending_effects.store(false, Ordering::Release);
     }
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use chronik_env::block::BlockPool;
 use chronik_env::net::Stream;
 use chronik_protocol::api::{Scheduling, by_key};
-use chronik_protocol::frame::{self, Frame};
+use chronik_protocol::frame::{self, Frame, FrameError};
 use chronik_protocol::peer::{PeerError, PeerRequest};
 use chronik_tls::{ClientChain, linger};
 use tokio::time::{Instant, Sleep};
@@ -29,9 +29,11 @@ use super::authentication::{self, SaslAuthenticator};
 use super::connections::ConnectionGuard;
 use super::input::{FrameReader, InputError, ReadStatus};
 use super::output::ResponseWriter;
-use super::pipeline::{PendingResponse, Pipeline};
+use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use crate::access::is_node;
 use crate::api::{self, Reply};
+use crate::cluster::NODE_CLIENT_ID;
+use crate::offload::offload;
 use crate::origin::Origin;
 use crate::time_slice::{TimeSlice, defer_wake};
 
@@ -269,6 +271,34 @@ async fn wait_for_revocation(
     pending().await
 }
 
+fn start_request(
+    network: &Arc<Network>,
+    origin: Origin,
+    parsed: Result<Frame, FrameError>,
+) -> (PendingResponse, Scheduling) {
+    match parsed {
+        Ok(Frame::Request(request)) => {
+            let (header, body) = *request;
+            let scheduling = by_key(header.api_key).map_or(Scheduling::Sequential, |api| api.scheduling);
+            match network.api.api() {
+                Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), scheduling),
+                None => {
+                    let network = network.clone();
+                    let response = async move { network.api.wait().await.handle(origin, header, body).await };
+                    // A request that waits for broker startup has not taken effect yet, so later requests must not
+                    // start before it completes.
+                    (PendingResponse::Running(Box::pin(response)), Scheduling::Sequential)
+                }
+            }
+        }
+        Ok(Frame::NewerApiVersions { correlation_id }) => {
+            (PendingResponse::Ready(api::unsupported_api_versions(correlation_id).into()), Scheduling::Sequential)
+        }
+        // The close is queued like a response, so responses to earlier requests are still sent.
+        Err(e) => (PendingResponse::Ready(Reply::Close(e.to_string()).into()), Scheduling::Sequential),
+    }
+}
+
 impl Drop for Connection {
     fn drop(&mut self) {
         self.network.requests.remove_connection(self.origin.connection_id, self.charged_bytes);
@@ -425,6 +455,9 @@ impl Connection {
     fn poll_responses(&mut self, cx: &mut Context<'_>) -> bool {
         let has_queued_request = self.requests.has_waiting() || self.input.buffered_bytes() > 0;
         self.origin.has_queued_request.store(has_queued_request, Ordering::Relaxed);
+        if self.origin.has_pending_effects.load(Ordering::Acquire) {
+            self.requests.poll_newest(cx);
+        }
         let mut progress = false;
         while self.closing.is_none()
             && let Some(handled) = self.requests.poll_response(cx)
@@ -485,7 +518,7 @@ impl Connection {
         if !self.may_start_request() {
             return false;
         }
-        let Some(frame) = self.requests.pop_startable(self.origin.has_pending_effects.load(Ordering::Relaxed)) else {
+        let Some(frame) = self.requests.pop_startable(self.origin.has_pending_effects.load(Ordering::Acquire)) else {
             return false;
         };
         let bytes = frame.len();
@@ -518,29 +551,37 @@ impl Connection {
         Some(PendingResponse::Ready(Reply::Close(error.to_string()).into()))
     }
 
+    /// Starts a client's request. A large request is decoded and handled on a bulk thread.
     fn handle_client_request(&self, frame: Bytes) -> (PendingResponse, Scheduling) {
-        match frame::parse_request(frame) {
-            Ok(Frame::Request(request)) => {
-                let (header, body) = *request;
-                let scheduling = by_key(header.api_key).map_or(Scheduling::Sequential, |api| api.scheduling);
-                let origin = self.origin.clone();
-                match self.network.api.api() {
-                    Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), scheduling),
-                    None => {
-                        let network = self.network.clone();
-                        let response = async move { network.api.wait().await.handle(origin, header, body).await };
-                        // A request that waits for broker startup has not taken effect yet, so later requests must not
-                        // start before it completes.
-                        (PendingResponse::Running(Box::pin(response)), Scheduling::Sequential)
-                    }
-                }
-            }
-            Ok(Frame::NewerApiVersions { correlation_id }) => {
-                (PendingResponse::Ready(api::unsupported_api_versions(correlation_id).into()), Scheduling::Sequential)
-            }
-            // The close is queued like a response, so responses to earlier requests are still sent.
-            Err(e) => (PendingResponse::Ready(Reply::Close(e.to_string()).into()), Scheduling::Sequential),
+        let origin = self.origin.clone();
+        if let Some(parsed) = frame::parse_small_request(frame.clone()) {
+            return start_request(&self.network, origin, Ok(parsed));
         }
+        if self.is_from_follower(&frame) {
+            return start_request(&self.network, origin, frame::parse_request(frame));
+        }
+        let (network, is_long_poll) = (self.network.clone(), scheduling_of(&frame) == Scheduling::LongPoll);
+        // The pipeline does not count the frame of a long-polling request, but this frame may have to wait.
+        let charge = is_long_poll.then(|| network.requests.charge(frame.len()));
+        let response = async move {
+            offload(&network.env).await;
+            let (response, _) = start_request(&network, origin, frame::parse_request(frame));
+            drop(charge);
+            match response {
+                PendingResponse::Ready(handled) => handled,
+                PendingResponse::Running(handled) => handled.await,
+            }
+        };
+        // The request has not taken effect when it starts, so it cannot be pipelined.
+        let scheduling = if is_long_poll { Scheduling::LongPoll } else { Scheduling::Sequential };
+        (PendingResponse::Running(Box::pin(response)), scheduling)
+    }
+
+    /// Returns whether another broker sent the frame. Replication must not wait behind the large requests of clients.
+    fn is_from_follower(&self, frame: &Bytes) -> bool {
+        let config = self.network.settings.config();
+        frame::has_client_id(frame, NODE_CLIENT_ID)
+            && is_node(&config, &self.network.peers.image(), &config.inter_broker.brokers, &self.origin)
     }
 
     /// Handles an inter-node request, or closes the connection if the peer is not authorized as a node.

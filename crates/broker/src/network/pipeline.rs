@@ -11,7 +11,8 @@ use chronik_env::net::BoxFuture;
 use chronik_protocol::api::{Scheduling, by_key};
 use chronik_protocol::{frame, peer};
 
-use crate::api::HandledRequest;
+use crate::api::{HandledRequest, Reply};
+use crate::offload;
 
 /// The total size of in-flight requests at which a connection stops starting new ones.
 const MAX_PENDING_BYTES: usize = 16 * 1024 * 1024;
@@ -42,7 +43,8 @@ pub(super) enum PendingResponse {
 impl InFlightRequest {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let PendingResponse::Running(future) = &mut self.response {
-            match future.as_mut().poll(cx) {
+            let abandoned = || Reply::Close("the request failed unexpectedly".to_owned()).into();
+            match offload::poll(future, cx, abandoned) {
                 Poll::Ready(handled) => self.response = PendingResponse::Ready(handled),
                 Poll::Pending => return Poll::Pending,
             }
@@ -52,7 +54,7 @@ impl InFlightRequest {
 }
 
 /// Returns how requests of the frame's API are scheduled. Unknown APIs are handled sequentially.
-fn scheduling_of(frame: &[u8]) -> Scheduling {
+pub(super) fn scheduling_of(frame: &[u8]) -> Scheduling {
     match frame::api_key(frame) {
         Some(peer::API_KEY) => Scheduling::Pipelined,
         key => key.and_then(by_key).map_or(Scheduling::Sequential, |api| api.scheduling),
@@ -133,6 +135,13 @@ impl Pipeline {
         }
         self.pending_bytes += pending.bytes;
         self.pending.push_back(pending);
+    }
+
+    /// Polls the most recently started request, so that it can take effect before the earlier ones have completed.
+    pub(super) fn poll_newest(&mut self, cx: &mut Context<'_>) {
+        if let Some(request) = self.pending.back_mut() {
+            let _ = request.poll(cx);
+        }
     }
 
     /// Polls the oldest in-flight request and returns its response if it has completed.

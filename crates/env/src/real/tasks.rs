@@ -1,12 +1,13 @@
-//! The threads and signal handling of the process. Three kinds of thread each run a single-threaded async runtime: the
-//! workers, one thread for the controller and the metadata quorum, and one for TLS and SASL handshakes. Each
-//! [`Pool`] has its own threads for blocking I/O.
+//! The threads and signal handling of the process. Four kinds of thread each run a single-threaded async runtime: the
+//! workers, one thread for the controller and the metadata quorum, one for TLS and SASL handshakes, and the threads for
+//! expensive requests. Each [`Pool`] has its own threads for blocking I/O.
 
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
@@ -25,6 +26,9 @@ pub struct RealTasks {
     workers: Vec<Handle>,
     control: Handle,
     handshake: Handle,
+    bulk: Vec<Handle>,
+    /// The number of futures spawned on the bulk threads, which take turns.
+    bulk_spawned: AtomicUsize,
     queues: Vec<(Pool, Arc<JobQueue>)>,
     running: Mutex<ThreadHandles>,
 }
@@ -39,7 +43,7 @@ struct ThreadHandles {
 }
 
 impl RealTasks {
-    /// Starts the threads `worker-N`, `control` and `handshake`, and the threads of each [`Pool`].
+    /// Starts the threads `worker-N`, `control`, `handshake` and `bulk-N`, and the threads of each [`Pool`].
     ///
     /// # Errors
     ///
@@ -52,7 +56,10 @@ impl RealTasks {
             .collect::<io::Result<_>>()?;
         let control = start_runtime("control".to_owned(), &mut running)?;
         let handshake = start_runtime("handshake".to_owned(), &mut running)?;
-        handshake.spawn(async { lower_thread_priority() });
+        let bulk: Vec<_> = (0..(options.workers / 2).max(1))
+            .map(|n| start_runtime(format!("bulk-{n}"), &mut running))
+            .collect::<io::Result<_>>()?;
+        bulk.iter().chain([&handshake]).for_each(|thread| drop(thread.spawn(async { lower_thread_priority() })));
         let pools = [
             (Pool::Blocking, "blocking", BLOCKING_THREADS),
             (Pool::Metadata, "metadata", 1),
@@ -62,7 +69,8 @@ impl RealTasks {
             (Pool::DiskCheck, "disk-check", 1),
         ];
         let queues = pools.iter().map(|(pool, ..)| (*pool, Arc::default())).collect();
-        let tasks = RealTasks { workers, control, handshake, queues, running: Mutex::new(running) };
+        let bulk_spawned = AtomicUsize::new(0);
+        let tasks = RealTasks { workers, control, handshake, bulk, bulk_spawned, queues, running: Mutex::new(running) };
         for ((_, name, threads), (_, queue)) in pools.into_iter().zip(&tasks.queues) {
             for n in 0..threads.max(1) {
                 let queue = Arc::clone(queue);
@@ -119,6 +127,10 @@ impl Tasks for RealTasks {
         self.handshake.spawn(future);
     }
 
+    fn spawn_bulk(&self, future: BoxFuture<'static, ()>) {
+        self.bulk[self.bulk_spawned.fetch_add(1, Ordering::Relaxed) % self.bulk.len()].spawn(future);
+    }
+
     fn run_blocking(&self, job: Job) {
         self.run_on(Pool::Blocking, job);
     }
@@ -151,9 +163,9 @@ fn start_runtime(name: String, running: &mut ThreadHandles) -> io::Result<Handle
     Ok(handle)
 }
 
-/// Sets the calling thread's nice value to 10, which gives it about a tenth of a contended CPU. Handshakes then cannot
-/// starve the workers, but clients can still authenticate while the broker is busy. Only Linux has per-thread nice
-/// values. On other systems, or if the call fails, the priority is unchanged.
+/// Sets the calling thread's nice value to 10, which gives it about a tenth of a contended CPU. Its work then cannot
+/// starve the workers, but still makes progress while the broker is busy. Only Linux has per-thread nice values. On
+/// other systems, or if the call fails, the priority is unchanged.
 fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(10);

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use chronik_protocol::StrBytes;
 use chronik_protocol::api::RequestBody;
-use chronik_protocol::frame::{Frame, FrameError, RequestHeader, parse_request};
+use chronik_protocol::frame::{Frame, FrameError, RequestHeader, parse_request, parse_small_request};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
-use chronik_protocol::messages::produce_request::TopicProduceData;
+use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, TopicName};
 use chronik_protocol::request::{Request, encode};
 
@@ -30,6 +30,25 @@ fn fetch_of_100_000_topics_is_accepted() {
     let request = FetchRequest::default().with_topics((0..100_000).map(topic).collect());
     let (_, body) = parse(&request, 12).expect("the request should parse");
     assert_eq!(body, RequestBody::Fetch(request));
+}
+
+#[test]
+fn request_is_small_unless_it_has_many_fields_or_long_strings() {
+    fn is_small<R: Request>(request: &R) -> bool {
+        parse_small_request(encode(request, 12, 1, "client").expect("the request should encode").slice(4..)).is_some()
+    }
+    let metadata = |topics, name_bytes| {
+        let topic = MetadataRequestTopic::default().with_name(Some(name("x".repeat(name_bytes))));
+        MetadataRequest::default().with_topics(Some(vec![topic; topics]))
+    };
+    assert!(is_small(&metadata(1_000, 100)));
+    assert!([(5_000, 1), (1, 5_000), (100, 4_000)].iter().all(|(topics, bytes)| !is_small(&metadata(*topics, *bytes))));
+    let produce = |partitions, record_bytes| {
+        let partition = PartitionProduceData::default().with_records(Some(vec![0; record_bytes].into()));
+        let topic = TopicProduceData::default().with_partition_data(vec![partition; partitions]);
+        ProduceRequest::default().with_topic_data(vec![topic])
+    };
+    assert!(is_small(&produce(4, 1 << 20)) && is_small(&produce(5_000, 100)) && !is_small(&produce(50_000, 0)));
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use chronik_config::ConfigSource;
 use chronik_protocol::StrBytes;
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use tracing::warn;
 
@@ -111,13 +110,10 @@ fn level(
     }
 }
 
-/// Returns the error for a resource that appears more than once in a request.
-pub(super) fn duplicate_resource_error() -> AlterConfigError {
-    (ErrorCode::InvalidRequest, "Each resource must appear at most once.".into())
-}
-
 #[cfg(test)]
 mod tests {
+    use chronik_protocol::error::ErrorCode;
+
     use super::*;
 
     fn alter(broker_id: &str, operations: &[(&str, Operation)]) -> Result<Vec<LevelChange>, AlterConfigError> {

@@ -9,7 +9,7 @@ use chronik_config::{
     validate_dynamic, validate_group_overrides, validate_topic_overrides,
 };
 use chronik_metadata::Image;
-use chronik_metadata::request::{ConfigResource, ResourceChanges, SetConfigs};
+use chronik_metadata::request::{ConfigResource, MAX_CHANGES, ResourceChanges, SetConfigs};
 use chronik_protocol::error::ErrorCode;
 use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
@@ -50,19 +50,26 @@ pub(super) async fn alter_resources(
     replace: bool,
     validate_only: bool,
 ) -> Vec<Result<(), AlterConfigError>> {
+    // The size is checked before the lock is taken, because validation keeps all other config changes waiting.
+    let changes = |alteration: &ResourceAlteration| alteration.operations.as_ref().map_or(0, Vec::len).max(1);
+    if alterations.iter().map(changes).sum::<usize>() > MAX_CHANGES {
+        return vec![Err((SubmitError::TooLarge.code(), SubmitError::TooLarge.to_string())); alterations.len()];
+    }
     // APPEND and SUBTRACT read the current value and write it back later, so requests are serialized.
     let lock = cx.broker.config_lock.clone().lock_owned().await;
     let image = cx.broker.controller.image();
     let mut results: Vec<Option<Result<(), AlterConfigError>>> = Vec::with_capacity(alterations.len());
     let mut resources = Vec::new();
-    let duplicate_loggers = duplicate_logger_resources(&alterations);
+    let mut seen = BTreeSet::new();
+    let duplicates: BTreeSet<_> =
+        alterations.iter().map(resource_key).filter(|key| !seen.insert(key.clone())).collect();
     for alteration in alterations {
+        if duplicates.contains(&resource_key(&alteration)) {
+            results.push(Some(Err(invalid_request("Each resource must appear at most once.".into()))));
+            continue;
+        }
         if alteration.resource_type == BROKER_LOGGER && !replace {
-            let result = match duplicate_loggers.contains(&alteration.resource_name) {
-                true => Err(broker_loggers::duplicate_resource_error()),
-                false => alter_loggers(cx, &alteration, validate_only),
-            };
-            results.push(Some(result));
+            results.push(Some(alter_loggers(cx, &alteration, validate_only)));
             continue;
         }
         match validate(cx, &image, alteration, replace) {
@@ -113,13 +120,11 @@ fn missing_result_error() -> AlterConfigError {
     (ErrorCode::UnknownServerError, "the controller returned no result for this resource".into())
 }
 
-fn duplicate_logger_resources(alterations: &[ResourceAlteration]) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    let logger_names = alterations
-        .iter()
-        .filter(|alteration| alteration.resource_type == BROKER_LOGGER)
-        .map(|alteration| &alteration.resource_name);
-    logger_names.filter(|name| !names.insert(*name)).cloned().collect()
+/// Returns the type and name of a resource, with a broker ID in its canonical spelling.
+fn resource_key(alteration: &ResourceAlteration) -> (i8, String) {
+    let ResourceAlteration { resource_type, resource_name, .. } = alteration;
+    let broker_id = resource_name.parse::<i32>().ok().filter(|_| [BROKER, BROKER_LOGGER].contains(resource_type));
+    (*resource_type, broker_id.map_or_else(|| resource_name.clone(), |id| id.to_string()))
 }
 
 fn alter_loggers(

@@ -1,6 +1,8 @@
 //! Handler for CreateTopics (19). The controller processes the whole request atomically and returns one result per
 //! topic.
 
+use std::collections::BTreeMap;
+
 use chronik_config::{Scope, describe_topic, validate_topic_overrides};
 use chronik_metadata::request::{CreateTopicResult, CreateTopics, CreatedTopic, NewTopic};
 use chronik_protocol::error::ErrorCode;
@@ -46,13 +48,13 @@ pub(crate) async fn handle(cx: &Context<'_>, request: CreateTopicsRequest) -> Cr
             Err(message) => results.push(error_result(&topic.name, ErrorCode::InvalidConfig, message)),
         }
     }
-    let configs: Vec<_> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
+    let configs: BTreeMap<_, _> = topics.iter().map(|t| (t.name.clone(), t.configs.clone())).collect();
     let request = CreateTopics { topics, validate_only: request.validate_only, defaults };
     match cx.broker.controller.create_topics(request).await {
         Ok(created) => results.extend(created.into_iter().map(|r| topic_result(cx, r, &configs))),
         Err(e) => {
             let code = e.code();
-            results.extend(configs.iter().map(|(name, _)| error_result(name, code, e.to_string())));
+            results.extend(configs.keys().map(|name| error_result(name, code, e.to_string())));
         }
     }
     CreateTopicsResponse::default().with_topics(results)
@@ -103,13 +105,13 @@ fn error_result(name: &str, error: ErrorCode, message: String) -> CreatableTopic
 fn topic_result(
     cx: &Context<'_>,
     result: CreateTopicResult,
-    configs: &[(String, Vec<(String, String)>)],
+    configs: &BTreeMap<String, Vec<(String, String)>>,
 ) -> CreatableTopicResult {
     let CreatedTopic { topic_id, num_partitions, replication_factor } = match result.result {
         Ok(created) => created,
         Err(e) => return error_result(&result.name, e.code(), e.to_string()),
     };
-    let overrides = configs.iter().find(|(name, _)| *name == result.name).map_or(&[][..], |(_, configs)| configs);
+    let overrides = configs.get(&result.name).map_or(&[][..], Vec::as_slice);
     // The topic ID is nil if the request was `validate_only`.
     if !topic_id.is_nil() {
         warn_about_ignored_configs(Scope::Topic, &result.name, overrides.iter().map(|(k, v)| (k.as_str(), v.as_str())));

@@ -24,19 +24,26 @@ use crate::handlers::admin::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRIC
 use crate::handlers::text;
 use crate::topics::META;
 
+/// The maximum number of groups and client metrics subscriptions in one request. Every name has default configs to
+/// describe, so the size of the cluster does not limit the response.
+const MAX_IMPLICIT_RESOURCES: usize = 10_000;
+
 pub(crate) fn handle(cx: &Context<'_>, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut implicit_resources) = (BTreeSet::new(), 0);
     // Duplicate resources are described only once, so that a small request cannot produce a huge response.
     let resources = request.resources.iter().filter(|r| seen.insert((r.resource_type, &r.resource_name)));
     let results = resources.map(|resource| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        let is_requested = |name: &str| match &resource.configuration_keys {
-            // As in Kafka, an empty key list requests all keys.
-            Some(keys) if !keys.is_empty() => keys.iter().any(|k| **k == *name),
-            _ => true,
-        };
+        implicit_resources += usize::from([GROUP, CLIENT_METRICS].contains(&resource.resource_type));
+        if implicit_resources > MAX_IMPLICIT_RESOURCES {
+            let message = "too many groups or client metrics subscriptions in one request";
+            return result.with_error_code(ErrorCode::PolicyViolation.code()).with_error_message(Some(text(message)));
+        }
+        let keys: BTreeSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
+        // As in Kafka, an empty key list requests all keys.
+        let is_requested = |name: &str| keys.is_empty() || keys.contains(name);
         if resource.resource_type == BROKER_LOGGER {
             return match broker_loggers::describe(cx, &resource.resource_name, is_requested) {
                 Ok(configs) => result.with_error_message(None).with_configs(configs),

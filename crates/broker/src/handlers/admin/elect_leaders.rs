@@ -49,16 +49,16 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
     let mut results = BTreeMap::<TopicName, Vec<PartitionResult>>::new();
     let is_for_all_partitions = request.topic_partitions.is_none();
     let mut partitions = BTreeSet::new();
-    for requested in request.topic_partitions.clone().into_iter().flatten() {
-        for index in requested.partitions {
-            let metadata = image.topic(&requested.topic).filter(|topic| topic.partition(index).is_some());
-            match metadata {
+    for requested in request.topic_partitions.iter().flatten() {
+        let (topic, mut unknown) = (image.topic(&requested.topic), Vec::new());
+        for &index in &requested.partitions {
+            match topic.filter(|topic| topic.partition(index).is_some()) {
                 Some(topic) => drop(partitions.insert((topic.id, index))),
-                None => {
-                    let (error, reason) = (ErrorCode::UnknownTopicOrPartition, "No such topic or partition.");
-                    results.entry(requested.topic.clone()).or_default().push(result(index, error, reason));
-                }
+                None => unknown.push(result(index, ErrorCode::UnknownTopicOrPartition, "No such topic or partition.")),
             }
+        }
+        if !unknown.is_empty() {
+            results.entry(requested.topic.clone()).or_default().append(&mut unknown);
         }
     }
     let election = ElectLeaders { unclean, partitions: (!is_for_all_partitions).then_some(partitions) };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
-use regex::Regex;
+use regex_syntax::ast::parse::Parser;
 
 /// The transaction state names that Kafka accepts as filters.
 const STATES: [&str; 8] = [
@@ -21,7 +21,8 @@ const STATES: [&str; 8] = [
 
 pub(crate) fn handle(request: ListTransactionsRequest) -> ListTransactionsResponse {
     let response = ListTransactionsResponse::default();
-    if request.transactional_id_pattern.is_some_and(|pattern| Regex::new(&pattern).is_err()) {
+    // The pattern is only parsed, because compiling a short pattern can take minutes.
+    if request.transactional_id_pattern.is_some_and(|pattern| Parser::new().parse(&pattern).is_err()) {
         return response.with_error_code(ErrorCode::InvalidRegularExpression.code());
     }
     let unknown: BTreeSet<_> = request.state_filters.into_iter().filter(|state| !STATES.contains(&&**state)).collect();

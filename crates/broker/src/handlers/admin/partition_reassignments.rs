@@ -13,6 +13,7 @@ use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
 };
+use chronik_protocol::types::MAX_TOPIC_NAME;
 use tracing::info;
 
 use super::Context;
@@ -27,8 +28,10 @@ pub(crate) async fn alter(
         .with_allow_replication_factor_change(allow_replication_factor_change)
         .with_error_message(None);
     let reassignments = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| Reassignment {
-            topic: topic.name.to_string(),
+        // The name is copied for every partition. If it is too long for a topic, a prefix is just as unknown.
+        let name: String = topic.name.chars().take(MAX_TOPIC_NAME + 1).collect();
+        topic.partitions.iter().map(move |partition| Reassignment {
+            topic: name.clone(),
             partition: partition.partition_index,
             replicas: partition.replicas.as_ref().map(|ids| ids.iter().map(|id| id.0).collect()),
         })

@@ -57,26 +57,33 @@ impl CacheableMetadata<'_> {
 }
 
 impl AllTopics<'_> {
-    /// Returns the encoded response body, from the cache if the key matches.
-    fn encode(&self, base: &MetadataResponse, version: i16) -> Result<Bytes, ProtoError> {
-        let key = AllTopicsCacheKey {
+    fn key(&self, base: &MetadataResponse, version: i16) -> AllTopicsCacheKey {
+        AllTopicsCacheKey {
             version,
             base: base.clone(),
             operations: self.operations,
             changed_at: self.image.topics_version().max(self.image.partitions_version()),
             epoch: self.image.epoch(),
-        };
-        if let Some(cached) = &*self.cache.0.load()
-            && cached.0 == key
-        {
-            return Ok(cached.1.clone());
+        }
+    }
+
+    /// Returns the encoded response body if it is cached.
+    pub(super) fn cached(&self, base: &MetadataResponse, version: i16) -> Option<Bytes> {
+        let cached = self.cache.0.load();
+        cached.as_ref().filter(|cached| cached.0 == self.key(base, version)).map(|cached| cached.1.clone())
+    }
+
+    /// Returns the encoded response body, from the cache if the key matches.
+    fn encode(&self, base: &MetadataResponse, version: i16) -> Result<Bytes, ProtoError> {
+        if let Some(body) = self.cached(base, version) {
+            return Ok(body);
         }
         let topics = metadata::describe_all_topics(&self.image, base.controller_id, self.operations);
         let mut body = Vec::new();
         base.clone().with_topics(topics).encode(&mut body, version)?;
         body.shrink_to_fit();
         let body = Bytes::from(body);
-        self.cache.0.store(Some(Arc::new((key, body.clone()))));
+        self.cache.0.store(Some(Arc::new((self.key(base, version), body.clone()))));
         Ok(body)
     }
 }

@@ -9,12 +9,16 @@ use crate::access::AuditedChanges;
 use crate::handlers::charge_topic_creation;
 use crate::topics::is_internal;
 
+/// The maximum number of topics that one request tries to create. The client asks again for the remaining ones.
+const MAX_ATTEMPTS: usize = 1_000;
+
 /// Creates the missing topics of one Metadata request sequentially.
 #[derive(Default)]
 pub(super) struct AutoCreator {
     /// Whether a request to the controller to auto-create a topic has failed. The remaining topics are then not
     /// created, because each attempt could take seconds.
     controller_failed: bool,
+    attempts: usize,
 }
 
 impl AutoCreator {
@@ -22,6 +26,10 @@ impl AutoCreator {
     pub(super) async fn create(&mut self, cx: &Context<'_>, name: &str) -> Result<(), ErrorCode> {
         if self.controller_failed {
             return Err(ErrorCode::LeaderNotAvailable);
+        }
+        self.attempts += 1;
+        if self.attempts > MAX_ATTEMPTS {
+            return Err(ErrorCode::UnknownTopicOrPartition);
         }
         let topic =
             NewTopic { name: name.to_owned(), num_partitions: -1, replication_factor: -1, ..NewTopic::default() };

@@ -19,18 +19,21 @@ const CLUSTER_METADATA: &str = "__cluster_metadata";
 const FIRST_WITH_DIRECTORIES: i16 = 2;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    let log = describe_metadata_log(cx).await;
+    // The log is described only once, so that a small request cannot produce a huge response.
+    let mut log = Some(describe_metadata_log(cx).await);
     let topics = request.topics.into_iter().map(|topic| {
         let is_log = [CLUSTER_METADATA, META].contains(&topic.topic_name.as_str());
-        let partitions = topic.partitions.into_iter().map(|partition| match partition.partition_index {
-            0 if is_log => log.clone(),
-            index => PartitionData::default()
-                .with_partition_index(index)
-                .with_error_code(ErrorCode::UnknownTopicOrPartition.code())
-                .with_error_message(None)
-                .with_leader_id(BrokerId(-1))
-                .with_leader_epoch(-1)
-                .with_high_watermark(-1),
+        let partitions = topic.partitions.into_iter().filter_map(|partition| match partition.partition_index {
+            0 if is_log => log.take(),
+            index => Some(
+                PartitionData::default()
+                    .with_partition_index(index)
+                    .with_error_code(ErrorCode::UnknownTopicOrPartition.code())
+                    .with_error_message(None)
+                    .with_leader_id(BrokerId(-1))
+                    .with_leader_epoch(-1)
+                    .with_high_watermark(-1),
+            ),
         });
         TopicData::default().with_partitions(partitions.collect()).with_topic_name(topic.topic_name)
     });

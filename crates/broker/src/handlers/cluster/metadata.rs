@@ -17,6 +17,7 @@ use super::Context;
 use super::all_topics::{AllTopics, CacheableMetadata};
 use super::auto_create::AutoCreator;
 use crate::handlers::{operations, text, wire_ids, wire_name};
+use crate::offload::offload_if_many;
 use crate::topics;
 
 /// Converts the empty topic list of a v0 request, which means all topics, to the null that later versions use. Must run
@@ -53,6 +54,10 @@ pub(crate) async fn handle<'a>(cx: &Context<'a>, request: MetadataRequest) -> Ca
         .with_topics(topics)
         .with_cluster_authorized_operations(operations::on_cluster(request.include_cluster_authorized_operations));
     let all = wants_all_topics.then_some(AllTopics { image, operations, cache: &cx.broker.all_topics });
+    let is_filtered = cx.access.is_some_and(|access| !access.is_super_user());
+    if let Some(all) = all.as_ref().filter(|all| is_filtered || all.cached(&response, cx.version()).is_none()) {
+        offload_if_many(&cx.broker.env, all.image.partition_count() as usize).await;
+    }
     CacheableMetadata { response, all }
 }
 

@@ -27,6 +27,7 @@ use crate::backpressure::FetchReservation;
 use crate::handlers::data::fetch_session::{FetchKind, LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
 use crate::handlers::wire_name;
 use crate::metrics::TopicTraffic;
+use crate::offload::offload_if_many;
 use crate::origin::Origin;
 use crate::partitions::Waiter;
 use crate::partitions::{NO_EPOCH, Readable, batch_headers};
@@ -312,6 +313,10 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
     targets.collect_changes();
     let pending = targets.pending();
     cx.broker.metrics.record_partition_checks(pending.len());
+    if !params.is_node {
+        // In a session, even a small request can have many partitions to read.
+        offload_if_many(&cx.broker.env, pending.len()).await;
+    }
     let fetch_cx = FetchContext::new(cx, targets, params);
     let mut result = FetchResult::empty(cx, params);
     let clock = &*cx.broker.env.clock;

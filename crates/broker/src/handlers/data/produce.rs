@@ -36,6 +36,9 @@ const RETRIABLE_ERRORS: [ErrorCode; 6] = [
     ErrorCode::NotEnoughReplicas,
     ErrorCode::KafkaStorageError,
 ];
+/// The decompressed size in bytes up to which a batch is validated on a worker. A few kilobytes can expand to a batch
+/// that takes far longer.
+const MAX_WORKER_BATCH_BYTES: usize = 4 << 20;
 
 pub(crate) enum ProduceReply {
     Response(ProduceResponse),
@@ -144,7 +147,7 @@ async fn append_all(
     let image = cx.broker.controller.image();
     let clock = &*cx.broker.env.clock;
     let mut appended: Vec<PendingTopic> = Vec::with_capacity(topics.len());
-    let mut time_slice = TimeSlice::start(clock);
+    let (mut time_slice, mut max_bytes) = (TimeSlice::start(clock), MAX_WORKER_BATCH_BYTES);
     for topic in topics {
         let found = if cx.version() >= FIRST_WITH_TOPIC_IDS {
             topics::find_by_id(&image, topic.topic_id)
@@ -156,10 +159,15 @@ async fn append_all(
             cx.yield_if_expired(&mut time_slice, clock).await;
             let (index, records) = (data.index, data.records.unwrap_or_default());
             let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
-            let pending = match cx.origin.sequence_gaps.take(key, &records) {
+            let mut pending = match cx.origin.sequence_gaps.take(key, &records) {
                 Some(error) => Err(reject(error, Some("the producer's previous batch was rejected".into()))),
-                None => append_partition(cx, &found, index, &records, acks),
+                None => append_partition(cx, &found, index, &records, acks, max_bytes),
             };
+            if max_bytes < usize::MAX && pending.as_ref().is_err_and(|e| e.error == ErrorCode::MessageTooLarge) {
+                cx.offload(&cx.broker.env).await;
+                max_bytes = usize::MAX;
+                pending = append_partition(cx, &found, index, &records, acks, max_bytes);
+            }
             if let Err(rejection) = &pending
                 && RETRIABLE_ERRORS.contains(&rejection.error)
             {
@@ -180,6 +188,7 @@ fn append_partition(
     index: i32,
     records: &Bytes,
     acks: Result<Acks, ErrorCode>,
+    max_decompressed_bytes: usize,
 ) -> Result<PendingPartition, ProduceRejection> {
     let acks = acks.map_err(|error| reject(error, None))?;
     let topic = match found {
@@ -201,7 +210,8 @@ fn append_partition(
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
     let now_ms = cx.broker.env.clock.wall_ms();
     let config = partition.config();
-    let rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
+    let mut rules = produce_rules(&cx.broker.settings.config(), &config, cx.version());
+    rules.max_decompressed_bytes = rules.max_decompressed_bytes.min(max_decompressed_bytes);
     let size = records.len();
     let batch = validate::validate(records, &rules, now_ms).map_err(|e| invalid(&e))?;
     if batch.header.is_transactional() {

@@ -1,5 +1,8 @@
 //! Handler for ListGroups (16), with optional filters by group state (KIP-518) and group type (KIP-848).
 
+use std::collections::BTreeSet;
+
+use chronik_protocol::StrBytes;
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 
@@ -7,15 +10,14 @@ use super::Context;
 use crate::handlers::text;
 
 pub(crate) fn handle(cx: &Context<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
-    let matches_filter = |filter: &[chronik_protocol::StrBytes], value: &str| {
-        filter.is_empty() || filter.iter().any(|entry| entry.eq_ignore_ascii_case(value))
-    };
+    let to_set = |filter: &[StrBytes]| BTreeSet::from_iter(filter.iter().map(|entry| entry.to_ascii_lowercase()));
+    let (types, states) = (to_set(&request.types_filter), to_set(&request.states_filter));
+    let matches_filter =
+        |filter: &BTreeSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
     let mut groups = Vec::new();
     for group_id in cx.broker.groups.ids() {
         let Some(listed) = cx.broker.groups.listing(&group_id) else { continue };
-        if matches_filter(&request.types_filter, listed.group_type)
-            && matches_filter(&request.states_filter, listed.state)
-        {
+        if matches_filter(&types, listed.group_type) && matches_filter(&states, listed.state) {
             groups.push(
                 ListedGroup::default()
                     .with_group_id(GroupId(text(group_id)))

@@ -26,7 +26,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
     // `topics` collects the error of each partition that fails validation, such as an unknown topic. These checks do
     // not depend on the group's state.
     let mut topics = Vec::with_capacity(request.topics.len());
-    let mut commits = Vec::with_capacity(request.topics.len());
+    // Only the last offset of each partition is kept, so that repeats add no work for the controller.
+    let mut commits = BTreeMap::<_, BTreeMap<_, _>>::new();
     for topic in request.topics {
         let topic_metadata = if by_topic_id { image.topic_by_id(topic.topic_id) } else { image.topic(&topic.name) };
         let check = |partition: &OffsetCommitRequestPartition| {
@@ -41,14 +42,16 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
         let errors: Vec<_> =
             topic.partitions.iter().map(|partition| (partition.partition_index, check(partition))).collect();
         let valid = topic.partitions.into_iter().zip(&errors).filter(|(_, (_, error))| error.is_none());
-        let offsets: Vec<_> = valid.map(|(partition, _)| new_offset(partition)).collect();
-        if let Some(topic_metadata) = topic_metadata.filter(|_| !offsets.is_empty()) {
-            commits.push((topic_metadata.id, offsets));
+        if let Some(topic_metadata) = topic_metadata {
+            for (partition, _) in valid {
+                commits.entry(topic_metadata.id).or_default().insert(partition.partition_index, new_offset(partition));
+            }
         }
         let topic_id = topic_metadata.map_or(topic.topic_id, |topic_metadata| topic_metadata.id);
         topics.push((topic.name, topic_id, errors));
     }
     let retention_ms = Some(request.retention_time_ms).filter(|ms| cx.version() <= LAST_WITH_RETENTION && *ms >= 0);
+    let commits = commits.into_iter().map(|(id, offsets)| (id, offsets.into_values().collect())).collect();
     let commit = CommitOffsets { group_id: request.group_id.to_string(), topics: commits, retention_ms };
     let committer = Committer {
         member_id: &request.member_id,

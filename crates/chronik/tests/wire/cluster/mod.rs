@@ -16,3 +16,4 @@ mod reassignments;
 mod repair;
 mod replicas;
 mod secured;
+mod worst_case;

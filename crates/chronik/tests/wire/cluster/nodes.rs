@@ -186,6 +186,17 @@ impl Nodes {
         is_ready(self.node(id).http)
     }
 
+    /// Returns the CPU time of a node's threads whose name starts with `prefix`. It is 0 on systems other than Linux.
+    pub fn cpu_seconds(&self, id: i32, prefix: &str) -> f64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.node(id).pid())).into_iter().flatten().flatten();
+        let nanoseconds = threads.filter_map(|thread| {
+            let read = |name| fs::read_to_string(thread.path().join(name)).ok();
+            read("comm").filter(|name| name.starts_with(prefix))?;
+            read("schedstat")?.split(' ').next()?.parse::<f64>().ok()
+        });
+        nanoseconds.sum::<f64>() / 1e9
+    }
+
     /// Returns a node's output from all of its runs so far.
     pub fn log(&self, id: i32) -> String {
         fs::read_to_string(&self.node(id).log).expect("node log should be readable")

@@ -9,6 +9,7 @@ mod authorization;
 mod client;
 mod consume;
 mod group_offsets;
+mod limits;
 mod offsets;
 mod produce;
 mod quotas;

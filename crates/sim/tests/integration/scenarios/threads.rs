@@ -5,9 +5,13 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::scenarios::client::{Client, EARLIEST, LATEST, disk, fetch_request, numbered, read_back, unclean_count};
+use crate::scenarios::client::{
+    Client, EARLIEST, LATEST, disk, fetch_request, numbered, produce_request, read_back, unclean_count,
+};
 use chronik_env::fs::Disk;
 use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, Gate, SimDisk};
+use chronik_protocol::batch::Compression;
+use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::messages::DescribeLogDirsRequest;
 use chronik_sim::threads::{Threaded, WORKERS, on_threads};
 
@@ -378,6 +382,66 @@ fn long_fetch_yields_to_other_connections_between_partitions() {
         drop(second);
         assert_eq!(fetched.await.expect("failed to receive the response").responses.len(), 2);
         threaded.broker.shutdown().await;
+    });
+}
+
+/// Blocks `request` in a disk `call` on the log of topic `t`, and asserts that every worker still serves its clients.
+fn assert_leaves_its_worker<F>(call: DiskCall, request: impl FnOnce(Client) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let disk = disk();
+    let disk_handle = disk.clone();
+    on_threads(&disk, &[], async move |threaded| {
+        let mut clients = client_per_worker(&threaded).await;
+        let mut expensive = client(&threaded).await;
+        expensive.create("t", &[]).await;
+        expensive.produce_all("t", &numbered("value", 0..1)).await;
+        let gate = disk_handle.block_calls(call, LOG_OF_T);
+        let answered = tokio::spawn(request(expensive));
+        until("the request reaches the log", || gate.blocked_calls() > 0).await;
+        for client in &mut clients {
+            assert_eq!(client.fetch("other", 0).await, (0, numbered("value", 0..1)));
+        }
+        drop(gate);
+        answered.await.expect("the request should succeed");
+        threaded.broker.shutdown().await;
+    });
+}
+
+#[test]
+fn request_with_many_fields_leaves_its_worker() {
+    assert_leaves_its_worker(DiskCall::Read, async |mut client| {
+        let mut request = fetch_request("t", 0, 0);
+        request.topics = vec![request.topics[0].clone(); 10_000];
+        assert_eq!(client.call(&request, 11).await.responses[0].partitions[0].high_watermark, 1);
+    });
+}
+
+#[test]
+fn fetch_of_many_partitions_leaves_its_worker() {
+    assert_leaves_its_worker(DiskCall::Read, async |mut client| {
+        let mut request = fetch_request("t", 0, 0);
+        let first = request.topics[0].partitions[0].clone();
+        request.topics[0].partitions = (0..5_000).map(|index| first.clone().with_partition(index)).collect();
+        assert_eq!(client.call(&request, 4).await.responses[0].partitions.len(), 5_000);
+    });
+}
+
+#[test]
+fn offset_lookup_by_timestamp_leaves_its_worker() {
+    assert_leaves_its_worker(DiskCall::Read, async |mut client| assert_eq!(client.offset("t", 0).await, 0));
+}
+
+#[test]
+fn batch_that_decompresses_to_many_megabytes_leaves_its_worker() {
+    assert_leaves_its_worker(DiskCall::Write, async |mut client| {
+        let mut builder = BatchBuilder::new().compression(Compression::Zstd, None);
+        builder.push(0, None, Some(&vec![0; 8 << 20]), &[]);
+        let mut request = produce_request("t", 1, "");
+        request.topic_data[0].partition_data[0].records = builder.build().ok();
+        let response = &client.call(&request, 9).await.responses[0].partition_responses[0];
+        assert_eq!((response.error_code, response.base_offset), (0, 1));
     });
 }
 
