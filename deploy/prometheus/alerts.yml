@@ -37,6 +37,14 @@ groups:
           description: >-
             Free space is below log.dirs.min.free.bytes, or the disk is full. Delete topics or records, reduce
             retention, or enlarge the disk. The broker resumes automatically; do not restart it.
+      - alert: ChronikSlowDisk
+        expr: chronik_data_dir_slow > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow or has stalled"
+          description: >-
+            Fsyncs take longer than log.dirs.slow.sync.ms. The node is fenced if most other disks are much faster. Check
+            the storage device. The node resumes automatically when the disk recovers.
       - alert: ChronikDiskFillingUp
         expr: chronik_data_dir_free_bytes / chronik_data_dir_total_bytes < 0.1
         for: 5m

@@ -84,6 +84,8 @@ mod time_slice;
 
 mod origin;
 
+mod state;
+
 mod stop;
 
 pub mod fault_injection;

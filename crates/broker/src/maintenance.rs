@@ -1,11 +1,11 @@
 //! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing, ISR shrinking, leader
 //! elections, and expiry of offsets and delegation tokens.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_env::Env;
+use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::request::{ElectLeaders, Request};
 use chronik_quorum::ControllerHandle;
@@ -23,6 +23,8 @@ use crate::stop::Stop;
 /// Interval of the frequent checks, such as free disk space and ISR lag. It is also the minimum interval for
 /// compaction, scrubbing and token expiry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the disk's fsync latency is sampled.
+const LATENCY_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The broker components that the periodic tasks use.
 pub(crate) struct MaintenanceContext {
@@ -40,16 +42,41 @@ pub(crate) struct MaintenanceContext {
 /// Starts the periodic disk check. It starts with the heartbeats, before the other tasks, because heartbeats report the
 /// disk state and the rest of startup may be waiting for disk space.
 pub(crate) fn start_disk_check(broker: &Arc<MaintenanceContext>) {
-    schedule_blocking(broker, Pool::DiskCheck, Arc::default(), CHECK_INTERVAL, |broker| {
-        broker.dir.check_in_place();
-        if let Some(free_bytes) = broker.controller.log().take_disk_full_free_bytes() {
-            broker.dir.disk_space().record_write_error(&io::ErrorKind::StorageFull.into(), || free_bytes);
+    let timer = Arc::<SyncTimer>::default();
+    let checks = timer.clone();
+    let check = move |broker: Arc<MaintenanceContext>| {
+        let (started_ms, timer, shared) = (timer.start(broker.env.clock.monotonic_ms()), timer.clone(), broker.clone());
+        let checked = blocking_on(&*broker.env.tasks, Pool::DiskCheck, move || check_disk(&shared));
+        async move {
+            checked.await;
+            timer.finish(started_ms, broker.env.clock.monotonic_ms());
         }
-        broker.dir.check_space(broker.settings.config().min_free_bytes);
-        if broker.controller.log().has_failed() {
-            broker.dir.fail("the metadata log has failed; see the earlier log messages");
-        }
-    });
+    };
+    schedule_with_delay(broker, |_| CHECK_INTERVAL, check);
+    // Sampling is a separate task, because the disk check does not return while the disk is stalled.
+    let sample = move |broker: Arc<MaintenanceContext>| {
+        let timers = [&*checks, &broker.controller.log().metrics().flushes];
+        broker.dir.sample_latency(timers, broker.settings.config().slow_sync_ms);
+        std::future::ready(())
+    };
+    schedule_with_delay(broker, |_| LATENCY_SAMPLE_INTERVAL, sample);
+}
+
+fn check_disk(broker: &MaintenanceContext) {
+    let (dir, log) = (&broker.dir, broker.controller.log());
+    let is_in_place = dir.check_in_place();
+    if let Some(free_bytes) = log.take_disk_full_free_bytes() {
+        dir.record_disk_full(free_bytes);
+    }
+    let config = broker.settings.config();
+    dir.check_space(config.min_free_bytes);
+    if log.has_failed() {
+        dir.fail("the metadata log has failed; see the earlier log messages");
+    }
+    // A standalone broker leaves an idle disk alone, because no other broker could take over.
+    if is_in_place && !dir.has_failed() && config.slow_sync_ms > 0 && log.image().brokers().nth(1).is_some() {
+        dir.probe();
+    }
 }
 
 /// Starts the broker's periodic tasks, except for the disk check. They run on the async runtime that also runs the

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_config::{BrokerConfig, Settings};
@@ -36,6 +35,7 @@ use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts
 use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide, recover};
 use crate::quotas::ClientQuotas;
 use crate::settings::{LiveSettings, Loggers};
+use crate::state::{Event, Phase, SharedState};
 use crate::stop::Stop;
 use metadata::StartedMetadata;
 
@@ -50,7 +50,6 @@ pub struct Broker {
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
     lifecycle: Arc<BrokerLifecycle>,
-    ready: Arc<AtomicBool>,
     stopping: watch::Sender<bool>,
     /// The bound addresses, in the order of the configured listeners.
     addresses: Vec<SocketAddr>,
@@ -113,13 +112,12 @@ impl Broker {
         // Only `settings` reflects dynamic changes. `config` keeps the values from startup.
         let settings = Arc::new(LiveSettings::new(settings, config.clone()));
         let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
-        let (isolated, is_fenced_for_disk) = (watch::Sender::new(false), watch::Sender::new(false));
+        let state = SharedState::default();
         let network = Arc::new(Network {
             env: env.clone(),
             settings: settings.clone(),
             tls,
-            is_isolated: isolated.subscribe(),
-            is_fenced_for_disk: is_fenced_for_disk.subscribe(),
+            state: state.clone(),
             node_accounts: NodeAccounts::new(&config, &env.random),
             identity_providers,
             audit: audit.clone(),
@@ -156,7 +154,6 @@ impl Broker {
         let config = settings.config();
         dir.check_space(config.min_free_bytes);
 
-        let ready = Arc::new(AtomicBool::new(false));
         let metrics = Arc::new(Metrics::default());
         let fetch_sessions = Arc::new(FetchSessions::new(config.max_fetch_sessions, env.random.clone()));
         // This lock is held while a blocking thread scans all logs for a request, so that such scans run one at a time.
@@ -230,8 +227,7 @@ impl Broker {
             responses,
             metrics: metrics.clone(),
             log_scan_lock,
-            ready: ready.clone(),
-            is_isolated: isolated.subscribe(),
+            state: state.clone(),
             append_times: Default::default(),
         });
         let maintenance_context = Arc::new(MaintenanceContext {
@@ -281,11 +277,8 @@ impl Broker {
             node,
             broker_epoch,
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
-            disk: dir.subscribe(),
-            is_fenced_for_disk,
-            isolated,
-            is_shutting_down: AtomicBool::new(false),
-            fatal_error: watch::Sender::new(None),
+            dir: dir.clone(),
+            state: state.clone(),
         });
         maintenance::start_disk_check(&maintenance_context);
         lifecycle.start(Stop::new(&stopping));
@@ -301,9 +294,8 @@ impl Broker {
         network.api.open(api.clone());
         audit_topic.start(Stop::new(&stopping));
         maintenance::start(&maintenance_context);
-        ready.store(true, Ordering::Release);
-        let broker =
-            Broker { network, api, dir, controller, partitions, lifecycle, ready, stopping, addresses, http_address };
+        state.apply(Event::Enter(Phase::Running));
+        let broker = Broker { network, api, dir, controller, partitions, lifecycle, stopping, addresses, http_address };
         Ok(Arc::new(broker))
     }
 
@@ -313,7 +305,7 @@ impl Broker {
         // Audit events that are still queued after the timeout appear only in the broker's log output.
         let _ = tokio::time::timeout(AUDIT_DRAIN_TIMEOUT, self.network.audit.wait_until_stored()).await;
         self.lifecycle.controlled_shutdown().await;
-        self.ready.store(false, Ordering::Release);
+        self.network.state.apply(Event::Enter(Phase::ShuttingDown));
         self.stopping.send_replace(true);
         self.partitions.set_stopping();
         let partitions = self.partitions.clone();

@@ -81,6 +81,8 @@ pub struct BrokerConfig {
     pub accepted_metadata_end: Option<i64>,
     /// `log.dirs.min.free.bytes`. 0 disables the free space check.
     pub min_free_bytes: u64,
+    /// `log.dirs.slow.sync.ms`. 0 disables the check for a slow disk.
+    pub slow_sync_ms: u64,
     /// Number of sample windows for client quotas, and the length of each window in seconds.
     pub quota_windows: (usize, i64),
     /// Number of sample windows for the controller mutation quota (KIP-599), and the length of each window in seconds.
@@ -248,6 +250,7 @@ impl BrokerConfig {
             data_dir: data_dir(settings)?,
             accepted_metadata_end: optional_limit(settings, "metadata.log.accept.end.offset"),
             min_free_bytes: get_u64(settings, "log.dirs.min.free.bytes"),
+            slow_sync_ms: get_u64(settings, "log.dirs.slow.sync.ms"),
             quota_windows: quota_windows(settings, "quota.window.num", "quota.window.size.seconds"),
             controller_quota_windows: quota_windows(
                 settings,

@@ -424,26 +424,23 @@ impl Engine {
         self.after_step();
     }
 
-    /// Transfers leadership to the voter with the longest log, but only if a majority of voters are responsive and have
-    /// flushed more entries than this node. Does nothing if a transfer is already in progress.
+    /// Returns the voter with the longest log, if this node is the leader and a majority of voters are responsive and
+    /// have flushed more entries than it has. Returns `None` while a leadership transfer is in progress.
     ///
-    /// A leader that cannot write to its disk calls this. Its followers still receive heartbeats, so they would never
-    /// elect a replacement themselves.
-    pub fn transfer_to_voter_ahead(&mut self) {
+    /// A leader that cannot write to its disk transfers leadership to that voter. Its followers still receive
+    /// heartbeats, so they would never elect a replacement themselves.
+    pub fn voter_ahead(&self) -> Option<MemberId> {
         let progress = self.progress();
-        let Some(own) = progress.iter().find(|peer| peer.member == self.options.id) else { return };
+        let own = progress.iter().find(|peer| peer.member == self.options.id)?;
         let members = self.node.raft.prs();
         let is_ahead = |peer: &&Progress| {
             let is_responsive = peer.silent_ticks < self.options.election_ticks as u64;
             is_responsive && peer.log_end > own.log_end && members.conf().voters().contains(peer.member)
         };
         let ahead = progress.iter().filter(is_ahead);
-        if self.node.raft.lead_transferee.is_none()
-            && members.has_quorum(&ahead.clone().map(|peer| peer.member).collect())
-            && let Some(furthest) = ahead.min_by_key(|peer| Reverse(peer.log_end))
-        {
-            self.transfer(furthest.member);
-        }
+        let can_transfer = self.node.raft.lead_transferee.is_none()
+            && members.has_quorum(&ahead.clone().map(|peer| peer.member).collect());
+        ahead.min_by_key(|peer| Reverse(peer.log_end)).filter(|_| can_transfer).map(|peer| peer.member)
     }
 
     /// Notifies the Raft state machine that `write` and all earlier batches of writes have been flushed to disk.

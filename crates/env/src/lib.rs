@@ -36,6 +36,7 @@ pub mod net;
 pub mod random;
 pub mod real;
 pub mod sim_disk;
+pub mod sync_timer;
 pub mod task;
 
 use std::sync::Arc;

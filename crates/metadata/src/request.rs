@@ -575,6 +575,22 @@ pub struct BrokerHeartbeat {
     /// The state of the broker's disk.
     #[serde(default)]
     pub disk: DiskState,
+    /// The latency of the broker's recent fsyncs.
+    #[serde(default)]
+    pub sync_latency: SyncLatency,
+}
+
+/// The range of a broker's fsync latency over the last four seconds. An fsync that has not returned counts with its
+/// age.
+///
+/// The controller compares one broker's `sustained_ms` with the `peak_ms` of the others. If all disks slow down at
+/// once, every peak rises four seconds before any sustained latency does, so no broker stands out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncLatency {
+    /// The lowest latency in milliseconds if the disk is slow (`log.dirs.slow.sync.ms`), and otherwise 0.
+    pub sustained_ms: u64,
+    /// The highest latency in milliseconds.
+    pub peak_ms: u64,
 }
 
 /// The state of a broker's disk, ordered from best to worst.
@@ -607,7 +623,7 @@ pub struct HeartbeatResponse {
     #[serde(default)]
     #[serde(rename = "differs_from")]
     pub majority_fingerprint: Option<Fingerprint>,
-    /// Whether the controller is fencing the broker because its disk is full or has failed. The response carries this
+    /// Whether the controller is fencing the broker because its disk is full, slow or failed. The response carries this
     /// because the broker may be unable to write the fencing record to its own metadata log.
     #[serde(default)]
     #[serde(rename = "is_relieved")]

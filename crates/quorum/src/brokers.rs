@@ -35,7 +35,10 @@ pub(crate) fn report_changes(
         match silence_ms(node) {
             _ if !broker.fenced => tracing::info!(node, "broker unfenced"),
             None => {
-                tracing::info!(node, "broker fenced: it is shutting down or has exited, or its disk is full or failed")
+                tracing::info!(
+                    node,
+                    "broker fenced: it is shutting down or has exited, or its disk is full, slow or failed"
+                )
             }
             Some(ms) => {
                 tracing::warn!(node, "broker fenced: no heartbeat for {ms} ms");

@@ -154,12 +154,15 @@ pub fn has_controller(cluster_id: &str, responses: &[(String, Option<DiscoveryIn
 /// without contact with a controller.
 ///
 /// Returns true if this node cannot reach a majority of the quorum members. Also returns true if a member reports an
-/// active controller, because this node is then cut off from that controller.
+/// active controller, because this node is then cut off from that controller. The exception is that this node knows
+/// that `controller` and can reach it, in which case the controller is only slow.
 ///
 /// `responses` has each member's response to a discovery request, or `None` if the member did not respond.
-pub fn is_isolated(image: &Image, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
+pub fn is_isolated(image: &Image, controller: Option<BrokerId>, responses: &[(String, Option<DiscoveryInfo>)]) -> bool {
     let reached = || responses_from_cluster(image.cluster_id(), responses);
-    2 * reached().count() <= responses.len() || reached().any(|response| response.controller.is_some())
+    let is_cut_off = reached().any(|response| response.controller.is_some())
+        && !reached().any(|response| Some(response.node_id) == controller);
+    2 * reached().count() <= responses.len() || is_cut_off
 }
 
 fn responses_from_cluster<'a>(

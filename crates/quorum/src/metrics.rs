@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chronik_env::sync_timer::SyncTimer;
 use chronik_protocol::types::LeaderEpoch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -33,6 +34,8 @@ pub struct QuorumMetrics {
     pub replaced_replicas: AtomicU64,
     /// The number of this broker's heartbeats that received no response from a controller.
     pub unanswered_heartbeats: AtomicU64,
+    /// The timer for the writes and fsyncs of this node's metadata log.
+    pub flushes: SyncTimer,
     leadership: Mutex<LeaderHistory>,
     forwarded: Mutex<BTreeMap<(Lane, &'static str), ForwardStats>>,
 }

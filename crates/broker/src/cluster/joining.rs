@@ -81,21 +81,23 @@ impl JoiningNode {
         }
     }
 
-    /// Contacts every quorum member and returns whether this node is isolated. Call this only while this node knows of
-    /// no active controller.
-    ///
-    /// The node is isolated if it cannot reach a majority of the members. It is also isolated if another member knows
-    /// of an active controller, because this node is then cut off from that controller.
+    /// Contacts every quorum member and returns whether this node is isolated (see [`formation::is_isolated`]). Call
+    /// this only while heartbeats go unanswered. `controller` is the node that this node believes to be the controller.
     ///
     /// # Errors
     ///
     /// Returns the reason why this node must stop if another member has newer metadata in which this node is no longer
     /// a member.
-    pub(crate) async fn is_isolated(&self, image: &Image, peers: &Peers) -> Result<bool, String> {
+    pub(crate) async fn is_isolated(
+        &self,
+        image: &Image,
+        controller: Option<i32>,
+        peers: &Peers,
+    ) -> Result<bool, String> {
         let Some(own_member) = self.member(image) else { return Ok(false) };
         let responses = peers.discover(&member_addresses(image)).await;
         formation::detect_removal(own_member.member_id, image, &responses)
-            .map_or(Ok(formation::is_isolated(image, &responses)), Err)
+            .map_or(Ok(formation::is_isolated(image, controller, &responses)), Err)
     }
 
     /// Returns the reason why this node must stop if the metadata image records its removal from the cluster.

@@ -2,22 +2,23 @@
 //! detection of isolation and removal, and controlled shutdown.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::error::HeartbeatError;
 use chronik_metadata::record::QuorumMember;
-use chronik_metadata::request::{BrokerHeartbeat, DiskState, HeartbeatResponse};
+use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse};
 use chronik_quorum::ControllerHandle;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::Reconciler;
 use super::joining::JoiningNode;
 use super::peers::Peers;
+use crate::directory::DataDir;
+use crate::state::{Event, ISOLATION_TIMEOUT_MS, Phase, Session, SharedState};
 use crate::stop::Stop;
 
 /// Heartbeat interval while the broker is fenced, gets no response from the controller, or is in controlled shutdown.
@@ -29,9 +30,8 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that controlled shutdown waits for a controller to respond, and that a transfer of quorum leadership
 /// waits for the new leader to take over. It is short because there is no controller when all nodes stop together.
 const NO_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long this node goes without an active controller before it checks whether it is isolated or was removed from the
-/// cluster. The check then repeats at the same interval. The value is longer than an election takes.
-const ISOLATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the broker looks at whether its heartbeats are being answered.
+const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Manager of this broker's session with the controller, like Kafka's `BrokerLifecycleManager`.
 pub(crate) struct BrokerLifecycle {
@@ -43,23 +43,15 @@ pub(crate) struct BrokerLifecycle {
     pub(crate) broker_epoch: i64,
     /// Value of `broker.heartbeat.interval.ms`.
     pub(crate) heartbeat_interval: Duration,
-    pub(crate) disk: watch::Receiver<DiskState>,
-    /// Whether the controller has fenced this broker because its disk accepts no writes. The value comes from heartbeat
-    /// responses, because a broker that cannot write its metadata log may never see the fencing record.
-    pub(crate) is_fenced_for_disk: watch::Sender<bool>,
-    /// Whether this node is isolated from the rest of the cluster. While it is, subscribers are notified again every
-    /// `ISOLATION_TIMEOUT`.
-    pub(crate) isolated: watch::Sender<bool>,
-    pub(crate) is_shutting_down: AtomicBool,
-    /// The reason why this broker must stop, or `None` while it may keep running.
-    pub(crate) fatal_error: watch::Sender<Option<String>>,
+    pub(crate) dir: Arc<DataDir>,
+    pub(crate) state: SharedState,
 }
 
 impl BrokerLifecycle {
     /// Waits until the data directory has failed. Never completes if no other broker is registered, because a
     /// standalone broker keeps serving reads.
     pub(crate) async fn wait_for_disk_failure(&self) {
-        let has_failed = self.disk.clone().wait_for(|state| *state == DiskState::Failed).await.is_ok();
+        let has_failed = self.dir.subscribe().wait_for(|health| health.has_failed).await.is_ok();
         if !has_failed || self.controller.image().brokers().nth(1).is_none() {
             std::future::pending().await
         }
@@ -68,63 +60,60 @@ impl BrokerLifecycle {
     /// Waits until this broker must stop because it was removed from the cluster or its metadata diverged, and returns
     /// the reason.
     pub(crate) async fn wait_for_fatal_error(&self) -> String {
-        let mut fatal_error = self.fatal_error.subscribe();
-        let reason = fatal_error.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        reason.unwrap_or_default()
+        self.state.wait_for(|state| state.fatal_error.is_some()).await;
+        self.state.get().fatal_error.clone().unwrap_or_default()
     }
 
     /// Spawns the tasks that send heartbeats and detect isolation and removal until the broker stops. Call this after
     /// log recovery.
     pub(crate) fn start(self: &Arc<Self>, mut stop: Stop) {
-        let (lifecycle, mut monitor_stop) = (self.clone(), stop.clone());
-        self.env.tasks.spawn_control(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = monitor_stop.wait() => {}
-                () = lifecycle.watch_for_isolation() => {}
-                () = lifecycle.watch_for_removal() => {}
-            }
-        }));
         let lifecycle = self.clone();
         self.env.tasks.spawn_control(Box::pin(async move {
-            let (mut images, mut disk) = (lifecycle.controller.subscribe(), lifecycle.disk.clone());
-            // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes a
-            // quorum member.
+            let run = async {
+                // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes
+                // a quorum member.
+                let _ = lifecycle.controller.subscribe().wait_for(|image| lifecycle.node.is_member(image)).await;
+                tokio::join!(biased; lifecycle.send_heartbeats(), lifecycle.watch_for_isolation());
+            };
             tokio::select! {
                 biased;
-                () = stop.wait() => return,
-                _ = images.wait_for(|image| lifecycle.node.is_member(image)) => {}
-            }
-            loop {
-                let before = lifecycle.controller.image();
-                // The heartbeat reports the offset of the metadata that this broker has applied, so wait briefly for
-                // pending metadata changes to be applied first.
-                let _ = timeout(HEARTBEAT_RETRY_INTERVAL, lifecycle.reconciler.wait_until_caught_up()).await;
-                let delay = lifecycle.run_heartbeat_round().await;
-                let is_drained = lifecycle.controller.image().is_drained(lifecycle.node.node_id);
-                if is_drained || *lifecycle.is_fenced_for_disk.borrow() {
-                    lifecycle.transfer_leadership().await;
-                }
-                sleep(HEARTBEAT_RETRY_INTERVAL.min(delay)).await;
-                // The next heartbeat is sent early in three cases:
-                // - The controller has changed, and the new one has no broker sessions yet.
-                // - A broker's state has changed. A broker that is shutting down waits until all brokers report that
-                //   they have applied the change.
-                // - This node needs to be promoted to voter or to update its address.
-                let needs_heartbeat = |image: &Arc<Image>| {
-                    image.epoch() != before.epoch()
-                        || !image.shares_brokers(&before)
-                        || lifecycle.node.membership_update(image).is_some()
-                };
-                tokio::select! {
-                    biased;
-                    () = stop.wait() => return,
-                    _ = images.wait_for(needs_heartbeat) => {}
-                    Ok(()) = disk.changed() => {}
-                    () = sleep(delay.saturating_sub(HEARTBEAT_RETRY_INTERVAL)) => {}
-                }
+                () = stop.wait() => {}
+                _ = async { tokio::join!(biased; lifecycle.watch_for_removal(), run) } => {}
             }
         }));
+    }
+
+    async fn send_heartbeats(&self) {
+        let (mut images, mut disk) = (self.controller.subscribe(), self.dir.subscribe());
+        let mut leader = self.controller.log().subscribe_leader();
+        loop {
+            let before = self.controller.image();
+            leader.mark_unchanged();
+            // The heartbeat reports the offset of the metadata that this broker has applied, so wait briefly for
+            // pending metadata changes to be applied first.
+            let _ = timeout(HEARTBEAT_RETRY_INTERVAL, self.reconciler.wait_until_caught_up()).await;
+            let delay = self.run_heartbeat_round().await;
+            let is_fenced_for_disk = self.state.get().session == Session::FencedForDisk;
+            if is_fenced_for_disk || self.controller.image().is_drained(self.node.node_id) {
+                self.transfer_leadership().await;
+            }
+            sleep(HEARTBEAT_RETRY_INTERVAL.min(delay)).await;
+            // The next heartbeat is sent early in four cases:
+            // - The controller has changed, and the new one has no broker sessions yet.
+            // - A broker's state has changed. A broker that is shutting down waits until all brokers report that they
+            //   have applied the change.
+            // - This node needs to be promoted to voter or to update its address.
+            // - The health of the disk has changed.
+            let needs_heartbeat =
+                |image: &Arc<Image>| !image.shares_brokers(&before) || self.node.membership_update(image).is_some();
+            tokio::select! {
+                biased;
+                Ok(()) = leader.changed() => {}
+                _ = images.wait_for(needs_heartbeat) => {}
+                Ok(()) = disk.changed() => {}
+                () = sleep(delay.saturating_sub(HEARTBEAT_RETRY_INTERVAL)) => {}
+            }
+        }
     }
 
     /// Waits until the metadata shows that this node was removed from the cluster, and then raises a fatal error. If
@@ -136,58 +125,54 @@ impl BrokerLifecycle {
         let reason = removed.ok().and_then(|image| self.node.removal_reason(&image));
         // If the broker is already shutting down, its removal from the cluster is not treated as a fatal error, so that
         // the shutdown finishes cleanly.
-        if let Some(reason) = reason.filter(|_| !self.is_shutting_down.load(Ordering::Relaxed)) {
+        if let Some(reason) = reason.filter(|_| !self.is_shutting_down()) {
             self.raise_fatal_error(reason);
         }
     }
 
-    /// Whenever no active controller is known, checks whether this node is cut off from the rest of the cluster. Raises
-    /// a fatal error if the node was removed from the cluster, because it would otherwise wait for a controller
+    /// While heartbeats go unanswered, asks the other quorum members whether this node is cut off from the cluster.
+    /// Raises a fatal error if the node was removed from the cluster, because it would otherwise wait for a controller
     /// forever.
     async fn watch_for_isolation(&self) {
-        let mut leader = self.controller.log().subscribe_leader();
         loop {
-            // An error means that the metadata log has closed because the broker is stopping.
-            if leader.wait_for(|leader| leader.controller.is_none()).await.is_err() {
-                return;
+            sleep(CONTACT_CHECK_INTERVAL).await;
+            if !self.state.get().needs_isolation_check(self.env.clock.monotonic_ms()) {
+                continue;
             }
-            tokio::select! {
-                biased;
-                _ = leader.wait_for(|leader| leader.controller.is_some()) => {}
-                reason = self.poll_members() => return self.raise_fatal_error(reason),
+            let controller = self.controller.log().leader().controller;
+            match self.node.is_isolated(&self.controller.image(), controller, &self.peers).await {
+                Ok(is_isolated) => self.report(Event::IsolationChecked { is_isolated }),
+                Err(reason) => return self.raise_fatal_error(reason),
             }
-            self.isolated.send_if_modified(std::mem::take);
+            sleep(Duration::from_millis(ISOLATION_TIMEOUT_MS)).await;
         }
     }
 
-    /// While no controller is known, polls the other quorum members every `ISOLATION_TIMEOUT` and records whether this
-    /// node is cut off from the cluster. Returns only if a member reports that this node was removed from the cluster;
-    /// the result is the reason to stop. The caller cancels it when a controller is known again.
-    async fn poll_members(&self) -> String {
-        loop {
-            sleep(ISOLATION_TIMEOUT).await;
-            // A broker that was fenced for a full or failed disk turns clients away so that they use other brokers.
-            // Without a controller, it cannot know whether other brokers still serve its partitions, so it stops
-            // turning clients away.
-            self.is_fenced_for_disk.send_if_modified(std::mem::take);
-            let is_isolated = match self.node.is_isolated(&self.controller.image(), &self.peers).await {
-                Ok(is_isolated) => is_isolated,
-                Err(reason) => return reason,
-            };
-            if !self.isolated.send_replace(is_isolated) && is_isolated {
-                warn!(
-                    "this node is isolated from the rest of the cluster, and other brokers may have taken over its \
-                     partitions; disconnecting clients so that they refresh their metadata. Check the network and \
-                     the other nodes"
-                );
-            }
+    /// Applies an event to the broker's state, and logs if the broker starts to disconnect its clients.
+    fn report(&self, event: Event) {
+        match self.state.apply(event) {
+            Some(Session::Isolated) => warn!(
+                "this node is isolated from the rest of the cluster, and other brokers may have taken over its \
+                 partitions; disconnecting clients so that they refresh their metadata. Check the network and the \
+                 other nodes"
+            ),
+            Some(Session::FencedForDisk) => warn!(
+                "disk full, slow or failed: this broker is fenced and is disconnecting its clients so that they use \
+                 other brokers. The broker resumes when a full disk has space or a slow disk recovers. If the disk \
+                 has failed, the broker stops and must be restarted"
+            ),
+            _ => {}
         }
+    }
+
+    fn is_shutting_down(&self) -> bool {
+        self.state.get().phase >= Phase::PendingControlledShutdown
     }
 
     /// Withdraws this node from the quorum and signals that the broker must stop.
     fn raise_fatal_error(&self, reason: String) {
         self.controller.log().mark_failed(reason.clone());
-        self.fatal_error.send_replace(Some(reason));
+        self.report(Event::FatalError(reason));
     }
 
     /// Waits up to `CLUSTER_FORMATION_TIMEOUT` until the expected nodes have joined and are unfenced, and no promotion
@@ -216,6 +201,7 @@ impl BrokerLifecycle {
             warn!("the controller rejected this node's request to become a voter or update its address: {error}");
         }
         match response {
+            Some(Ok(_)) if self.state.get().session == Session::FencedForDisk => HEARTBEAT_RETRY_INTERVAL,
             Some(Ok(HeartbeatResponse { is_fenced: false, .. })) => self.heartbeat_interval,
             Some(Err(error)) => {
                 error!(
@@ -232,30 +218,32 @@ impl BrokerLifecycle {
     /// no writes, or that its metadata differs from the majority's. Returns `None` if no controller responds within the
     /// heartbeat interval.
     async fn send_heartbeat(&self) -> Option<Result<HeartbeatResponse, HeartbeatError>> {
+        let (disk, sync_latency) = {
+            let health = self.dir.health();
+            (health.state(), health.sync_latency)
+        };
         let heartbeat = BrokerHeartbeat {
             broker_id: self.node.node_id,
             broker_epoch: self.broker_epoch,
             metadata_offset: self.reconciler.applied_offset(),
             want_fence: false,
-            want_shut_down: self.is_shutting_down.load(Ordering::Relaxed),
+            want_shut_down: self.is_shutting_down(),
             fingerprint: self.controller.log().fingerprint(),
-            disk: *self.disk.borrow(),
+            disk,
+            sync_latency,
         };
+        let sent_ms = self.env.clock.monotonic_ms();
         let Ok(Ok(response)) = timeout(self.heartbeat_interval, self.controller.heartbeat(heartbeat)).await else {
             self.controller.log().metrics().unanswered_heartbeats.fetch_add(1, Ordering::Relaxed);
+            self.report(Event::HeartbeatUnanswered { sent_ms });
             return None;
         };
-        let is_fenced_for_disk = response.as_ref().is_ok_and(|response| response.is_fenced_for_disk);
-        let has_changed = self
-            .is_fenced_for_disk
-            .send_if_modified(|current| std::mem::replace(current, is_fenced_for_disk) != is_fenced_for_disk);
-        if has_changed && is_fenced_for_disk {
-            warn!(
-                "disk full or failed: this broker is fenced and is disconnecting its clients so that they use other \
-                 brokers. If the disk is full, the broker resumes when space is freed; if it has failed, the broker \
-                 stops and must be restarted"
-            );
-        }
+        self.report(Event::HeartbeatAnswered {
+            now_ms: self.env.clock.monotonic_ms(),
+            is_fenced: response.as_ref().map_or(true, |response| response.is_fenced),
+            is_fenced_for_disk: response.as_ref().is_ok_and(|response| response.is_fenced_for_disk),
+            is_fenced_locally: self.controller.image().broker(self.node.node_id).is_none_or(|broker| broker.fenced),
+        });
         if let (Ok(HeartbeatResponse { majority_fingerprint: Some(majority), .. }), Some(local)) =
             (&response, heartbeat.fingerprint)
         {
@@ -274,7 +262,7 @@ impl BrokerLifecycle {
         if !self.node.is_member(&self.controller.image()) {
             return;
         }
-        self.is_shutting_down.store(true, Ordering::Relaxed);
+        self.report(Event::Enter(Phase::PendingControlledShutdown));
         let started_at = Instant::now();
         let mut last_response_at = started_at;
         while started_at.elapsed() < CONTROLLED_SHUTDOWN_TIMEOUT && last_response_at.elapsed() < NO_CONTROLLER_TIMEOUT {
@@ -296,7 +284,7 @@ impl BrokerLifecycle {
         let log = self.controller.log();
         let image = log.image();
         let mut leader = log.subscribe_leader();
-        let is_stopping = self.is_shutting_down.load(Ordering::Relaxed);
+        let is_stopping = self.is_shutting_down();
         let is_suitable =
             |id| is_stopping || image.broker(id).is_some_and(|broker| !broker.fenced && !broker.is_drained);
         let voters = image.quorum().filter(|member| member.role == QuorumMember::VOTER && is_suitable(member.node_id));

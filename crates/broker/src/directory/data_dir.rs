@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use chronik_env::Env;
-use chronik_env::fs::{self, DirLock, Disk};
+use chronik_env::fs::{self, DirLock, Disk, OpenMode};
+use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Job, Pool};
 use chronik_metadata::request::DiskState;
 use chronik_protocol::Uuid;
@@ -16,11 +16,13 @@ use chronik_storage::partition_metadata::{decode_id, encode_id};
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-use crate::directory::disk_space::DiskSpace;
+use crate::directory::disk_health::DiskHealth;
 use crate::directory::unclean::UncleanTracker;
 
 const META_PROPERTIES: &str = "meta.properties";
 const LOCK: &str = ".lock";
+/// Name of the file that the disk check writes and fsyncs. Its contents have no meaning.
+const PROBE: &str = ".probe";
 /// File names that may exist in a directory that still counts as new: file system artifacts, version control
 /// placeholders, and `secure`, which holds the credentials for joining a cluster.
 const ALLOWED_IN_NEW_DIRECTORY: [&str; 6] = [".DS_Store", ".gitignore", ".gitkeep", ".keep", "lost+found", "secure"];
@@ -135,13 +137,6 @@ pub struct Identity {
     pub directory_id: Uuid,
 }
 
-/// The reason why the data directory rejects produced records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unwritable {
-    Failed,
-    LowSpace,
-}
-
 /// An open, locked data directory.
 pub(crate) struct DataDir {
     env: Env,
@@ -152,11 +147,10 @@ pub(crate) struct DataDir {
     /// Whether the broker's previous run ended with a clean shutdown.
     was_clean: bool,
     unclean: UncleanTracker,
-    failed: AtomicBool,
-    low_space: AtomicBool,
-    /// The disk state as of the last free space check or failure.
-    state: watch::Sender<DiskState>,
-    disk_space: DiskSpace,
+    /// Subscribers are notified when the disk state changes, and when the disk becomes slow or stops being slow.
+    health: watch::Sender<DiskHealth>,
+    /// The timer for the fsyncs of partition logs that acknowledgments wait for.
+    log_syncs: SyncTimer,
     lock: Box<dyn DirLock>,
 }
 
@@ -215,10 +209,8 @@ impl DataDir {
             format,
             was_clean,
             unclean,
-            failed: AtomicBool::new(false),
-            low_space: AtomicBool::new(false),
-            state: watch::Sender::default(),
-            disk_space: DiskSpace::default(),
+            health: watch::Sender::default(),
+            log_syncs: SyncTimer::default(),
             lock,
         })
     }
@@ -283,22 +275,46 @@ impl DataDir {
         self.env.tasks.run_on(Pool::Sync, job);
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::Acquire)
+    /// Runs an fsync that acknowledgments wait for, and includes its duration in the disk's latency.
+    pub(crate) fn time_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
+        let started_ms = self.log_syncs.start(self.env.clock.monotonic_ms());
+        let result = sync();
+        self.log_syncs.finish(started_ms, self.env.clock.monotonic_ms());
+        result
     }
 
-    pub(crate) fn is_low_on_space(&self) -> bool {
-        self.low_space.load(Ordering::Acquire)
+    /// Returns the health of the disk. Do not hold the result across an `await` or a write.
+    pub(crate) fn health(&self) -> watch::Ref<'_, DiskHealth> {
+        self.health.borrow()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<DiskHealth> {
+        self.health.subscribe()
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.health().has_failed
+    }
+
+    /// Changes the health, and returns the value of `observe` afterward if the change has affected it.
+    fn update<T: PartialEq>(&self, change: impl FnOnce(&mut DiskHealth), observe: fn(&DiskHealth) -> T) -> Option<T> {
+        let mut changed = None;
+        self.health.send_if_modified(|health| {
+            let before = observe(health);
+            change(health);
+            changed = Some(observe(health)).filter(|after| *after != before);
+            changed.is_some()
+        });
+        changed
     }
 
     /// Marks the directory as failed after a write or fsync error. No further write is acknowledged until the broker
     /// restarts and recovers its logs.
     pub(crate) fn fail(&self, reason: &str) {
-        if !self.failed.swap(true, Ordering::AcqRel) {
+        if self.update(|health| health.has_failed = true, |health| health.has_failed).is_some() {
             error!(dir = %self.path.display(),
                 "the data directory has failed and rejects all further writes; resolve the cause, then restart the \
                  broker to recover its logs. Cause: {reason}");
-            self.publish_state();
         }
     }
 
@@ -315,80 +331,65 @@ impl DataDir {
         !has_moved
     }
 
-    /// Returns an error if the directory has failed or its free space is below `log.dirs.min.free.bytes`.
-    pub(crate) fn check_writable(&self) -> Result<(), Unwritable> {
-        if self.has_failed() {
-            Err(Unwritable::Failed)
-        } else if self.is_low_on_space() {
-            Err(Unwritable::LowSpace)
-        } else {
-            Ok(())
-        }
-    }
-
     /// Records that a write failed for lack of disk space or file descriptors. Blocks the calling thread.
     pub(crate) fn record_write_error(&self, error: &io::Error) {
-        self.disk_space
-            .record_write_error(error, || self.env.disk.space(&self.path).map_or(0, |space| space.free_bytes));
-    }
-
-    /// Returns the tracker of disk-full errors.
-    pub(crate) fn disk_space(&self) -> &DiskSpace {
-        &self.disk_space
-    }
-
-    /// Returns the reason why writes are being rejected, or `None` if they are accepted.
-    pub(crate) fn unwritable_reason(&self) -> Option<&'static str> {
-        match self.check_writable() {
-            Err(Unwritable::Failed) => Some("the data directory has failed"),
-            Err(_) => Some("free disk space is below log.dirs.min.free.bytes"),
-            Ok(()) => self.disk_space.is_full().then_some("the disk is full"),
+        if fs::is_disk_full(error) {
+            self.record_disk_full(self.env.disk.space(&self.path).map_or(0, |space| space.free_bytes));
         }
     }
 
-    /// Polls the free disk space and publishes the disk state. Below `min_free_bytes`, produce requests are rejected
-    /// and out-of-sync replicas stop fetching.
+    /// Records that a write failed on a full disk that had `free_bytes` free.
+    pub(crate) fn record_disk_full(&self, free_bytes: u64) {
+        self.update(|health| health.record_disk_full(free_bytes), DiskHealth::state);
+    }
+
+    /// Polls the free disk space and logs changes of the disk state. Below `min_free_bytes`, produce requests are
+    /// rejected and out-of-sync replicas stop fetching. Blocks the calling thread.
     pub(crate) fn check_space(&self, min_free_bytes: u64) {
-        match self.env.disk.space(&self.path) {
-            Ok(space) => {
-                self.disk_space.poll(space.free_bytes, self.env.clock.monotonic_ms());
-                let low = space.free_bytes < min_free_bytes;
-                if low != self.low_space.swap(low, Ordering::AcqRel) {
-                    if low {
-                        warn!(
-                            free_bytes = space.free_bytes,
-                            min_free_bytes,
-                            "free disk space is below log.dirs.min.free.bytes: rejecting produce requests and \
-                             pausing out-of-sync replicas until space is freed"
-                        );
-                    } else {
-                        info!(
-                            free_bytes = space.free_bytes,
-                            "free disk space is back above log.dirs.min.free.bytes: accepting produce requests"
-                        );
-                    }
-                }
-            }
-            Err(e) => warn!(dir = %self.path.display(), "cannot determine the free disk space: {e}"),
+        let free_bytes = match self.env.disk.space(&self.path) {
+            Ok(space) => space.free_bytes,
+            Err(e) => return warn!(dir = %self.path.display(), "cannot determine the free disk space: {e}"),
+        };
+        let (now_ms, was_full) = (self.env.clock.monotonic_ms(), self.health().state() == DiskState::Full);
+        let state = self.update(|health| health.poll_space(free_bytes, min_free_bytes, now_ms), DiskHealth::state);
+        if was_full && state.is_some_and(|state| state < DiskState::Full) {
+            info!(free_bytes, "the disk is no longer full: accepting writes again");
         }
-        self.publish_state();
+        match state {
+            Some(DiskState::Full) => warn!(free_bytes, "disk full: writes are rejected until space is freed"),
+            Some(DiskState::Low) => warn!(
+                free_bytes,
+                min_free_bytes,
+                "free disk space is below log.dirs.min.free.bytes: rejecting produce requests and pausing \
+                 out-of-sync replicas until space is freed"
+            ),
+            Some(DiskState::Writable) if !was_full => {
+                info!(free_bytes, "free disk space is back above log.dirs.min.free.bytes: accepting produce requests")
+            }
+            _ => {}
+        }
     }
 
-    /// Returns a receiver for the current disk state and its changes.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<DiskState> {
-        self.state.subscribe()
+    /// Writes and fsyncs one byte, so that the caller can measure the disk while no log is being written. Errors are
+    /// ignored, because the next write to a log reports them. Blocks the calling thread.
+    pub(crate) fn probe(&self) {
+        let file = self.env.disk.open(&self.path.join(PROBE), OpenMode::Create);
+        let _ = file.and_then(|file| file.write_all_at(&[b"\n"], 0).and_then(|()| file.sync_data()));
     }
 
-    fn publish_state(&self) {
-        self.state.send_if_modified(|state| {
-            let new_state = match self.check_writable() {
-                Err(Unwritable::Failed) => DiskState::Failed,
-                _ if self.disk_space.is_full() => DiskState::Full,
-                Err(_) => DiskState::Low,
-                Ok(()) => DiskState::Writable,
-            };
-            std::mem::replace(state, new_state) != new_state
-        });
+    /// Samples the fsync latency, which is the highest of the partition logs and `others`, and logs if the disk has
+    /// become slow or has recovered. `slow_ms` is `log.dirs.slow.sync.ms`.
+    pub(crate) fn sample_latency(&self, others: [&SyncTimer; 2], slow_ms: u64) {
+        let now_ms = self.env.clock.monotonic_ms();
+        let latency_ms =
+            others.iter().fold(self.log_syncs.latency_ms(now_ms), |ms, timer| ms.max(timer.latency_ms(now_ms)));
+        match self.update(|health| health.sample_latency(latency_ms, slow_ms, now_ms), DiskHealth::is_slow) {
+            Some(true) => warn!(dir = %self.path.display(), latency_ms,
+                "the disk is slow or has stalled: fsyncs have taken longer than log.dirs.slow.sync.ms={slow_ms} for \
+                 several seconds. Check the storage device"),
+            Some(false) => info!(dir = %self.path.display(), latency_ms, "the disk is no longer slow"),
+            None => {}
+        }
     }
 
     /// Writes the clean shutdown marker, which lets the next start skip log recovery. This must be the last write to

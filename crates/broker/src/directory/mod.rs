@@ -4,13 +4,14 @@
 
 mod checkpoints;
 mod data_dir;
-mod disk_space;
+mod disk_health;
 mod log_dirs;
 mod strays;
 mod unclean;
 
 pub(crate) use checkpoints::Checkpoints;
-pub(crate) use data_dir::{DataDir, Unwritable};
+pub(crate) use data_dir::DataDir;
 pub use data_dir::{DataDirError, Identity};
+pub(crate) use disk_health::Unwritable;
 pub(crate) use log_dirs::LogDirs;
 pub(crate) use strays::{STRAY_TOPIC_ID, Stray, Strays};

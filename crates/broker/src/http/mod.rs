@@ -8,7 +8,6 @@ mod scrape;
 mod server;
 mod snapshot;
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use chronik_env::{Env, net, task};
 use chronik_quorum::ControllerHandle;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 
 use self::caller::Caller;
 use self::exposition::Format;
@@ -33,6 +32,7 @@ use crate::metrics::Metrics;
 use crate::network::{Connections, Network};
 use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
+use crate::state::SharedState;
 
 /// The time limit for collecting metrics, after which `/metrics` returns 503.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,10 +54,7 @@ pub(crate) struct MonitoredBroker {
     /// Lock that lets only one metrics scrape at a time scan the partition logs, because the scan occupies a thread of
     /// the blocking pool.
     pub(crate) log_scan_lock: Arc<Mutex<()>>,
-    /// Whether the broker has finished starting and is not shutting down.
-    pub(crate) ready: Arc<AtomicBool>,
-    /// Whether this node is isolated from the rest of the cluster.
-    pub(crate) is_isolated: watch::Receiver<bool>,
+    pub(crate) state: SharedState,
     /// The record append times that the previous scrape looked up, cached for computing consumer lag in seconds.
     pub(crate) append_times: parking_lot::Mutex<AppendTimes>,
 }
@@ -90,16 +87,13 @@ async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Handles the readiness probe. Returns 503 with the reason if the broker rejects writes, is still recovering, or is
-/// isolated from the cluster.
+/// Handles the readiness probe. Returns 503 with the reason if the broker rejects writes, is starting or stopping, or
+/// is fenced or isolated.
 async fn readyz(State(broker): State<HttpState>) -> (StatusCode, String) {
     let Some(broker) = broker.get() else { return (STARTING.0, STARTING.1.to_owned()) };
-    match broker.dir.unwritable_reason() {
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("writes are rejected: {reason}\n")),
-        None if !broker.ready.load(Ordering::Acquire) => (StatusCode::SERVICE_UNAVAILABLE, "recovering\n".to_owned()),
-        None if *broker.is_isolated.borrow() => {
-            (StatusCode::SERVICE_UNAVAILABLE, "isolated from the rest of the cluster\n".to_owned())
-        }
+    let disk_reason = broker.dir.health().unready_reason();
+    match disk_reason.or(broker.state.get().unready_reason()) {
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
         None => (StatusCode::OK, "ready\n".to_owned()),
     }
 }

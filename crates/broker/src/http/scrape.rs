@@ -174,10 +174,19 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         "1 if the data directory has failed and accepts no more writes, 0 otherwise",
         broker.dir.has_failed().into(),
     );
+    let (is_short_of_space, is_slow) = {
+        let health = broker.dir.health();
+        (health.is_low_on_space || health.is_full(), health.is_slow())
+    };
     gauge(
         "data_dir_low_space",
         "1 if produced records are rejected because disk space is low, 0 otherwise",
-        (broker.dir.is_low_on_space() || broker.dir.disk_space().is_full()).into(),
+        is_short_of_space.into(),
+    );
+    gauge(
+        "data_dir_slow",
+        "1 if fsyncs have taken longer than log.dirs.slow.sync.ms for several seconds, 0 otherwise",
+        is_slow.into(),
     );
     // The disk space gauges are omitted if the file system cannot report its size.
     if let Ok(space) = broker.dir.disk().space(broker.dir.path()) {

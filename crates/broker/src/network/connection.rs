@@ -35,6 +35,7 @@ use crate::api::{self, Reply};
 use crate::cluster::NODE_CLIENT_ID;
 use crate::offload::offload;
 use crate::origin::Origin;
+use crate::state::{Session, SharedState};
 use crate::time_slice::{TimeSlice, defer_wake};
 
 /// How long a connection may be inactive before it is closed, if it holds memory that other connections need or is
@@ -49,7 +50,7 @@ const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// A node that is isolated from the cluster disconnects its clients. A connection is exempt until it has been open for
 /// this long.
-const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
+const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// The idle timeout used for `connections.max.idle.ms=-1` (never). A century is long enough and does not overflow the
 /// timer.
 const MAX_IDLE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
@@ -181,11 +182,6 @@ impl Connection {
     async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
         let (network, authentication) = (self.network.clone(), self.authentication.clone());
         let (mut stop, listener) = (network.stop.clone(), self.origin.listener);
-        // When the broker is fenced because its disk is full, existing clients are disconnected and their in-flight
-        // requests are dropped. A connection opened later is closed only at its first client request, because until
-        // then it could be from another node.
-        let mut is_fenced_for_disk = network.is_fenced_for_disk.clone();
-        is_fenced_for_disk.mark_unchanged();
         tokio::select! {
             biased;
             // Poll the timers first, because a busy connection would use up the task's cooperative budget and starve
@@ -194,8 +190,7 @@ impl Connection {
             () = authentication_timeout(authentication.as_deref()) => StopReason::Rejected("the client did not complete SASL authentication within 10 seconds".to_owned()),
             stop_reason = poll_fn(|cx| self.poll(cx)) => stop_reason,
             () = stop.wait() => StopReason::ShuttingDown,
-            () = wait_for_isolation(&network), if !self.is_node => StopReason::BrokerUnavailable,
-            Ok(()) = is_fenced_for_disk.changed(), if !self.is_node => StopReason::BrokerUnavailable,
+            () = wait_until_unavailable(&network.state), if !self.is_node => StopReason::BrokerUnavailable,
         }
     }
 
@@ -228,15 +223,22 @@ impl Connection {
     }
 }
 
-/// Completes when this node is isolated from the cluster and the client should be disconnected.
-///
-/// A disconnect makes the client refresh its metadata immediately instead of minutes later. New connections get a grace
-/// period, because this node may be the only one that the client can reach.
-async fn wait_for_isolation(network: &Network) {
-    let (mut isolation, connected_at) = (network.is_isolated.clone(), Instant::now());
-    if isolation.wait_for(|is_isolated| *is_isolated && connected_at.elapsed() >= ISOLATION_GRACE_PERIOD).await.is_err()
-    {
-        pending().await
+/// Completes when the client should be disconnected, because this node is isolated or is fenced for its disk. A
+/// disconnect makes the client refresh its metadata immediately instead of minutes later.
+async fn wait_until_unavailable(state: &SharedState) {
+    let grace_period_end = Instant::now() + ISOLATION_GRACE_PERIOD;
+    // A connection that is opened after the broker was fenced is closed at its first client request, because until then
+    // it could be from another node.
+    state.wait_for(|state| state.session != Session::FencedForDisk).await;
+    loop {
+        state.wait_for(|state| matches!(state.session, Session::Isolated | Session::FencedForDisk)).await;
+        // New connections get a grace period, because an isolated node may be the only one that the client can reach.
+        if state.get().session == Session::Isolated {
+            tokio::time::sleep_until(grace_period_end).await;
+        }
+        if matches!(state.get().session, Session::Isolated | Session::FencedForDisk) {
+            return;
+        }
     }
 }
 
@@ -528,7 +530,7 @@ impl Connection {
                 self.is_node = true;
                 (self.handle_peer_request(request), Scheduling::Pipelined)
             }
-            (None, None) if !self.is_node && *self.network.is_fenced_for_disk.borrow() => {
+            (None, None) if !self.is_node && self.network.state.get().session == Session::FencedForDisk => {
                 self.close(StopReason::BrokerUnavailable);
                 return true;
             }

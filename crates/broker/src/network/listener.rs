@@ -10,7 +10,6 @@ use chronik_env::Env;
 use chronik_env::block::BlockPool;
 use chronik_env::net::{self, ListenOptions};
 use serde_json::json;
-use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::connection::Connection;
@@ -26,6 +25,7 @@ use crate::error::StartError;
 use crate::origin::Origin;
 use crate::quotas::ClientQuotas;
 use crate::settings::LiveSettings;
+use crate::state::SharedState;
 use crate::stop::Stop;
 
 /// The delay before accepting again after an error such as "too many open files".
@@ -88,12 +88,7 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) tls: TlsListeners,
-    /// Whether a network partition has isolated this node from the rest of the cluster. If so, client connections that
-    /// are older than two seconds close. `true` is sent again every few seconds, so that newer connections close later.
-    pub(crate) is_isolated: watch::Receiver<bool>,
-    /// Whether this broker is fenced because its disk is full. Its metadata image cannot advance without disk space, so
-    /// clients are disconnected instead of being left to wait for metadata or records that never arrive.
-    pub(crate) is_fenced_for_disk: watch::Receiver<bool>,
+    pub(crate) state: SharedState,
     pub(crate) node_accounts: NodeAccounts,
     pub(crate) identity_providers: IdentityProviders,
     pub(crate) audit: Arc<Audit>,

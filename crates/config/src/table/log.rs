@@ -89,6 +89,10 @@ pub(super) const KEYS: &[Key] = &[
         "Minimum free space on the file system of the data directory. Below this threshold, the broker rejects \
          produce requests with a retriable error and `/readyz` returns HTTP 503. Fetches and deletions continue to \
          work. 0 disables the check.").is(Extension),
+    broker("log.dirs.slow.sync.ms", Long, Some("500"), AtLeast(0), Medium, ClusterWide,
+        "The fsync latency at which the disk counts as slow, if it lasts for four seconds. The controller fences a \
+         broker with a slow or stalled disk if most brokers have disks that are at least four times as fast. 0 \
+         disables the check.").is(Extension),
     broker("log.flush.interval.messages", Long, Some("9223372036854775807"), AtLeast(1), High, ClusterWide,
         "Number of appended records that triggers a flush of a log. Chronik ignores this setting; `flush.mode` \
          controls when it calls fsync."),

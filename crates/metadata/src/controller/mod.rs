@@ -233,7 +233,7 @@ impl Controller {
 
     /// Returns the milliseconds since a broker's last heartbeat, for reporting why it was fenced. `now_ms` is monotonic
     /// time. Returns `None` if missed heartbeats are not the reason: the broker requested fencing or shutdown, its disk
-    /// is full or failed, or a new process has replaced it.
+    /// is full, slow or failed, or a new process has replaced it.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         self.sessions.silence_ms(broker_id, now_ms)
     }

@@ -9,7 +9,7 @@ use chronik_protocol::types::{BrokerId, Offset};
 
 use crate::error::HeartbeatError;
 use crate::image::{Broker, Fingerprint, Image};
-use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse};
+use crate::request::{BrokerHeartbeat, DiskState, HeartbeatResponse, SyncLatency};
 
 /// Returns whether a broker runs in the process of the active controller. That broker is alive whenever the controller
 /// is, so its session never expires and it can serve as soon as it registers.
@@ -27,6 +27,11 @@ const HANDOVER_DELAY_MS: u64 = 500;
 /// is the number of offsets for which the controller keeps those hashes. Brokers report the same offset within a few
 /// heartbeats of each other.
 const MAX_FINGERPRINTS: usize = 64;
+/// How many times as fast as a slow disk the disks of most brokers must be for the slow broker to be fenced.
+const SLOW_DISK_FACTOR: u64 = 4;
+/// The time in milliseconds for which a broker stays fenced after its disk last stood out as slow. It keeps a disk that
+/// stalls repeatedly from rejoining ISRs in between.
+const SLOW_DISK_HOLD_MS: u64 = 10_000;
 
 /// The controller's view of one broker's liveness. Times are monotonic milliseconds.
 struct BrokerSession {
@@ -47,6 +52,8 @@ struct BrokerSession {
     shutdown_offset: Option<Offset>,
     /// Whether the broker's process is known to have exited.
     has_exited: bool,
+    /// The last time at which the broker's disk was much slower than most others, if that was recently.
+    slow_disk_at_ms: Option<u64>,
 }
 
 impl BrokerSession {
@@ -59,7 +66,15 @@ impl BrokerSession {
             shutdown_requested_ms: None,
             shutdown_offset: None,
             has_exited: false,
+            slow_disk_at_ms: None,
         }
+    }
+
+    /// Returns the state of the broker's disk. A disk that stands out as slow counts as full, because it has the same
+    /// effect on leaders and on the broker's metadata.
+    fn disk_state(&self) -> DiskState {
+        let reported = self.last_heartbeat.map_or(DiskState::Writable, |heartbeat| heartbeat.disk);
+        if self.slow_disk_at_ms.is_some() { reported.max(DiskState::Full) } else { reported }
     }
 }
 
@@ -80,7 +95,7 @@ pub(super) struct BrokerSessions {
 pub(super) struct BrokerTransitions {
     /// Fenced brokers that have caught up and are ready to serve.
     pub to_unfence: Vec<BrokerId>,
-    /// Unfenced brokers that are offline, have requested fencing or shutdown, or have a full or failed disk.
+    /// Unfenced brokers that are offline, have requested fencing or shutdown, or have a full, slow or failed disk.
     pub to_fence: Vec<BrokerId>,
     /// Brokers that stay unfenced but must hand over their leaderships: those that have just requested shutdown and
     /// those that are low on disk space.
@@ -118,6 +133,7 @@ impl BrokerSessions {
         let is_fenced_for_shutdown = want_shut_down && broker.fenced;
         session.shutdown_offset = is_fenced_for_shutdown.then(|| session.shutdown_offset.unwrap_or(committed.offset()));
         let shutdown_offset = session.shutdown_offset;
+        self.compare_disks(now_ms, committed);
         let majority_fingerprint =
             heartbeat.fingerprint.and_then(|fingerprint| self.check_fingerprint(committed, broker_id, fingerprint));
         Ok(HeartbeatResponse {
@@ -127,6 +143,29 @@ impl BrokerSessions {
             is_fenced: broker.fenced,
             should_shut_down: shutdown_offset.is_some_and(|offset| self.all_have_applied(committed, offset)),
         })
+    }
+
+    /// Marks the brokers whose disks are much slower than those of a majority of the serving brokers. A disk that is
+    /// slow only because all disks are slow is not marked.
+    fn compare_disks(&mut self, now_ms: u64, image: &Image) {
+        let latency = |broker: &Broker| {
+            Some(
+                self.last_heartbeat(broker.id).filter(|heartbeat| heartbeat.broker_epoch == broker.epoch)?.sync_latency,
+            )
+        };
+        let stands_out = |slow: &&Broker| {
+            let Some(slow_latency) = latency(slow).filter(|latency| latency.sustained_ms > 0) else { return false };
+            let is_serving = |other: &&Broker| other.id != slow.id && !other.fenced && self.is_alive(image, other.id);
+            let others: Vec<SyncLatency> = image.brokers().filter(is_serving).filter_map(latency).collect();
+            let is_faster =
+                |other: &&SyncLatency| other.peak_ms.saturating_mul(SLOW_DISK_FACTOR) <= slow_latency.sustained_ms;
+            2 * others.iter().filter(is_faster).count() > others.len() + 1
+        };
+        let slow: Vec<BrokerId> = image.brokers().filter(stands_out).map(|broker| broker.id).collect();
+        for (id, session) in &mut self.by_broker {
+            let recent = session.slow_disk_at_ms.filter(|at_ms| now_ms < at_ms + SLOW_DISK_HOLD_MS);
+            session.slow_disk_at_ms = if slow.contains(id) { Some(now_ms) } else { recent };
+        }
     }
 
     /// Records the hash of the metadata image that a broker reported for one offset. If a majority of quorum members
@@ -156,8 +195,8 @@ impl BrokerSessions {
     /// keep serving so that clients can still fetch records and delete topics.
     fn brokers_with_disk_state(&self, image: &Image, state: DiskState) -> Vec<BrokerId> {
         let is_affected = |broker: &&Broker| {
-            self.last_heartbeat(broker.id)
-                .is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch && heartbeat.disk >= state)
+            self.last_heartbeat(broker.id).is_some_and(|heartbeat| heartbeat.broker_epoch == broker.epoch)
+                && self.by_broker[&broker.id].disk_state() >= state
         };
         // Only brokers with healthy disks are checked for liveness, because a broker that cannot write to its disk
         // appears unreachable to the Raft leader even though it is running.
@@ -197,11 +236,11 @@ impl BrokerSessions {
     }
 
     /// Returns the milliseconds since a broker's last heartbeat. Returns `None` if the broker requested fencing or
-    /// shutdown, reported a full or failed disk, or is known to have exited.
+    /// shutdown, has a full, slow or failed disk, or is known to have exited.
     pub fn silence_ms(&self, broker_id: BrokerId, now_ms: u64) -> Option<u64> {
         let session = self.by_broker.get(&broker_id)?;
         let needs_fencing = session.last_heartbeat.is_some_and(|heartbeat| {
-            heartbeat.want_fence || heartbeat.want_shut_down || heartbeat.disk >= DiskState::Full
+            heartbeat.want_fence || heartbeat.want_shut_down || session.disk_state() >= DiskState::Full
         });
         (!needs_fencing && !session.has_exited).then(|| now_ms.saturating_sub(session.last_contact_ms))
     }
@@ -264,6 +303,13 @@ impl BrokerSessions {
         };
         if image.brokers().any(is_unknown) {
             transitions.to_fence.retain(|id| !unexpired.contains(id));
+        }
+        // A bad disk can be compared with the others only after they have been reported, so until then a new controller
+        // leaves its broker fenced.
+        if image.brokers().any(|broker| !broker.fenced && self.last_heartbeat(broker.id).is_none()) {
+            let has_bad_disk =
+                |last: &BrokerHeartbeat| last.disk >= DiskState::Full || last.sync_latency.sustained_ms > 0;
+            transitions.to_unfence.retain(|id| !self.last_heartbeat(*id).is_some_and(has_bad_disk));
         }
         transitions
     }

@@ -188,6 +188,7 @@ impl Simulation {
             want_fence: random_flags && self.rng.below(8) == 0,
             want_shut_down: random_flags && self.rng.below(8) == 0,
             fingerprint: None,
+            sync_latency: Default::default(),
             disk: if random_flags && self.rng.below(8) == 0 {
                 *self.rng.pick(&BAD_DISKS)
             } else {

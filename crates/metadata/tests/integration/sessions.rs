@@ -537,6 +537,59 @@ fn low_disk_moves_leadership_and_full_disk_fences() {
     }
 }
 
+/// Sends heartbeats with the given sustained and peak fsync latencies for brokers 1 to 3, and returns the fenced
+/// brokers.
+fn report_latencies(controller: &mut Controller, now_ms: u64, latencies: [(u64, u64); 3]) -> Vec<i32> {
+    for (id, (sustained_ms, peak_ms)) in (1..).zip(latencies) {
+        let sync_latency = SyncLatency { sustained_ms, peak_ms };
+        send_heartbeat(controller, now_ms, |image| BrokerHeartbeat { sync_latency, ..heartbeat(id)(image) })
+            .expect("the broker is registered");
+    }
+    (1..=3).filter(|id| is_fenced(controller, *id)).collect()
+}
+
+#[test]
+fn slow_disk_is_fenced_only_if_a_majority_is_much_faster() {
+    const FAST: (u64, u64) = (0, 200);
+    const SLOW: (u64, u64) = (800, 900);
+    for (latencies, fenced) in [
+        ([FAST, SLOW, FAST], &[2][..]),
+        ([SLOW, FAST, FAST], &[1]),
+        ([FAST, SLOW, (0, 201)], &[]),
+        ([FAST, SLOW, SLOW], &[]),
+        ([FAST, (0, 3_000), FAST], &[]),
+    ] {
+        let mut controller = cluster();
+        report_latencies(&mut controller, 0, latencies.map(|(_, peak_ms)| (0, peak_ms)));
+        assert_eq!(report_latencies(&mut controller, 0, latencies), fenced, "{latencies:?}");
+    }
+}
+
+#[test]
+fn slow_disk_stays_fenced_for_ten_seconds_after_it_recovers() {
+    let mut controller = cluster();
+    assert_eq!(report_latencies(&mut controller, 0, [(0, 1), (500, 500), (0, 1)]), [2]);
+    // Broker 1 sends its heartbeat first, so the last comparison in which broker 2 stands out is at 2,000 ms.
+    for now_ms in (2_000..12_000).step_by(2_000) {
+        assert_eq!(report_latencies(&mut controller, now_ms, [(0, 1); 3]), [2], "after {now_ms} ms");
+    }
+    assert!(report_latencies(&mut controller, 12_000, [(0, 1); 3]).is_empty());
+}
+
+#[test]
+fn new_controller_does_not_unfence_a_slow_disk() {
+    let (mut old, sync_latency) = (cluster(), SyncLatency { sustained_ms: 500, peak_ms: 500 });
+    assert_eq!(report_latencies(&mut old, 0, [(0, 1), (500, 500), (0, 1)]), [2]);
+    let mut controller = Controller::new(2, 2, old.pending_image().clone(), ControllerConfig::default());
+    send_heartbeat(&mut controller, 0, |image| BrokerHeartbeat { sync_latency, ..heartbeat(2)(image) })
+        .expect("the broker is registered");
+    assert!(is_fenced(&controller, 2));
+    for id in [3, 1] {
+        send_heartbeat(&mut controller, 0, heartbeat(id)).expect("the broker is registered");
+        assert!(is_fenced(&controller, 2), "after the heartbeat of broker {id}");
+    }
+}
+
 #[test]
 fn brokers_keep_serving_if_all_disks_are_full() {
     let mut controller = cluster();

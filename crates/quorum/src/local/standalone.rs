@@ -197,6 +197,7 @@ impl StandaloneWriter {
         let (sender, write_result) = oneshot::channel();
         let (epoch, now_ms) = (self.epoch, self.env.clock.wall_ms());
         let (location, published) = (self.location.clone(), Arc::clone(&self.published));
+        let started_ms = published.metrics().flushes.start(self.env.clock.monotonic_ms());
         self.env.tasks.run_on(
             Pool::Metadata,
             Box::new(move || {
@@ -209,9 +210,11 @@ impl StandaloneWriter {
                 let _ = sender.send((log, proposal, write_result));
             }),
         );
+        let write_result = write_result.await;
+        self.published.metrics().flushes.finish(started_ms, self.env.clock.monotonic_ms());
         // Returning without a reply drops the reply channel, which tells the caller that the outcome of the write is
         // unknown.
-        let Ok((log, proposal, write_result)) = write_result.await else { return self.fail(IO_JOB_LOST.to_owned()) };
+        let Ok((log, proposal, write_result)) = write_result else { return self.fail(IO_JOB_LOST.to_owned()) };
         let WriteResult { committed, bytes, error, failure, .. } = write_result;
         self.restore_log(log, failure);
         self.publish(proposal, committed, bytes);

@@ -40,6 +40,8 @@ const MAX_COMMANDS_PER_ROUND: usize = 256;
 const READ_RETRY_TICKS: u64 = 20;
 /// The number of ticks to wait before retrying writes that failed for lack of disk space or file descriptors.
 const WRITE_RETRY_TICKS: u64 = 10;
+/// The number of ticks for which a leader's flush may lag behind a majority of the voters before the leader resigns.
+const MAX_FLUSH_LAG_TICKS: u64 = 40;
 
 type ReadReply = oneshot::Sender<Result<Offset, BarrierError>>;
 
@@ -99,6 +101,10 @@ pub(crate) struct Driver {
     /// The metadata log, or `None` while a background thread is writing and flushing it.
     log: Option<Box<Log>>,
     flush_job: Option<oneshot::Receiver<FlushResult>>,
+    /// The time in monotonic milliseconds and the Raft tick at which the latest flush started.
+    flush_started: (u64, u64),
+    /// The tick at which a majority of the voters overtook the running flush of this leader.
+    overtaken_at: Option<u64>,
     /// Write batches that are waiting to be flushed, in order.
     writes: VecDeque<WriteBatch>,
     /// The Raft tick until which writes are paused because disk space or file descriptors ran out.
@@ -154,6 +160,8 @@ impl Driver {
             engine,
             log: Some(log),
             flush_job: None,
+            flush_started: (0, 0),
+            overtaken_at: None,
             writes: VecDeque::new(),
             paused_until: 0,
             tick: 0,
@@ -325,6 +333,7 @@ impl Driver {
         }
         self.tick += 1;
         self.engine.tick();
+        self.resign_if_stalled();
         let image = self.published.image();
         let is_connection_refused = |id| {
             self.membership.find(&image, id).is_some_and(|member| self.membership.peers.is_connection_refused(member))
@@ -359,6 +368,23 @@ impl Driver {
                 read.requested_tick = self.tick;
                 self.engine.read(id);
             }
+        }
+    }
+
+    /// Transfers leadership if this node's flush takes several times as long as a majority of the voters needed for the
+    /// same entries. If all disks are slow, the others are not far ahead, and leadership stays here.
+    fn resign_if_stalled(&mut self) {
+        let Some(voter) = self.flush_job.as_ref().and_then(|_| self.engine.voter_ahead()) else { return };
+        let overtaken_at = *self.overtaken_at.get_or_insert(self.tick);
+        if self.tick - overtaken_at >= MAX_FLUSH_LAG_TICKS.max(3 * (overtaken_at - self.flush_started.1)) {
+            tracing::warn!(
+                elapsed_ms = (self.tick - self.flush_started.1) * TICK_MS,
+                "a write to the metadata log has not finished, although the other voters have finished it; this \
+                 node resigns as the controller. Check the storage device"
+            );
+            self.engine.transfer(voter);
+            // If the transfer fails, it is retried after the same time.
+            (self.flush_started.1, self.overtaken_at) = (self.tick, None);
         }
     }
 
@@ -515,9 +541,12 @@ impl Driver {
             }),
         );
         self.flush_job = Some(flushed);
+        let started_ms = self.published.metrics().flushes.start(self.env.clock.monotonic_ms());
+        (self.flush_started, self.overtaken_at) = ((started_ms, self.tick), None);
     }
 
     fn on_flush_complete(&mut self, flushed: Option<FlushResult>) {
+        self.published.metrics().flushes.finish(self.flush_started.0, self.env.clock.monotonic_ms());
         let Some(FlushResult { log, writes, result, failed_cleanup }) = flushed else {
             return self.fail("the flush thread panicked or was shut down");
         };
@@ -543,10 +572,10 @@ impl Driver {
                 }
             }
             Err(StoreError::OutOfResources { is_full }) => {
-                if is_full {
-                    // Leadership moves to a voter chosen by its Raft replication progress. The metadata image is not
-                    // consulted, because it cannot advance on a full disk and may be outdated.
-                    self.engine.transfer_to_voter_ahead();
+                // Leadership moves to a voter chosen by its Raft replication progress. The metadata image is not
+                // consulted, because it cannot advance on a full disk and may be outdated.
+                if let Some(voter) = self.engine.voter_ahead().filter(|_| is_full) {
+                    self.engine.transfer(voter);
                 }
                 self.paused_until = self.tick + WRITE_RETRY_TICKS;
                 writes.into_iter().rev().for_each(|write| self.writes.push_front(write));

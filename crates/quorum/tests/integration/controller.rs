@@ -324,6 +324,7 @@ async fn broker_is_unfenced_by_heartbeat_and_fenced_on_timeout() {
         want_shut_down: false,
         fingerprint: None,
         disk: Default::default(),
+        sync_latency: Default::default(),
     };
     let response = with_timeout(handle.heartbeat(heartbeat))
         .await

@@ -61,6 +61,7 @@ async fn send_stale_requests(
         want_shut_down: true,
         fingerprint: None,
         disk: Default::default(),
+        sync_latency: Default::default(),
     };
     if let Ok(Ok(Ok(response))) = timeout(REQUEST_TIMEOUT, controller.heartbeat(heartbeat)).await {
         run.report(Err(processes::stale_heartbeat_violation(&response)));

@@ -102,6 +102,7 @@ fn groups_move_as_brokers_register_and_unregister() {
                 want_shut_down: false,
                 fingerprint: None,
                 disk: Default::default(),
+                sync_latency: Default::default(),
             };
             controller
                 .heartbeat(heartbeat)

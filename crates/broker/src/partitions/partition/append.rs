@@ -113,7 +113,7 @@ impl Partition {
         acks: Acks,
         now_ms: i64,
     ) -> Result<Appended, ProduceError> {
-        self.dir.check_writable()?;
+        self.dir.health().check_writable()?;
         let mut state = self.state.lock();
         if let Some(rejection) = &state.rejection {
             return Err(rejection.clone());

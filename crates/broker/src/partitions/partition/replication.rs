@@ -134,7 +134,7 @@ impl Partition {
 
     /// Returns whether the data directory's free space is below `log.dirs.min.free.bytes`.
     pub(crate) fn is_low_on_space(&self) -> bool {
-        self.dir.is_low_on_space()
+        self.dir.health().is_low_on_space
     }
 
     /// Applies the leader's response to the fetch that was sent at `position`, by appending to or truncating the log.

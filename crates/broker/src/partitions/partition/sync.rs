@@ -92,6 +92,9 @@ impl Partition {
         let started_at = Instant::now();
         // A panic is caught so that the partition's fsync is not marked as running forever.
         let run = || catch_unwind(AssertUnwindSafe(|| ticket.run()));
+        // With `flush.mode=async`, an fsync can cover a whole segment, so its duration says little about the disk.
+        let is_timed = state.config.flush_mode == FlushMode::Sync;
+        let run = || if is_timed { self.dir.time_sync(run) } else { run() };
         let result = MutexGuard::unlocked(state, run).unwrap_or_else(|_| Err(io::Error::other("the fsync panicked")));
         self.metrics.record_sync(started_at.elapsed());
         state.sync = SyncState::Idle;

@@ -51,6 +51,7 @@ pub fn heartbeat(broker_id: i32) -> impl Fn(&Image) -> BrokerHeartbeat {
         want_shut_down: false,
         fingerprint: None,
         disk: Default::default(),
+        sync_latency: Default::default(),
     }
 }
 

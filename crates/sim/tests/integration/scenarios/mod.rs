@@ -12,6 +12,7 @@ mod consumer_groups;
 mod disk_failures;
 mod duplicate_entries;
 mod full_disk;
+mod gray_failures;
 mod groups;
 mod hangs;
 mod lost_files;

@@ -9,13 +9,15 @@ use chronik_sim::script::Brokers;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::scenarios::client::{Client, produce_request};
-use crate::scenarios::three_nodes::{create_replicated_topic, init_producer_id, run_cluster, until};
+use crate::scenarios::three_nodes::{create_replicated_topic, init_producer_id, run_cluster, run_cluster_with, until};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const REQUEST_TIMED_OUT: i16 = 7;
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
+/// The setting that keeps a broker with a stalled disk from being fenced and disconnecting its clients.
+const NO_SLOW_DISK_CHECK: (&str, &str) = ("log.dirs.slow.sync.ms", "0");
 
 /// Waits until the metadata on broker `observer` shows `leader` as the only ISR member of topic `t`.
 async fn until_sole_isr_member(brokers: &Brokers, observer: usize, leader: usize) {
@@ -28,7 +30,7 @@ async fn until_sole_isr_member(brokers: &Brokers, observer: usize, leader: usize
 /// IDs. Later requests must get a retriable error instead of each waiting another 20 seconds.
 #[test]
 fn producers_do_not_queue_behind_stalled_producer_id_allocation() {
-    run_cluster(async |brokers, [_, slow, _]| {
+    run_cluster_with(&[NO_SLOW_DISK_CHECK], async |brokers, [_, slow, _]| {
         let (mut first, mut second) = (brokers.connect(slow).await, brokers.connect(slow).await);
         brokers.with_cluster(move |cluster| cluster.machine(slow).set_disk_delay(Duration::from_secs(60))).await;
         first.send(&init_producer_id(), 4).await.expect("failed to write to the connection");
@@ -44,7 +46,7 @@ fn producers_do_not_queue_behind_stalled_producer_id_allocation() {
 /// not once for each topic or partition in it.
 #[test]
 fn request_waits_only_once_for_stalled_metadata() {
-    run_cluster(async |brokers, [_, slow, _]| {
+    run_cluster_with(&[NO_SLOW_DISK_CHECK], async |brokers, [_, slow, _]| {
         let mut client = create_replicated_topic(&brokers, &[slow]).await;
         brokers.with_cluster(move |cluster| cluster.machine(slow).set_disk_delay(Duration::from_secs(200))).await;
         let named = ["a", "b", "t"].map(|name| MetadataRequestTopic::default().with_name(Some(TopicName(name.into()))));

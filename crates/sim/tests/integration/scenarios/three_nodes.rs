@@ -25,7 +25,15 @@ pub fn run_from_startup(settings: &[(&str, &str)], script: impl AsyncFnOnce(Brok
 /// Runs `script` once all three brokers are ready, passing their indexes with the active controller first. Returns the
 /// trace.
 pub fn run_cluster(script: impl AsyncFnOnce(Brokers, [usize; 3]) + 'static) -> Vec<String> {
-    run_from_startup(&[("auto.create.topics.enable", "true")], async |brokers| {
+    run_cluster_with(&[], script)
+}
+
+/// Runs `script` like [`run_cluster`], with `settings` added to the defaults.
+pub fn run_cluster_with(
+    settings: &[(&str, &str)],
+    script: impl AsyncFnOnce(Brokers, [usize; 3]) + 'static,
+) -> Vec<String> {
+    run_from_startup(&[&[("auto.create.topics.enable", "true")], settings].concat(), async |brokers| {
         for node in 0..3 {
             brokers.wait_for_start(node).await.expect("the broker should start");
         }
