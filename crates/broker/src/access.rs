@@ -9,9 +9,9 @@ use chronik_metadata::Image;
 use chronik_metadata::controller::AUDIT_TOPIC;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
-use chronik_security::acl::{CLUSTER_NAME, Operation, PermissionType, ResourceType, WILDCARD};
+use chronik_security::acl::{CLUSTER_NAME, Operation, ResourceType};
 use chronik_security::delegation::TokenHmac;
-use chronik_security::{AuthorizerRules, Principal, Requester};
+use chronik_security::{Acls, Principal, Requester};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -19,57 +19,41 @@ use crate::audit::{Actor, Audit, MAX_REJECTIONS_PER_ACTOR};
 use crate::origin::Origin;
 use crate::topics;
 
-/// Returns whether the connection `origin` may send inter-node requests, which nodes normally send to `listener`.
-///
-/// ACLs can exclude a principal but never grant node status. Nodes receive the ACLs by replicating the metadata log, so
-/// a node that needed an ACL to connect could never obtain it.
+/// Returns whether the connection `origin` may send the inter-node requests that nodes send to `listener`. Decision
+/// 0038 explains the rules.
 pub(crate) fn is_node(config: &BrokerConfig, image: &Image, listener: &NodeListener, origin: &Origin) -> bool {
     if origin.is_delegated {
         return false;
     }
-    // If neither the inter-node listener nor this connection's listener uses authentication, any client may send
-    // inter-node requests.
-    let is_open = !listener.authenticates
-        && config.listeners.get(origin.listener).is_some_and(|listener_config| !listener_config.authenticates());
-    if let Some(rules) = &config.authorizer {
-        if rules.super_users.contains(&origin.principal) {
-            // Requests between nodes bypass the audit log, so even a super user may send them only on the inter-broker
-            // or controller listener. This restriction does not apply if authentication is off.
-            let InterBrokerConfig { brokers, controllers } = &config.inter_broker;
-            return is_open || [brokers.index, controllers.index].contains(&origin.listener);
-        }
-        if !rules.allow_everyone_if_no_acl_found || is_excluded_by_acls(rules, image, origin) {
-            return false;
-        }
+    let Some(rules) = &config.authorizer else {
+        // If neither listener uses authentication, a client can reach the inter-node listener anyway.
+        let is_open = !listener.authenticates
+            && config.listeners.get(origin.listener).is_some_and(|listener_config| !listener_config.authenticates());
+        return is_open || uses_node_login(config, listener, origin);
+    };
+    if rules.super_users.contains(&origin.principal) {
+        return origin.listener == listener.index;
     }
-    is_open || uses_node_login(config, listener, origin)
+    // An ACL is not sufficient if access is denied by default, because a new node must connect before it has any ACLs.
+    // If this node is a super user, so are the other nodes.
+    let are_nodes_super_users = !rules.allow_everyone_if_no_acl_found
+        || origin.own_principal.as_ref().is_some_and(|own| rules.super_users.contains(own));
+    let requester = Requester { principal: &origin.principal, host: &host(origin) };
+    !are_nodes_super_users
+        && uses_node_login(config, listener, origin)
+        && image.acls().allows(rules, requester, Operation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
 }
 
-/// Returns whether the ACLs bar a certificate-authenticated principal from acting as a cluster node. As in Kafka, only
-/// the ClusterAction permission distinguishes nodes from clients when one certificate authority (CA) signs for both.
-///
-/// A principal needs that permission only if this node's own principal has it. Otherwise the ACLs were evidently not
-/// written for nodes, and only a Deny ACL can bar the principal.
-fn is_excluded_by_acls(rules: &AuthorizerRules, image: &Image, origin: &Origin) -> bool {
-    let Some(own_principal) = &origin.own_principal else { return false };
-    let (acls, operation, cluster) = (image.acls(), Operation::ClusterAction, ResourceType::Cluster);
-    let has_cluster_action =
-        |principal| acls.allows(rules, Requester { principal, host: &host(origin) }, operation, cluster, CLUSTER_NAME);
-    // During startup the ACLs are not loaded yet. If this node authenticates as a super user, the other nodes
-    // presumably do too, so only super users may connect as nodes.
-    if image.offset() < 0 {
-        return rules.super_users.contains(own_principal);
-    }
-    let everyone = Principal::user(WILDCARD);
-    let has_entry = |principal, permission| acls.has_entry(principal, permission, operation, cluster, CLUSTER_NAME);
-    let is_own_denied = || has_entry(own_principal, PermissionType::Deny) || has_entry(&everyone, PermissionType::Deny);
-    let acls_cover_nodes = || {
-        has_cluster_action(own_principal)
-            || *own_principal != origin.principal && has_entry(own_principal, PermissionType::Allow) && !is_own_denied()
-    };
-    let is_explicitly_denied =
-        || has_entry(&origin.principal, PermissionType::Deny) && !has_entry(own_principal, PermissionType::Deny);
-    !has_cluster_action(&origin.principal) && (acls_cover_nodes() || is_explicitly_denied())
+/// Returns a principal of this node that `acls` leave without the ClusterAction permission, so that the other nodes
+/// would refuse this node. `principal_on` returns this node's principal on the listener with the given index.
+pub(crate) fn locked_out_principal(
+    config: &BrokerConfig,
+    acls: &Acls,
+    principal_on: &dyn Fn(usize) -> Option<Principal>,
+) -> Option<Principal> {
+    let (rules, InterBrokerConfig { brokers, controllers }) = (config.authorizer.as_ref()?, &config.inter_broker);
+    let mut principals = [controllers.index, brokers.index].into_iter().filter_map(principal_on);
+    principals.find(|principal| !acls.allows_on_cluster_from_some_host(rules, principal, Operation::ClusterAction))
 }
 
 /// Returns the client's IP address in the form that ACL hosts use.
@@ -193,7 +177,7 @@ impl Access {
 
     /// Writes an audit event for a principal that sent an inter-node request without being a node.
     pub(crate) fn audit_node_impersonation(&self) {
-        self.audit.log_node_impersonation(&self.origin);
+        self.audit.log_node_impersonation(&self.origin, &self.config.inter_broker.brokers);
     }
 
     /// Calls [`Access::is_allowed`] for the cluster resource. A denial is not audited.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use chronik_config::NodeListener;
 use chronik_env::clock::Clock;
 use chronik_security::Principal;
 use parking_lot::Mutex;
@@ -103,9 +104,20 @@ impl Audit {
         self.log_rejection("authentication.failed", &Actor { principal: None, host }, details);
     }
 
-    /// Logs an inter-node request from a principal that is not a cluster node, and returns the logged reason.
-    pub(crate) fn log_node_impersonation(&self, origin: &Origin) -> String {
-        let reason = format!("{} sent an inter-node request but is not authorized as a cluster node", origin.principal);
+    /// Logs an inter-node request from a connection that is not a cluster node, and returns the logged reason. Nodes
+    /// send such requests to `listener`.
+    pub(crate) fn log_node_impersonation(&self, origin: &Origin, listener: &NodeListener) -> String {
+        let mut reason =
+            format!("{} sent an inter-node request but is not authorized as a cluster node", origin.principal);
+        if origin.listener != listener.index {
+            let name = &self.settings.config().listeners[listener.index].name;
+            reason += &format!(" on this listener; nodes must send this request to listener {name}");
+        }
+        self.log_refusal(origin, reason)
+    }
+
+    /// Logs a request that is denied for `reason`, which is not a missing ACL, and returns the reason.
+    pub(crate) fn log_refusal(&self, origin: &Origin, reason: String) -> String {
         let actor = Actor { principal: Some(origin.principal.clone()), host: origin.peer.ip() };
         self.log_rejection("denied", &actor, || json!({ "reason": reason }));
         reason

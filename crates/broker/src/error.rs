@@ -98,6 +98,16 @@ pub enum StartError {
         /// The principal that this node authenticates as.
         principal: String,
     },
+    /// The stored ACLs do not allow this node's principal to send inter-node requests.
+    #[error(
+        "this node connects to other nodes as {principal}, but the ACLs on the cluster do not give that principal the \
+         ClusterAction permission; add {principal} to super.users on all nodes. You can remove it again after you \
+         have run `chronik acl add cluster-action --cluster --allow {principal}`"
+    )]
+    NodeLockedOut {
+        /// The principal that this node authenticates as.
+        principal: String,
+    },
     /// An authorizer is enabled, but an inter-node listener does not authenticate connections.
     #[error(
         "inter-node listener {listener} does not authenticate connections, so the authorizer would deny all \

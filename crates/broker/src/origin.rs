@@ -28,6 +28,8 @@ pub(crate) struct Origin {
     pub(crate) own_principal: Option<Arc<Principal>>,
     /// Index of the listener in the broker configuration.
     pub(crate) listener: usize,
+    /// Whether the listener is one of `controller.listener.names`.
+    pub(crate) is_controller_listener: bool,
     /// Connection ID, unique within this broker process.
     pub(crate) connection_id: u64,
     /// Whether the handler of this connection's most recently started request is suspended and has not applied its
@@ -52,6 +54,7 @@ impl Origin {
             is_delegated: false,
             own_principal: None,
             listener,
+            is_controller_listener: false,
             connection_id,
             has_pending_effects: Arc::default(),
             sequence_gaps: Arc::default(),

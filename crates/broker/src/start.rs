@@ -110,7 +110,7 @@ impl Broker {
         let responses = Arc::new(ResponseMemory::default());
         let min_insync_replicas = settings.setting(MIN_INSYNC_REPLICAS).map(|_| config.min_insync_replicas);
         // Only `settings` reflects dynamic changes. `config` keeps the values from startup.
-        let settings = Arc::new(LiveSettings::new(settings, config.clone()));
+        let settings = Arc::new(LiveSettings::new(settings, config.clone(), env.disk.clone()));
         let audit = Arc::new(Audit::new(env.clock.clone(), settings.clone()));
         let state = SharedState::default();
         let network = Arc::new(Network {
@@ -198,6 +198,7 @@ impl Broker {
             admin: admin::Services {
                 env: env.clone(),
                 loggers,
+                peers: peers.clone(),
                 settings: settings.clone(),
                 controller: controller.clone(),
                 reconciler: reconciler.clone(),

@@ -134,6 +134,7 @@ pub fn to_failure(e: StartError) -> Failure {
         | StartError::Jwks { .. }
         | StartError::UnmappedNodeCertificate { .. }
         | StartError::NodeNotSuperUser { .. }
+        | StartError::NodeLockedOut { .. }
         | StartError::UnauthenticatedNodeListener { .. }
         | StartError::DataDir(
             DataDirError::InvalidClusterId(_)

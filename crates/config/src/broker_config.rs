@@ -62,6 +62,8 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// `http.listener`, or `None` if the HTTP server is disabled.
     pub http_listener: Option<HostPort>,
+    /// `http.allowed.hosts`
+    pub http_allowed_hosts: Vec<String>,
     /// Index into `listeners` of the listener named by `http.security.listener.name`. That listener always requires
     /// authentication.
     pub http_security_listener: Option<usize>,
@@ -242,6 +244,7 @@ impl BrokerConfig {
             rack: settings.text("broker.rack").filter(|rack| !rack.is_empty()),
             listeners,
             http_listener,
+            http_allowed_hosts: settings.list("http.allowed.hosts").unwrap_or_default(),
             http_security_listener,
             delegation_tokens: sasl::delegation_tokens(settings),
             has_audit_topic: authorizer.is_some() && settings.bool("audit.topic.enable"),

@@ -31,9 +31,11 @@
 mod authorizer;
 mod broker_config;
 mod describe;
+mod dynamic_paths;
 mod environment;
 mod error;
 mod groups_config;
+mod http_hosts;
 mod initial_topics;
 mod inter_broker;
 mod jaas;
@@ -62,6 +64,7 @@ pub use describe::{
     ConfigSource, DescribedConfig, NO_EFFECT_SUFFIX, Synonym, describe_broker, describe_client_metrics,
     describe_cluster_defaults, describe_group, describe_topic,
 };
+pub use dynamic_paths::check_dynamic_path;
 pub use environment::{Environment, env_variable_name, from_env};
 pub use error::{ConfigError, DynamicConfigError, ListenerError, ResourceConfigError, TopicConfigError, Warning};
 pub use groups_config::{CommitAcks, ConsumerGroupsConfig, GroupsConfig, MigrationPolicy};

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 /// The access and creation mode for [`Disk::open`].
@@ -74,7 +74,7 @@ pub trait DirLock: Send + Sync {
 }
 
 /// A file system. Paths are absolute or relative to the working directory. Callers must validate any path component
-/// that comes from a client.
+/// that comes from a client. New files and directories are accessible only to their owner.
 pub trait Disk: Send + Sync + 'static {
     /// Opens or creates a file, depending on `mode`.
     ///
@@ -134,6 +134,25 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// Returns an error if the check itself fails, for example because permission is denied.
     fn exists(&self, path: &Path) -> io::Result<bool>;
+    /// Returns the absolute form of `path`, with all symbolic links and `..` components resolved. The default
+    /// implementation is for a disk without links, and does not support `..`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if the path does not exist, or another I/O error.
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        let is_found = !path.components().any(|part| part == Component::ParentDir) && self.exists(path)?;
+        if is_found { Ok(Path::new("/").join(path)) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+    /// Removes the permissions of the group and of other users from `dir` and from the entries in it. The default
+    /// implementation is for a disk without permissions.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotFound` if `dir` does not exist, or the first I/O error, for example if another user owns a file.
+    fn make_private(&self, _dir: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// Opens a directory so that it can be synced later. Call this before changing the directory's entries, so that
     /// running out of file descriptors fails the operation while the directory is still unchanged.
     ///

@@ -60,6 +60,12 @@ impl Api {
         const PRODUCE: i16 = 0;
         if self.key == PRODUCE { 0 } else { self.min }
     }
+
+    /// Returns whether a controller listener serves this API. As in Kafka, it serves only authentication and cluster
+    /// administration (KIP-919), and no records, offsets or groups.
+    pub fn is_served_by_controllers(&self) -> bool {
+        matches!(self.key, 17..=20 | 29..=33 | 36..=41 | 43..=46 | 49..=51 | 55 | 57 | 60 | 64)
+    }
 }
 
 macro_rules! apis {

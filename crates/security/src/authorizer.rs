@@ -7,8 +7,8 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::Principal;
 use crate::acl::{
-    AccessControlEntry, AclBinding, AclBindingFilter, Operation, PatternType, PermissionType, ResourcePattern,
-    ResourceType, WILDCARD,
+    AccessControlEntry, AclBinding, AclBindingFilter, CLUSTER_NAME, Operation, PatternType, PermissionType,
+    ResourcePattern, ResourceType, WILDCARD,
 };
 
 /// A resource name that matches no real topic or literal ACL. It is a control character, which their names cannot
@@ -212,25 +212,35 @@ impl Acls {
         }
     }
 
-    /// Returns whether an ACL for exactly this principal, from any host, allows or denies the operation as `permission`
-    /// specifies. Entries for `User:*` count only if `principal` is `User:*`.
-    pub fn has_entry(
+    /// Returns whether there is a host from which `principal` may perform `operation` on the cluster.
+    pub fn allows_on_cluster_from_some_host(
         &self,
+        rules: &AuthorizerRules,
         principal: &Principal,
-        permission: PermissionType,
         operation: Operation,
-        resource_type: ResourceType,
-        name: &str,
     ) -> bool {
-        let applies = |entry: &AccessControlEntry| match permission {
-            PermissionType::Deny => entry.denies(operation),
-            _ => entry.allows(operation),
+        let allows = |host: &str| {
+            self.allows(rules, Requester { principal, host }, operation, ResourceType::Cluster, CLUSTER_NAME)
         };
-        let mut found = false;
-        self.for_each_match(resource_type, name, |entries| {
-            found |= entries.get(principal).into_iter().flatten().any(applies)
+        // The wildcard stands for the hosts that no ACL names.
+        let mut is_allowed = allows(WILDCARD);
+        self.for_each_match(ResourceType::Cluster, CLUSTER_NAME, |entries| {
+            let entries = [principal, &*EVERYONE].into_iter().filter_map(|principal| entries.get(principal));
+            is_allowed = is_allowed || entries.flatten().any(|entry| entry.allows(operation) && allows(&entry.host));
         });
-        found
+        is_allowed
+    }
+
+    /// Returns the ACLs on the cluster resource.
+    pub fn on_cluster(&self) -> Acls {
+        let mut acls = Acls::default();
+        let patterns = self.by_pattern.iter().filter(|(pattern, _)| pattern.resource_type == ResourceType::Cluster);
+        for (pattern, entries) in patterns {
+            for entry in entries.values().flatten() {
+                acls.insert(AclBinding { pattern: (**pattern).clone(), entry: entry.clone() });
+            }
+        }
+        acls
     }
 
     /// Calls `visit` with the entries of each pattern that matches the resource.

@@ -43,23 +43,42 @@ fn image_with_acls(acls: &[(i32, &str, i32, &str)]) -> Image {
 }
 
 #[test]
-fn cluster_acls_exclude_clients_but_never_lock_out_nodes() {
+fn node_needs_cluster_action_once_the_cluster_has_acls() {
     let (_, config) = test_config(&[AUTHORIZER, EVERYONE]);
     let accepted = |acls: &[_]| ["two", "alice"].map(|name| is_accepted_as_node(&config, &image_with_acls(acls), name));
-    assert_eq!(accepted(&[(ALLOW, "alice", DESCRIBE, "*")]), [true, true]);
+    assert_eq!(accepted(&[]), [true, true]);
+    assert_eq!(accepted(&[(ALLOW, "alice", DESCRIBE, "*")]), [false, false]);
     assert_eq!(accepted(&[(ALLOW, "one", CLUSTER_ACTION, "*"), (ALLOW, "two", CLUSTER_ACTION, "*")]), [true, false]);
-    let by_host = [(ALLOW, "one", CLUSTER_ACTION, "10.0.0.9"), (ALLOW, "two", CLUSTER_ACTION, "10.0.0.1")];
+    let by_host = [(ALLOW, "alice", CLUSTER_ACTION, "10.0.0.9"), (ALLOW, "two", CLUSTER_ACTION, "10.0.0.1")];
     assert_eq!(accepted(&by_host), [true, false]);
-    assert_eq!(accepted(&[(DENY, "alice", CLUSTER_ACTION, "*")]), [true, false]);
-    assert_eq!(accepted(&[(DENY, "*", CLUSTER_ACTION, "*")]), [true, true]);
-    assert_eq!(accepted(&[(ALLOW, "*", CLUSTER_ACTION, "10.0.0.9")]), [true, true]);
-    assert_eq!(accepted(&[(ALLOW, "one", CLUSTER_ACTION, "*"), (DENY, "*", CLUSTER_ACTION, "*")]), [true, true]);
+    assert_eq!(accepted(&[(ALLOW, "*", CLUSTER_ACTION, "*"), (DENY, "alice", CLUSTER_ACTION, "*")]), [true, false]);
 }
 
 #[test]
-fn super_user_node_accepts_only_super_users_until_acls_load() {
+fn acls_that_lock_out_this_node_are_detected() {
+    let is_locked_out = |settings: &[_], acls: &[_]| {
+        let own = |_| Some(Principal::user("one"));
+        locked_out_principal(&test_config(settings).1, image_with_acls(acls).acls(), &own).is_some()
+    };
+    for (acls, expected) in [
+        (&[][..], false),
+        (&[(ALLOW, "one", CLUSTER_ACTION, "10.0.0.9"), (DENY, "one", CLUSTER_ACTION, "10.0.0.1")], false),
+        (&[(ALLOW, "*", CLUSTER_ACTION, "*"), (DENY, "alice", CLUSTER_ACTION, "*")], false),
+        (&[(ALLOW, "alice", DESCRIBE, "*")], true),
+        (&[(DENY, "alice", CLUSTER_ACTION, "*")], true),
+        (&[(ALLOW, "one", CLUSTER_ACTION, "10.0.0.9"), (DENY, "*", CLUSTER_ACTION, "*")], true),
+    ] {
+        assert_eq!(is_locked_out(&[AUTHORIZER, EVERYONE], acls), expected, "{acls:?}");
+        assert!(!is_locked_out(&[AUTHORIZER, EVERYONE, ("super.users", "User:one")], acls), "{acls:?}");
+    }
+}
+
+#[test]
+fn super_user_node_accepts_only_super_users() {
     let (_, config) = test_config(&[AUTHORIZER, EVERYONE, ("super.users", "User:one;User:two")]);
-    assert_eq!(["two", "alice"].map(|name| is_accepted_as_node(&config, &Image::default(), name)), [true, false]);
+    for image in [Image::default(), image_with_acls(&[])] {
+        assert_eq!(["two", "alice"].map(|name| is_accepted_as_node(&config, &image, name)), [true, false]);
+    }
 }
 
 #[test]

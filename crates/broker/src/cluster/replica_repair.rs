@@ -187,10 +187,12 @@ impl ReplicaRepairer {
             .with_last_fetched_epoch(epoch_before)
             .with_partition_max_bytes(max_bytes);
         let topic = FetchTopic::default().with_topic_id(key.topic_id).with_partitions(vec![fetch_partition]);
+        let broker_epoch = self.controller.image().broker(self.settings.node_id()).map_or(-1, |broker| broker.epoch);
+        let replica = ReplicaState::default().with_replica_id(DEBUGGING_CONSUMER.into());
         let request = FetchRequest::default()
             .with_max_bytes(max_bytes)
             .with_session_epoch(-1)
-            .with_replica_state(ReplicaState::default().with_replica_id(DEBUGGING_CONSUMER.into()))
+            .with_replica_state(replica.with_replica_epoch(broker_epoch))
             .with_topics(vec![topic]);
         let mut response =
             self.peers.connect(source).await?.send_request(&request, FETCH_VERSION, FETCH_TIMEOUT).await?;

@@ -11,8 +11,9 @@ mod snapshot;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -71,6 +72,7 @@ pub(crate) fn serve(network: &Arc<Network>, broker: &HttpState, listener: Box<dy
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
+        .layer(middleware::from_fn_with_state(network.clone(), check_host))
         .with_state(broker.clone());
     let (shared, mut stop) = (network.clone(), network.stop.clone());
     network.env.tasks.spawn_control(Box::pin(async move {
@@ -80,6 +82,17 @@ pub(crate) fn serve(network: &Arc<Network>, broker: &HttpState, listener: Box<dy
             () = server::accept(&shared, listener, routes) => {}
         }
     }));
+}
+
+/// Rejects a request whose `Host` header is not a name of this node, which prevents DNS rebinding attacks. A request
+/// without the header is accepted, because browsers always send it.
+async fn check_host(State(network): State<Arc<Network>>, request: Request, next: Next) -> Response {
+    let (config, own_name) = (network.settings.config(), network.env.net.host_name());
+    let mut hosts = request.headers().get_all(header::HOST).iter();
+    if hosts.all(|host| host.to_str().is_ok_and(|host| config.accepts_http_host(host, &own_name))) {
+        return next.run(request).await;
+    }
+    (StatusCode::FORBIDDEN, "unknown host name in the Host header; add it to http.allowed.hosts\n").into_response()
 }
 
 /// Handles the liveness probe, which always succeeds.

@@ -281,7 +281,13 @@ fn start_request(
     match parsed {
         Ok(Frame::Request(request)) => {
             let (header, body) = *request;
-            let scheduling = by_key(header.api_key).map_or(Scheduling::Sequential, |api| api.scheduling);
+            let api = by_key(header.api_key);
+            if let Some(api) = api.filter(|api| origin.is_controller_listener && !api.is_served_by_controllers()) {
+                let reason = format!("a controller listener does not serve {} requests; use a client listener", api.name);
+                let reason = network.audit.log_refusal(&origin, reason);
+                return (PendingResponse::Ready(Reply::Close(reason).into()), Scheduling::Sequential);
+            }
+            let scheduling = api.map_or(Scheduling::Sequential, |api| api.scheduling);
             match network.api.api() {
                 Some(api) => (PendingResponse::Running(api.clone().handle(origin, header, body)), scheduling),
                 None => {
@@ -526,10 +532,7 @@ impl Connection {
         let bytes = frame.len();
         let (response, scheduling) = match (self.authenticate(&frame), PeerRequest::decode(&frame)) {
             (Some(response), _) => (response, Scheduling::Sequential),
-            (None, Some(request)) => {
-                self.is_node = true;
-                (self.handle_peer_request(request), Scheduling::Pipelined)
-            }
+            (None, Some(request)) => (self.handle_peer_request(request), Scheduling::Pipelined),
             (None, None) if !self.is_node && self.network.state.get().session == Session::FencedForDisk => {
                 self.close(StopReason::BrokerUnavailable);
                 return true;
@@ -587,13 +590,14 @@ impl Connection {
     }
 
     /// Handles an inter-node request, or closes the connection if the peer is not authorized as a node.
-    fn handle_peer_request(&self, request: Result<PeerRequest, PeerError>) -> PendingResponse {
+    fn handle_peer_request(&mut self, request: Result<PeerRequest, PeerError>) -> PendingResponse {
         let config = self.network.settings.config();
-        if !is_node(&config, &self.network.peers.image(), &config.inter_broker.controllers, &self.origin) {
-            return PendingResponse::Ready(
-                Reply::Close(self.network.audit.log_node_impersonation(&self.origin)).into(),
-            );
+        let listener = &config.inter_broker.controllers;
+        if !is_node(&config, &self.network.peers.image(), listener, &self.origin) {
+            let reason = self.network.audit.log_node_impersonation(&self.origin, listener);
+            return PendingResponse::Ready(Reply::Close(reason).into());
         }
+        self.is_node = true;
         let request = match request {
             Ok(request) => request,
             Err(e) => return PendingResponse::Ready(Reply::Close(e.to_string()).into()),

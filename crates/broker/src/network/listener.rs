@@ -176,6 +176,7 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
         return;
     }
     let mut origin = Origin::new(peer, incoming.local(), listener, network.connections.next_id());
+    origin.is_controller_listener = config.listeners.get(listener).is_some_and(|listener| listener.controller);
     let worker = origin.connection_id as usize;
     let pool = pools[worker % pools.len()].clone();
     let shared = network.clone();

@@ -148,7 +148,7 @@ pub(crate) async fn tls_handshake(
         let principal = Principal::user(user);
         info!(%peer, %principal, "client authenticated with a TLS certificate");
         origin.principal = Arc::new(principal);
-        origin.own_principal = network.peers.principal_on(&config, origin.listener).map(Arc::new);
     }
+    origin.own_principal = network.peers.principal_on(&config, origin.listener).map(Arc::new);
     Some((stream, chain))
 }

@@ -3,10 +3,12 @@
 
 mod loggers;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use chronik_config::{BrokerConfig, ConfigError, Settings};
+use chronik_config::{BrokerConfig, ConfigError, Settings, check_dynamic_path};
+use chronik_env::fs::Disk;
 use chronik_metadata::Image;
 use chronik_metadata::image::Configs;
 use chronik_metadata::placement::default_replication_factor;
@@ -17,6 +19,7 @@ use tracing::warn;
 pub use self::loggers::{LogLevel, Loggers, NoLoggers, ROOT_LOGGER};
 
 pub(crate) struct LiveSettings {
+    disk: Arc<dyn Disk>,
     static_settings: ArcSwap<Settings>,
     static_config: ArcSwap<BrokerConfig>,
     current: ArcSwap<Settings>,
@@ -24,8 +27,9 @@ pub(crate) struct LiveSettings {
 }
 
 impl LiveSettings {
-    pub(crate) fn new(settings: Settings, config: BrokerConfig) -> Self {
+    pub(crate) fn new(settings: Settings, config: BrokerConfig, disk: Arc<dyn Disk>) -> Self {
         LiveSettings {
+            disk,
             current: ArcSwap::from_pointee(settings.clone()),
             config: ArcSwap::from_pointee(config.clone()),
             static_settings: ArcSwap::from_pointee(settings),
@@ -66,8 +70,14 @@ impl LiveSettings {
     }
 
     fn resolve(&self, cluster_wide: &Configs, per_broker: &Configs) -> Result<(Settings, BrokerConfig), ConfigError> {
+        pairs(cluster_wide).chain(pairs(per_broker)).try_for_each(|entry| self.check_path(entry))?;
         let settings = self.static_settings.load().with_dynamic(pairs(cluster_wide), pairs(per_broker));
         BrokerConfig::resolve(&settings).map(|config| (settings, config))
+    }
+
+    /// Checks that a dynamic config, given as its key and value, names no file that this broker does not allow.
+    pub(crate) fn check_path(&self, entry: (&str, &str)) -> Result<(), ConfigError> {
+        check_dynamic_path(&self.static_settings.load(), entry, &|path: &Path| self.disk.canonicalize(path).ok())
     }
 
     /// Applies the dynamic configs one at a time, skipping with a warning each one that is invalid in combination with

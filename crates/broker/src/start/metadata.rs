@@ -16,6 +16,7 @@ use chronik_quorum::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
+use crate::access::locked_out_principal;
 use crate::cluster::{JoiningNode, Membership, Peers, quorum_address, resolve_membership};
 use crate::directory::{Checkpoints, DataDir, LogDirs};
 use crate::error::StartError;
@@ -70,6 +71,7 @@ async fn open_log(
     seeds: &[HostPort],
     recovery_point: Offset,
 ) -> Result<(OpenedLog, bool), StartError> {
+    OpenedLog::make_private(&*env.disk, &config.data_dir);
     let open = |recovery_point| {
         let accepted_end = config.accepted_metadata_end;
         let options = LocalOptions { recovery_point, accepted_end, ..LocalOptions::new(dir.last_shutdown()) };
@@ -132,6 +134,12 @@ pub(super) async fn open(
     // The metadata log was durable below this offset when the broker last wrote its checkpoint files.
     let recovery_point = checkpoints.get(META, 0).recovery_point;
     let (opened, has_lost_log) = open_log(env, config, dir, peers, &seeds, recovery_point).await?;
+    if opened.image().quorum().nth(1).is_some()
+        && let Some(principal) =
+            locked_out_principal(config, opened.image().acls(), &|listener| peers.principal_on(config, listener))
+    {
+        return Err(StartError::NodeLockedOut { principal: principal.to_string() });
+    }
     let mut node = JoiningNode {
         node_id: dir.identity().node_id,
         directory_id: dir.identity().directory_id,

@@ -30,6 +30,12 @@ pub(super) const KEYS: &[Key] = &[
          exceeds the limit.").is(Supported),
     broker("fetch.purgatory.purge.interval.requests", Int, Some("1000"), Any, Medium, ReadOnly,
         "Number of completed Fetch requests that can accumulate in the purgatory before they are purged."),
+    broker("http.allowed.hosts", List, Some(""), Distinct, Medium, ReadOnly,
+        "Additional host names, without ports, under which the HTTP server can be reached. `*.example.com` matches \
+         all names in that domain, and `*` matches every name. To prevent DNS rebinding attacks, the server rejects \
+         requests with any other `Host` header, except for IP addresses, names without a dot, names that end in \
+         `.localhost`, `.internal`, `.svc` or `.cluster.local`, the machine's host name, and the hosts in the \
+         listener and quorum settings.").is(Extension),
     broker("http.listener", String, Some("127.0.0.1:9644"), Any, High, ReadOnly,
         "Address (`host:port`) of the HTTP server for health checks, metrics and administration. An empty value \
          disables the server.").is(Extension),

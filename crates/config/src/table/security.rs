@@ -38,6 +38,11 @@ pub(super) const KEYS: &[Key] = &[
     broker("delegation.token.secret.key", Password, None, Any, Medium, ReadOnly,
         "The secret that signs delegation tokens. It must be the same on all brokers. If it is not set, delegation \
          tokens are disabled. Changing it invalidates all existing tokens.").is(Supported),
+    broker("dynamic.config.allowed.dirs", List, Some(""), Distinct, Medium, ReadOnly,
+        "The directories whose files can be named in dynamic broker settings, such as `ssl.keystore.location` and \
+         `ssl.truststore.location`. Symbolic links are resolved first. If the list is empty, a dynamic setting can \
+         only repeat the static path. Do not list a directory that contains logs or other files whose contents \
+         clients can influence. Files in the data directory are never allowed.").is(Extension),
     broker("principal.builder.class", Class, Some("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
         Any, Medium, PerBroker,
         "Java class that determines the principal of a connection.").is(UnsupportedSecurity),

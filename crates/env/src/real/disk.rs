@@ -1,11 +1,11 @@
 //! The [`Disk`] implementation for the operating system's file system.
 
-use std::fs::{self, File as StdFile, OpenOptions};
+use std::fs::{self, DirBuilder, File as StdFile, OpenOptions, Permissions};
 use std::io::{self, IoSlice, Read};
 #[cfg(target_os = "linux")]
 use std::num::NonZero;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,6 +19,9 @@ use crate::fs::{Dir, DirEntry, DirLock, Disk, File, OpenMode, Space};
 const PARTS_ON_STACK: usize = 32;
 /// The maximum number of buffers in one `pwritev` call (`IOV_MAX` on Linux and macOS).
 const MAX_PARTS_PER_CALL: usize = 1024;
+/// The permissions of new files. They exclude other users, because the files contain credentials and records.
+const FILE_MODE: u32 = 0o600;
+const DIR_MODE: u32 = 0o700;
 
 /// The local file system. Directory listings replace invalid UTF-8 in entry names with U+FFFD.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,7 +30,7 @@ pub struct RealDisk;
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
-        options.read(true);
+        options.read(true).mode(FILE_MODE);
         match mode {
             OpenMode::Read => {}
             OpenMode::ReadWrite => drop(options.write(true)),
@@ -38,11 +41,11 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir(path)
+        DirBuilder::new().mode(DIR_MODE).create(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        DirBuilder::new().mode(DIR_MODE).recursive(true).create(path)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -88,6 +91,22 @@ impl Disk for RealDisk {
         path.try_exists()
     }
 
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        fs::canonicalize(path)
+    }
+
+    fn make_private(&self, dir: &Path) -> io::Result<()> {
+        let restrict = |path: &Path| match fs::metadata(path)?.mode() {
+            mode if mode & 0o077 == 0 => Ok(()),
+            mode => fs::set_permissions(path, Permissions::from_mode(mode & 0o7700)),
+        };
+        let mut result = restrict(dir);
+        for entry in fs::read_dir(dir)? {
+            result = result.and(restrict(&entry?.path()));
+        }
+        result
+    }
+
     fn open_dir(&self, dir: &Path) -> io::Result<Box<dyn Dir>> {
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         Ok(Box::new(RealDir(StdFile::open(dir)?)))
@@ -112,7 +131,8 @@ impl Disk for RealDisk {
             Err(_) => false,
         };
         let path = dir.join(name);
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
+        let file =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(&path)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
                 let (path, locked) = if is_dir_locked { (dir.to_owned(), &opened) } else { (path, &file) };

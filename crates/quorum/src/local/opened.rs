@@ -86,6 +86,20 @@ impl OpenedLog {
         is_missing().map_err(OpenError::io(&dir))
     }
 
+    /// Makes the metadata log and its quarantined copy, which contain credentials, inaccessible to other users. Earlier
+    /// versions of Chronik and restored backups can leave them readable. A failure is logged.
+    pub fn make_private(disk: &dyn Disk, data_dir: &Path) {
+        for dir in [data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged"))] {
+            if let Err(error) = disk.make_private(&dir)
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
+                tracing::warn!(dir = %dir.display(), %error,
+                    "cannot restrict the permissions of the metadata log, so other users may be able to read its \
+                     credentials; make this process's user the owner of the directory and its files");
+            }
+        }
+    }
+
     /// Renames a corrupt metadata log directory to `__meta-0.damaged` and returns the new path. Any existing directory
     /// with that name is deleted first. Blocks on disk I/O.
     ///

@@ -59,10 +59,8 @@ impl Guarded for OffsetForLeaderEpochRequest {
     type Response = OffsetForLeaderEpochResponse;
 
     fn guard(mut self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        let is_broker = access.is_allowed_on_cluster(Operation::ClusterAction);
-        let denied = take_denied(&mut self.topics, |topic| {
-            is_broker || access.authorize_topic(Operation::Describe, &topic.topic)
-        });
+        // Unlike in Kafka, ClusterAction is not sufficient, because followers do not send this request.
+        let denied = take_denied(&mut self.topics, |topic| access.authorize_topic(Operation::Describe, &topic.topic));
         Ok(Allowed::with(self, |response| {
             response.topics.extend(denied.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {

@@ -14,9 +14,11 @@ use chronik_protocol::messages::{
     DescribeAclsResponse,
 };
 use chronik_quorum::SubmitError;
-use chronik_security::acl::{AclBinding, AclBindingFilter};
+use chronik_security::Acls;
+use chronik_security::acl::{AclBinding, AclBindingFilter, CLUSTER_NAME};
 
 use super::Context;
+use crate::access::locked_out_principal;
 use crate::handlers::text;
 
 /// An error code and message for one ACL or filter.
@@ -24,6 +26,25 @@ pub(crate) type AclApiError = (ErrorCode, String);
 
 fn require_authorizer(cx: &Context<'_>) -> Result<(), AclApiError> {
     cx.access.map(drop).ok_or_else(|| (ErrorCode::SecurityDisabled, "No Authorizer is configured.".into()))
+}
+
+/// Checks that ACLs can be changed, and that the nodes would still accept each other after `change` is applied to the
+/// ACLs on the cluster. Otherwise the cluster would lose its controller, and the change could not be undone.
+fn check_change(cx: &Context<'_>, change: &dyn Fn(&mut Acls)) -> Result<(), AclApiError> {
+    require_authorizer(cx)?;
+    let (config, image) = (cx.broker.settings.config(), cx.broker.controller.image());
+    if image.quorum().nth(1).is_none() {
+        return Ok(());
+    }
+    let mut acls = image.acls().on_cluster();
+    change(&mut acls);
+    let principal_on = |listener| cx.broker.peers.principal_on(&config, listener);
+    let Some(principal) = locked_out_principal(&config, &acls, &principal_on) else { return Ok(()) };
+    let message = format!(
+        "this request would disconnect the nodes from each other, because their principal {principal} would lose the \
+         ClusterAction permission on the cluster; keep an ACL that allows it, or add {principal} to super.users"
+    );
+    Err((ErrorCode::InvalidRequest, message))
 }
 
 pub(crate) fn describe(cx: &Context<'_>, request: DescribeAclsRequest) -> DescribeAclsResponse {
@@ -67,11 +88,14 @@ fn resource(acls: &[AclBinding]) -> DescribeAclsResource {
 
 pub(crate) async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
     let count = request.creations.len();
-    let results = match require_authorizer(cx) {
-        Ok(()) => {
-            let acls = request.creations.into_iter().map(record).collect();
-            per_item_results(count, cx.broker.controller.create_acls(CreateAcls { acls }).await)
+    let acls: Vec<_> = request.creations.into_iter().map(record).collect();
+    let add = |cluster_acls: &mut Acls| {
+        for acl in acls.iter().filter(|acl| acl.resource_name == CLUSTER_NAME).flat_map(AclBinding::try_from) {
+            cluster_acls.insert(acl);
         }
+    };
+    let results = match check_change(cx, &add) {
+        Ok(()) => per_item_results(count, cx.broker.controller.create_acls(CreateAcls { acls }).await),
         Err(error) => vec![Err(error); count],
     };
     create_response(results)
@@ -101,11 +125,16 @@ fn record(acl: AclCreation) -> AclRecord {
 
 pub(crate) async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let count = request.filters.len();
-    let results = match require_authorizer(cx) {
-        Ok(()) => {
-            let filters = request.filters.into_iter().map(filter).collect();
-            per_item_results(count, cx.broker.controller.delete_acls(DeleteAcls { filters }).await)
+    let filters: Vec<_> = request.filters.into_iter().map(filter).collect();
+    let remove = |cluster_acls: &mut Acls| {
+        for filter in filters.iter().flat_map(AclBindingFilter::try_from) {
+            for acl in cluster_acls.clone().matching(&filter) {
+                cluster_acls.remove(&acl);
+            }
         }
+    };
+    let results = match check_change(cx, &remove) {
+        Ok(()) => per_item_results(count, cx.broker.controller.delete_acls(DeleteAcls { filters }).await),
         Err(error) => vec![Err(error); count],
     };
     delete_response(results)

@@ -186,6 +186,7 @@ fn validate(
                     DynamicConfigError::ClusterWideOnly { .. } => invalid_config(e.to_string()),
                     _ => invalid_request(e.to_string()),
                 })?;
+                cx.broker.settings.check_path((key, value)).map_err(|e| invalid_request(e.to_string()))?;
             }
             cx.broker.settings.check(image, *id, &after).map_err(|e| invalid_request(e.to_string()))?;
         }

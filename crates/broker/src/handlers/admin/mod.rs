@@ -30,7 +30,7 @@ use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
 
 use super::RequestContext;
-use crate::cluster::Reconciler;
+use crate::cluster::{Peers, Reconciler};
 use crate::directory::DataDir;
 use crate::partitions::Partitions;
 use crate::settings::{LiveSettings, Loggers};
@@ -44,6 +44,7 @@ pub(crate) struct Services {
     pub(crate) settings: Arc<LiveSettings>,
     pub(crate) controller: ControllerHandle,
     pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
     /// Serializes the read-modify-write cycle of config changes.

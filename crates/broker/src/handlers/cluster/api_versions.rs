@@ -24,7 +24,10 @@ pub(crate) fn handle(cx: &Context<'_>, request: ApiVersionsRequest) -> ApiVersio
     {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
     }
-    let response = ApiVersionsResponse::default().with_api_keys(api::TABLE.iter().map(row).collect());
+    let config = cx.broker.settings.config();
+    let is_controller = config.listeners.get(cx.origin.listener).is_some_and(|listener| listener.controller);
+    let served = api::TABLE.iter().filter(|api| !is_controller || api.is_served_by_controllers());
+    let response = ApiVersionsResponse::default().with_api_keys(served.map(row).collect());
     if cx.version() < FIRST_WITH_FEATURES { response } else { with_features(response, cx) }
 }
 

@@ -24,7 +24,9 @@ use tracing::warn;
 use super::{Context, Services, current_leader};
 use crate::access::{Access, is_node};
 use crate::backpressure::FetchReservation;
-use crate::handlers::data::fetch_session::{FetchKind, LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
+use crate::handlers::data::fetch_session::{
+    FetchKind, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, TargetKey, Targets,
+};
 use crate::handlers::wire_name;
 use crate::metrics::TopicTraffic;
 use crate::offload::offload_if_many;
@@ -100,10 +102,17 @@ fn has_debug_replica_id(request: &FetchRequest) -> bool {
 
 /// Returns whether the request comes from an authorized cluster node that is fetching as a follower or to repair
 /// corrupt records in its own log.
+///
+/// A repair carries the broker epoch of another broker. As in Kafka, any other request with the debugging replica ID is
+/// authorized as a consumer's request, even if its principal has the ClusterAction permission.
 fn is_from_node(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
-    let config = broker.settings.config();
-    (follower(request).is_some() || has_debug_replica_id(request))
-        && is_node(&config, &broker.controller.image(), &config.inter_broker.brokers, origin)
+    if follower(request).is_none() && !has_debug_replica_id(request) {
+        return false;
+    }
+    let (config, image, epoch) =
+        (broker.settings.config(), broker.controller.image(), request.replica_state.replica_epoch);
+    let is_repair = || image.brokers().any(|other| other.id != config.node_id && other.epoch == epoch);
+    (follower(request).is_some() || is_repair()) && is_node(&config, &image, &config.inter_broker.brokers, origin)
 }
 
 pub(crate) fn is_from_follower(broker: &Services, origin: &Origin, request: &FetchRequest) -> bool {
@@ -214,8 +223,12 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
     if params.by_topic_id {
         resolve_topic_names(&cx.broker.controller.image(), &mut request);
     }
-    let mut kind = match cx.broker.fetch_sessions.begin(request, params.by_topic_id, cx.broker.env.clock.monotonic_ms())
-    {
+    let mut kind = match cx.broker.fetch_sessions.begin(
+        &session_owner(cx),
+        request,
+        params.by_topic_id,
+        cx.broker.env.clock.monotonic_ms(),
+    ) {
         Ok(kind) => kind,
         Err(e) => return (FetchResponse::default().with_error_code(e.code()), none()),
     };
@@ -250,6 +263,10 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
     let mut response = respond(cx, kind, result, &params);
     current_leader::add_to_fetch(cx, &mut response);
     (response, files)
+}
+
+fn session_owner(cx: &Context<'_>) -> SessionOwner {
+    (cx.origin.principal.clone(), cx.origin.listener)
 }
 
 /// Resolves topic IDs to names (Fetch v13+, KIP-516). Unknown IDs get an empty name. Repeated IDs share one allocation
@@ -438,8 +455,10 @@ impl<'a> FetchContext<'a> {
             if partition.follower_has_lost_records(&fetch.position) {
                 return Err(ErrorCode::KafkaStorageError);
             }
-            if std::mem::take(&mut target.is_in_request) {
+            // A rejected position is checked again, so that a later fetch of the session cannot read past the error.
+            if target.is_in_request {
                 self.cx.broker.partitions.record_follower_fetch(partition, &fetch)?;
+                target.is_in_request = false;
             }
         }
         let fetch_offset = target.request.fetch_offset;
@@ -652,7 +671,8 @@ fn respond(cx: &Context<'_>, mut kind: FetchKind, result: FetchResult<'_>, param
         FetchKind::New(targets) => {
             let (is_privileged, now_ms) =
                 (params.is_node && params.follower.is_some(), cx.broker.env.clock.monotonic_ms());
-            response.session_id = cx.broker.fetch_sessions.create(targets, params.by_topic_id, is_privileged, now_ms);
+            response.session_id =
+                cx.broker.fetch_sessions.create(session_owner(cx), targets, params.by_topic_id, is_privileged, now_ms);
         }
         FetchKind::Incremental(session) => response.session_id = session.id(),
     }

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use chronik_env::random::Random;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::FetchRequest;
+use chronik_security::Principal;
 use parking_lot::Mutex;
 
 pub(crate) use self::targets::{LastSentOffsets, NO_OFFSETS_SENT, Target, TargetKey, Targets};
@@ -32,7 +33,11 @@ const MAX_PARTITIONS: usize = 100_000;
 /// belongs to a different topic with a long name.
 const MAX_TOTAL_PARTITIONS: usize = 500_000;
 
+/// The principal and listener index of the client that created a session. The session does not exist for other clients.
+pub(crate) type SessionOwner = (Arc<Principal>, usize);
+
 struct CachedSession {
+    owner: SessionOwner,
     epoch: i32,
     by_topic_id: bool,
     /// Whether the session belongs to a follower.
@@ -131,31 +136,42 @@ impl FetchSessions {
 
     /// Starts a fetch according to the request's session ID and epoch. For an incremental fetch, applies the added,
     /// updated and forgotten partitions to the session.
-    pub(crate) fn begin(&self, request: FetchRequest, by_topic_id: bool, now_ms: u64) -> Result<FetchKind, ErrorCode> {
+    pub(crate) fn begin(
+        &self,
+        owner: &SessionOwner,
+        request: FetchRequest,
+        by_topic_id: bool,
+        now_ms: u64,
+    ) -> Result<FetchKind, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         let mut kind = match epoch {
             INITIAL_EPOCH | FINAL_EPOCH => {
-                if id != 0 {
+                if id != 0 && self.find(owner, id).is_some() {
                     self.close(id);
                 }
                 let targets = Targets::from_request(&request);
                 if epoch == FINAL_EPOCH { FetchKind::Sessionless(targets) } else { FetchKind::New(targets) }
             }
-            _ => FetchKind::Incremental(self.resume(id, epoch, &request, by_topic_id, now_ms)?),
+            _ => FetchKind::Incremental(self.resume(owner, &request, by_topic_id, now_ms)?),
         };
         kind.targets().waiter().begin_fetch();
         Ok(kind)
     }
 
+    fn find(&self, owner: &SessionOwner, id: i32) -> Option<Arc<Mutex<CachedSession>>> {
+        let session = self.by_id.lock().get(&id).cloned();
+        session.filter(|session| session.lock().owner == *owner)
+    }
+
     fn resume(
         &self,
-        id: i32,
-        epoch: i32,
+        owner: &SessionOwner,
         request: &FetchRequest,
         by_topic_id: bool,
         now_ms: u64,
     ) -> Result<OpenSession, ErrorCode> {
-        let shared = self.by_id.lock().get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let (id, epoch) = (request.session_id, request.session_epoch);
+        let shared = self.find(owner, id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let mut session = shared.lock();
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -188,7 +204,14 @@ impl FetchSessions {
     /// Returns 0 if sessions are disabled, the partition count is zero or too high, a topic name is too long, or the
     /// cache is full of sessions that cannot be evicted. A privileged (follower) session may evict consumer sessions
     /// regardless of their age.
-    pub(crate) fn create(&self, mut targets: Targets, by_topic_id: bool, is_privileged: bool, now_ms: u64) -> i32 {
+    pub(crate) fn create(
+        &self,
+        owner: SessionOwner,
+        mut targets: Targets,
+        by_topic_id: bool,
+        is_privileged: bool,
+        now_ms: u64,
+    ) -> i32 {
         if self.max_sessions == 0 || !targets.is_cacheable() {
             return 0;
         }
@@ -206,6 +229,7 @@ impl FetchSessions {
             }
         };
         let session = CachedSession {
+            owner,
             epoch: next_epoch(INITIAL_EPOCH),
             by_topic_id,
             is_privileged,

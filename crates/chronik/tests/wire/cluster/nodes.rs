@@ -76,6 +76,11 @@ impl Nodes {
         self.nodes.iter_mut().for_each(|node| node.flags.clear());
     }
 
+    /// Replaces the settings of all nodes for their next starts.
+    pub fn set_settings(&mut self, settings: &'static [&'static str]) {
+        self.settings = settings;
+    }
+
     /// Replaces a node's flags with `--join PEERS` for its next starts.
     pub fn set_join(&mut self, id: i32, peers: &str) {
         self.node_mut(id).flags = vec!["--join".to_owned(), peers.to_owned()];

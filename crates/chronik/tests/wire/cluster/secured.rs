@@ -122,3 +122,33 @@ fn authorizer_without_inter_node_authentication_aborts_startup() {
     assert_ne!(code, Some(0));
     assert!(output.contains("does not authenticate connections"), "{output}");
 }
+
+const ALLOW_BY_DEFAULT: &str = "allow.everyone.if.no.acl.found=true";
+
+#[test]
+fn acl_changes_cannot_lock_out_the_nodes() {
+    let nodes = Nodes::start(2, &[AUTHORIZER, ALLOW_BY_DEFAULT]);
+    let acl = |code, arguments: &str| run(&nodes, code, &arguments.split(' ').collect::<Vec<_>>(), "").1;
+    let refuse = |arguments| assert!(acl(1, arguments).contains("would disconnect the nodes"), "{arguments}");
+    refuse("acl add describe --cluster --allow prometheus");
+    acl(0, "acl add all --cluster --allow ANONYMOUS");
+    acl(0, "acl add describe --cluster --allow prometheus");
+    refuse("acl add cluster-action --cluster --deny ANONYMOUS");
+    refuse("acl remove --cluster --principal ANONYMOUS");
+    run(&nodes, 0, &["topic", "create", "t", "--replication-factor", "2"], "");
+    run(&nodes, 0, &["produce", "t"], "replicated\n");
+}
+
+#[test]
+fn stored_acls_that_lock_out_the_nodes_abort_startup() {
+    let mut nodes = Nodes::start(2, &[AUTHORIZER, ALLOW_BY_DEFAULT, "super.users=User:ANONYMOUS"]);
+    run(&nodes, 0, &["acl", "add", "describe", "--cluster", "--allow", "prometheus"], "");
+    // Both nodes have applied the ACL once they have replicated a later topic.
+    run(&nodes, 0, &["topic", "create", "t", "--replication-factor", "2"], "");
+    run(&nodes, 0, &["produce", "t"], "replicated\n");
+    nodes.stop_all();
+    nodes.set_settings(&[AUTHORIZER, ALLOW_BY_DEFAULT]);
+    let (code, output) = nodes.start_until_exit(1);
+    assert_eq!(code, Some(78), "{output}");
+    assert!(output.contains("add User:ANONYMOUS to super.users on all nodes"), "{output}");
+}

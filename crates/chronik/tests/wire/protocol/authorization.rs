@@ -147,7 +147,7 @@ const GROUP: i8 = 3;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
-fn produce(version: i16, name: &str, id: Uuid) -> ProduceRequest {
+pub fn produce(version: i16, name: &str, id: Uuid) -> ProduceRequest {
     let data = produce_request::PartitionProduceData::default().with_records(Some(Batch::one(b"v").encode().into()));
     let entry = produce_request::TopicProduceData::default().with_partition_data(vec![data]);
     let entry = if version >= 13 { entry.with_topic_id(id) } else { entry.with_name(topic(name)) };

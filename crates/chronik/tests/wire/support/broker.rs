@@ -204,6 +204,11 @@ impl Broker {
         Some(get(self.process.as_ref()?.http, "/metrics"))
     }
 
+    /// Returns the address of the HTTP server, or `None` for an external broker.
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        Some(self.process.as_ref()?.http)
+    }
+
     /// Waits until the log contains `text` at or after byte `from`. Returns `false` on timeout, and always `true` for
     /// an external broker.
     pub fn wait_for_log(&self, from: usize, text: &str, timeout: Duration) -> bool {
@@ -383,9 +388,18 @@ pub fn is_ready(http: SocketAddr) -> bool {
 ///
 /// Returns the I/O error if the connection fails or times out, or the response is not UTF-8.
 pub fn get(http: SocketAddr, path: &str) -> std::io::Result<String> {
+    get_from_host(http, "localhost", path)
+}
+
+/// Works like [`get`], but sends `host` in the `Host` header.
+///
+/// # Errors
+///
+/// Same as [`get`].
+pub fn get_from_host(http: SocketAddr, host: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&http, Duration::from_secs(1))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     Ok(response)

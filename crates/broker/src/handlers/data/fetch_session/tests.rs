@@ -8,6 +8,10 @@ use super::*;
 use crate::handlers::wire_name;
 use crate::partitions::Watches;
 
+fn owner() -> SessionOwner {
+    (Arc::new(Principal::user("alice")), 0)
+}
+
 fn request(id: i32, epoch: i32, partitions: &[i32], forgotten: &[i32]) -> FetchRequest {
     let requested = partitions.iter().map(|&p| FetchPartition::default().with_partition(p)).collect();
     let topics = if partitions.is_empty() {
@@ -45,13 +49,13 @@ fn create_at(sessions: &FetchSessions, partitions: &[i32], now_ms: u64) -> i32 {
 }
 
 fn create_from(sessions: &FetchSessions, request: FetchRequest, by_topic_id: bool, now_ms: u64) -> i32 {
-    let Ok(FetchKind::New(mut targets)) = sessions.begin(request, by_topic_id, now_ms) else {
+    let Ok(FetchKind::New(mut targets)) = sessions.begin(&owner(), request, by_topic_id, now_ms) else {
         panic!("expected a new session")
     };
     for position in targets.pending() {
         targets.record_sent(position, sent_offsets(5), false);
     }
-    sessions.create(targets, by_topic_id, false, now_ms)
+    sessions.create(owner(), targets, by_topic_id, false, now_ms)
 }
 
 fn create(sessions: &FetchSessions, partitions: &[i32]) -> i32 {
@@ -82,7 +86,8 @@ fn session_adds_forgets_and_rotates_partitions() {
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     let id = create(&sessions, &[0, 1, 2]);
     assert_ne!(id, 0);
-    let mut kind = sessions.begin(request(id, 1, &[3], &[1]), false, 0).expect("session should accept epoch 1");
+    let mut kind =
+        sessions.begin(&owner(), request(id, 1, &[3], &[1]), false, 0).expect("session should accept epoch 1");
     assert_eq!(indexes(&mut kind), [0, 2, 3]);
     let positions = kind.targets().pending();
     let mut record =
@@ -92,7 +97,7 @@ fn session_adds_forgets_and_rotates_partitions() {
     assert!(record(2, sent_offsets(5), false), "a newly added partition should be sent");
     assert!(record(0, sent_offsets(5), true), "a partition with records should be sent");
     drop(kind);
-    let mut kind = sessions.begin(request(id, 2, &[], &[]), false, 0).expect("session should accept epoch 2");
+    let mut kind = sessions.begin(&owner(), request(id, 2, &[], &[]), false, 0).expect("session should accept epoch 2");
     assert_eq!(indexes(&mut kind), [2, 3, 0], "a partition that returned records should move to the end");
 }
 
@@ -101,7 +106,7 @@ fn session_reads_only_changed_or_requested_partitions() {
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     let id = create(&sessions, &[0, 1, 2, 3]);
     let partitions: [Arc<Watches>; 4] = Default::default();
-    let mut kind = sessions.begin(request(id, 1, &[], &[]), false, 0).expect("session should accept epoch 1");
+    let mut kind = sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).expect("session should accept epoch 1");
     let targets = kind.targets();
     for (position, partition) in targets.pending().into_iter().zip(&partitions) {
         let watch = partition.add(targets.waiter(), position);
@@ -112,7 +117,8 @@ fn session_reads_only_changed_or_requested_partitions() {
     drop(kind);
     // Partition 2 changes between two fetches.
     partitions[2].notify();
-    let mut kind = sessions.begin(request(id, 2, &[1], &[3]), false, 0).expect("session should accept epoch 2");
+    let mut kind =
+        sessions.begin(&owner(), request(id, 2, &[1], &[3]), false, 0).expect("session should accept epoch 2");
     partitions[3].notify();
     kind.targets().collect_changes();
     assert_eq!(indexes(&mut kind), [1, 2], "forgotten partition 3 should not be read");
@@ -122,8 +128,8 @@ fn session_reads_only_changed_or_requested_partitions() {
 fn session_serves_one_fetch_at_a_time() {
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     let id = create(&sessions, &[0]);
-    let waiting = sessions.begin(request(id, 1, &[], &[]), false, 0).expect("session should accept epoch 1");
-    let error = |epoch| sessions.begin(request(id, epoch, &[], &[]), false, 0).err();
+    let waiting = sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).expect("session should accept epoch 1");
+    let error = |epoch| sessions.begin(&owner(), request(id, epoch, &[], &[]), false, 0).err();
     assert_eq!(error(2), Some(ErrorCode::InvalidFetchSessionEpoch));
     drop(waiting);
     assert_eq!(error(2), None);
@@ -139,7 +145,7 @@ fn session_remembers_name_of_deleted_topic() {
     };
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     let id = create_from(&sessions, with_id(0, 0, ""), true, 0);
-    let names = |epoch, name| match sessions.begin(with_id(id, epoch, name), true, 0) {
+    let names = |epoch, name| match sessions.begin(&owner(), with_id(id, epoch, name), true, 0) {
         Ok(FetchKind::Incremental(open)) => {
             pending(&open.targets).iter().map(|t| t.name.to_string()).collect::<Vec<_>>()
         }
@@ -155,11 +161,14 @@ fn session_exceeding_partition_limit_is_closed() {
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     let id = create(&sessions, &[0]);
     let partitions: Vec<i32> = (1..MAX_PARTITIONS as i32).collect();
-    assert!(sessions.begin(request(id, 1, &partitions, &[]), false, 0).is_ok());
+    assert!(sessions.begin(&owner(), request(id, 1, &partitions, &[]), false, 0).is_ok());
     let again = request(id, 2, &[0, 7], &[]);
-    assert!(sessions.begin(again, false, 0).is_ok(), "partitions already in the session should not count again");
+    assert!(
+        sessions.begin(&owner(), again, false, 0).is_ok(),
+        "partitions already in the session should not count again"
+    );
     let one_more = request(id, 3, &[MAX_PARTITIONS as i32], &[]);
-    assert_eq!(sessions.begin(one_more, false, 0).err(), Some(ErrorCode::FetchSessionIdNotFound));
+    assert_eq!(sessions.begin(&owner(), one_more, false, 0).err(), Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!((sessions.len(), sessions.cached_partitions()), (0, 0));
 }
 
@@ -174,7 +183,7 @@ fn overlong_topic_name_is_not_cached() {
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     assert_eq!(create_from(&sessions, with_long_name(0, 0), false, 0), 0);
     let id = create(&sessions, &[0]);
-    let added = sessions.begin(with_long_name(id, 1), false, 0);
+    let added = sessions.begin(&owner(), with_long_name(id, 1), false, 0);
     assert_eq!(added.err(), Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!((sessions.len(), sessions.cached_partitions()), (0, 0));
 }
@@ -187,9 +196,9 @@ fn total_cached_partitions_are_limited() {
     assert_eq!(ids.pop(), Some(0), "five full sessions should exhaust the partition budget");
     assert!(ids.iter().all(|id| *id != 0));
     let forget: Vec<i32> = (1..MAX_PARTITIONS as i32).collect();
-    assert!(sessions.begin(request(ids[0], 1, &[], &forget), false, 0).is_ok());
+    assert!(sessions.begin(&owner(), request(ids[0], 1, &[], &forget), false, 0).is_ok());
     assert_ne!(create(&sessions, &[0, 1]), 0, "forgetting partitions should free budget");
-    assert!(sessions.begin(request(ids[1], FINAL_EPOCH, &[], &[]), false, 0).is_ok());
+    assert!(sessions.begin(&owner(), request(ids[1], FINAL_EPOCH, &[], &[]), false, 0).is_ok());
     assert_eq!(sessions.cached_partitions(), 3 * MAX_PARTITIONS + 1 + 2);
 }
 
@@ -201,12 +210,12 @@ fn idle_session_is_evicted_when_partition_budget_is_full() {
     assert_eq!(create_at(&sessions, &[0], MIN_EVICTION_MS - 1), 0, "recently used sessions should not be evicted");
     for &id in &ids[1..] {
         assert!(
-            sessions.begin(request(id, 1, &[], &[]), false, 1).is_ok(),
+            sessions.begin(&owner(), request(id, 1, &[], &[]), false, 1).is_ok(),
             "existing sessions should work while the cache is full"
         );
     }
     assert_ne!(create_at(&sessions, &partitions, MIN_EVICTION_MS), 0, "the new session should evict the first one");
-    let error = sessions.begin(request(ids[0], 1, &[], &[]), false, MIN_EVICTION_MS).err();
+    let error = sessions.begin(&owner(), request(ids[0], 1, &[], &[]), false, MIN_EVICTION_MS).err();
     assert_eq!(error, Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!((sessions.len(), sessions.cached_partitions()), (5, MAX_TOTAL_PARTITIONS));
 }
@@ -219,14 +228,14 @@ fn no_eviction_if_new_session_would_still_not_fit() {
     (0..4).for_each(|_| assert_ne!(create_at(&sessions, &partitions, 1), 0));
     assert_ne!(create_at(&sessions, &partitions[1..], 1), 0);
     assert_eq!(create_at(&sessions, &[0, 1], MIN_EVICTION_MS), 0);
-    assert!(sessions.begin(request(unused, 1, &[], &[]), false, MIN_EVICTION_MS).is_ok());
+    assert!(sessions.begin(&owner(), request(unused, 1, &[], &[]), false, MIN_EVICTION_MS).is_ok());
 }
 
 #[test]
 fn session_with_fetch_in_progress_is_not_evicted() {
     let sessions = FetchSessions::new(1, Random::from_seed(1));
     let id = create(&sessions, &[0]);
-    let waiting = sessions.begin(request(id, 1, &[], &[]), false, 0).expect("session should accept epoch 1");
+    let waiting = sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).expect("session should accept epoch 1");
     assert_eq!(create_at(&sessions, &[0], 2 * MIN_EVICTION_MS), 0);
     drop(waiting);
     assert_ne!(create_at(&sessions, &[0], 2 * MIN_EVICTION_MS), 0);
@@ -239,7 +248,7 @@ fn full_session_can_replace_a_partition() {
     let id = create(&sessions, &partitions);
     let other = MAX_PARTITIONS as i32;
     let indexes_at = |epoch, added, forgotten| {
-        let kind = sessions.begin(request(id, epoch, &[added], &[forgotten]), false, 0);
+        let kind = sessions.begin(&owner(), request(id, epoch, &[added], &[forgotten]), false, 0);
         indexes(&mut kind.expect("replacing a partition should stay within the limit"))
     };
     let all = indexes_at(1, other, 0);
@@ -258,10 +267,10 @@ fn only_the_session_exceeding_the_budget_is_closed() {
     let ids: Vec<i32> = (0..4).map(|_| create(&sessions, &partitions)).collect();
     let (small, large) = (create(&sessions, &[0]), create(&sessions, &partitions[1..]));
     assert_eq!(sessions.cached_partitions(), MAX_TOTAL_PARTITIONS);
-    let error = sessions.begin(request(small, 1, &[1], &[]), false, 0).err();
+    let error = sessions.begin(&owner(), request(small, 1, &[1], &[]), false, 0).err();
     assert_eq!(error, Some(ErrorCode::FetchSessionIdNotFound));
     for id in [&ids[..], &[large]].concat() {
-        assert!(sessions.begin(request(id, 1, &[], &[]), false, 0).is_ok());
+        assert!(sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).is_ok());
     }
     assert_eq!(sessions.cached_partitions(), MAX_TOTAL_PARTITIONS - 1);
 }
@@ -275,7 +284,7 @@ fn concurrent_fetches_never_exceed_partition_budget() {
         for id in ids {
             let sessions = &sessions;
             scope.spawn(move || {
-                let added = sessions.begin(request(id, 1, &[MAX_PARTITIONS as i32], &[]), false, 0);
+                let added = sessions.begin(&owner(), request(id, 1, &[MAX_PARTITIONS as i32], &[]), false, 0);
                 assert!(added.is_ok(), "each session should have budget for one more partition");
             });
             scope.spawn(|| create(sessions, &partitions));
@@ -289,7 +298,7 @@ fn concurrent_fetches_never_exceed_partition_budget() {
 fn wrong_session_id_epoch_or_topic_id_mode_is_rejected() {
     let sessions = FetchSessions::new(10, Random::from_seed(1));
     let id = create(&sessions, &[0]);
-    let error = |r, by_id| sessions.begin(r, by_id, 0).err();
+    let error = |r, by_id| sessions.begin(&owner(), r, by_id, 0).err();
     assert_eq!(error(request(id ^ 1, 1, &[], &[]), false), Some(ErrorCode::FetchSessionIdNotFound));
     assert_eq!(error(request(id, 2, &[], &[]), false), Some(ErrorCode::InvalidFetchSessionEpoch));
     assert_eq!(error(request(id, 1, &[], &[]), true), Some(ErrorCode::FetchSessionTopicIdError));
@@ -308,10 +317,15 @@ fn session_count_is_limited_and_epoch_wraps() {
     let first = create(&sessions, &[0]);
     let second = create(&sessions, &[0]);
     assert_eq!(create(&sessions, &[0]), 0, "recently used sessions should not be evicted");
-    sessions.begin(request(first, 1, &[], &[]), false, MIN_EVICTION_MS).expect("first session should accept epoch 1");
+    sessions
+        .begin(&owner(), request(first, 1, &[], &[]), false, MIN_EVICTION_MS)
+        .expect("first session should accept epoch 1");
     assert_ne!(create_at(&sessions, &[0], MIN_EVICTION_MS), 0);
     assert_eq!(sessions.len(), 2);
-    assert_eq!(sessions.begin(request(second, 1, &[], &[]), false, 0).err(), Some(ErrorCode::FetchSessionIdNotFound));
+    assert_eq!(
+        sessions.begin(&owner(), request(second, 1, &[], &[]), false, 0).err(),
+        Some(ErrorCode::FetchSessionIdNotFound)
+    );
     assert_eq!(next_epoch(i32::MAX), 1);
     assert_eq!(
         create(&FetchSessions::new(0, Random::from_seed(1)), &[0]),
@@ -323,8 +337,20 @@ fn session_count_is_limited_and_epoch_wraps() {
 #[test]
 fn follower_evicts_consumer_session_but_not_another_follower() {
     let sessions = FetchSessions::new(1, Random::from_seed(1));
-    let create_follower = || sessions.create(Targets::from_request(&request(0, 0, &[1], &[])), false, true, 0);
+    let create_follower = || sessions.create(owner(), Targets::from_request(&request(0, 0, &[1], &[])), false, true, 0);
     assert_ne!(create(&sessions, &[1]), 0);
     assert_ne!(create_follower(), 0);
     assert_eq!((create(&sessions, &[1]), create_follower()), (0, 0));
+}
+
+#[test]
+fn session_cannot_be_used_or_closed_by_another_principal_or_listener() {
+    let sessions = FetchSessions::new(10, Random::from_seed(1));
+    let id = create(&sessions, &[0]);
+    for other in [(Arc::new(Principal::user("bob")), 0), (owner().0, 1)] {
+        let error = |epoch| sessions.begin(&other, request(id, epoch, &[], &[]), false, 0).err();
+        let not_found = Some(ErrorCode::FetchSessionIdNotFound);
+        assert_eq!([1, 2, INITIAL_EPOCH, FINAL_EPOCH].map(error), [not_found, not_found, None, None]);
+    }
+    assert!(sessions.begin(&owner(), request(id, 1, &[], &[]), false, 0).is_ok());
 }
