@@ -13,6 +13,7 @@ use crate::elections::{ElectionCause, ElectionTracker};
 use crate::fault_injection::{self, Fault, is_injected};
 use crate::message::{self, MessageError};
 use crate::store::{self, Store};
+use crate::validation::{self, LostEntriesDetector};
 
 /// The ID of a quorum member: one plus the offset of the log entry that added the member. IDs are therefore never
 /// reused.
@@ -104,6 +105,10 @@ pub struct EngineOptions {
     pub retained_bytes: usize,
     /// A function that returns the membership change in an entry's payload, or `None` for an ordinary entry.
     pub parse_change: fn(&[u8]) -> Option<MemberChange>,
+    /// A function that returns whether an entry's payload from another member can be applied.
+    pub is_valid_entry: fn(&[u8]) -> bool,
+    /// A function that returns whether a snapshot from another member is intact and may replace the log.
+    pub is_valid_snapshot: fn(&Snapshot) -> bool,
 }
 
 /// An encoded Raft message to send to another member.
@@ -224,6 +229,7 @@ pub struct Engine {
     /// The last leader that this node followed.
     previous_leader: MemberId,
     election_tracker: ElectionTracker,
+    lost_entries: LostEntriesDetector,
 }
 
 pub(crate) fn term(epoch: LeaderEpoch) -> u64 {
@@ -286,6 +292,7 @@ impl Engine {
             role_since: 0,
             previous_leader: raft::INVALID_ID,
             election_tracker: ElectionTracker::default(),
+            lost_entries: LostEntriesDetector::default(),
         };
         engine.after_step();
         engine
@@ -320,8 +327,9 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Returns [`MessageError::Protobuf`] or [`MessageError::UnknownType`] if the message cannot be decoded, and
-    /// [`MessageError::LostAcknowledgedEntries`] if it shows that this node has lost entries that it acknowledged.
+    /// Returns [`MessageError::Protobuf`] or [`MessageError::UnknownType`] if the message cannot be decoded,
+    /// [`MessageError::Invalid`] if no correct member could have sent it, and [`MessageError::LostAcknowledgedEntries`]
+    /// if it shows that this node has lost entries that it acknowledged.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<(), MessageError> {
         let mut message = message::decode(bytes, self.options.parse_change)?;
         if self.node.raft.prs().get(message.from).is_some() {
@@ -330,12 +338,11 @@ impl Engine {
         fault_injection::tamper_with_message(&mut message, self.node.raft.term, self.node.store());
         if message.to == self.options.id && !self.should_drop(&message) {
             let raft = &self.node.raft;
-            let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat && message.term >= raft.term;
-            if is_heartbeat && message.commit > raft.raft_log.last_index() {
-                return Err(MessageError::LostAcknowledgedEntries);
+            validation::check(&message, raft, &self.options)?;
+            if self.lost_entries.check(&message, raft, self.ticks)? && validation::is_expected(&message, raft) {
+                let _ = self.node.step(message);
+                self.after_step();
             }
-            let _ = self.node.step(message);
-            self.after_step();
         }
         Ok(())
     }
@@ -607,8 +614,10 @@ impl Engine {
         let Some(last) = committed.last() else { return };
         for entry in committed.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2) {
             let Some(change) = (self.options.parse_change)(&entry.context) else { continue };
-            let members = self.node.apply_conf_change(&conf_change(change));
-            self.node.mut_store().set_members(members.expect("only valid membership changes are proposed"));
+            // Every member skips a change that would leave no voter, which only a faulty leader proposes.
+            if let Ok(members) = self.node.apply_conf_change(&conf_change(change)) {
+                self.node.mut_store().set_members(members);
+            }
         }
         self.node.advance_apply_to(last.index);
         self.node.mut_store().trim(last.index, self.options.retained_bytes);

@@ -27,6 +27,8 @@
 //!     heartbeat_ticks: 2,
 //!     retained_bytes: 1 << 20,
 //!     parse_change: |_| None,
+//!     is_valid_entry: |_| true,
+//!     is_valid_snapshot: |_| true,
 //! };
 //! let state = RestoredState {
 //!     vote: Vote { epoch: -1, voted_for: None, commit_end: 0 },
@@ -53,6 +55,7 @@ mod engine;
 pub mod fault_injection;
 mod message;
 mod store;
+mod validation;
 
 pub use elections::ElectionCause;
 pub use engine::{

@@ -17,6 +17,9 @@ pub enum MessageError {
     /// The message type is unknown or is not allowed between nodes.
     #[error("unsupported Raft message type {0}")]
     UnknownType(i32),
+    /// No correct member sends such a message.
+    #[error("{0}")]
+    Invalid(&'static str),
     /// The leader's heartbeat refers to entries that this node acknowledged but no longer has. The node may also have
     /// lost its votes, so it must stop participating in the quorum.
     #[error(
@@ -181,7 +184,7 @@ pub(crate) fn decode(
 }
 
 /// The message types that are accepted from other nodes.
-const REMOTE_MESSAGE_TYPES: [MessageType; 13] = [
+pub(crate) const REMOTE_MESSAGE_TYPES: [MessageType; 13] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
     MessageType::MsgRequestVote,

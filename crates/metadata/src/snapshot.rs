@@ -181,15 +181,7 @@ pub fn decode_header(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
 ///
 /// Returns [`SnapshotError`] if the snapshot is truncated or corrupt, or was written by a newer version of Chronik.
 pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
-    let header = decode_header(bytes)?;
-    let end = bytes.len() - CRC_LEN.min(bytes.len());
-    if end < HEADER_LEN {
-        return Err(SnapshotError::Short(bytes.len()));
-    }
-    let (stored, computed) = (u32::from_be_bytes(field(bytes, end)), crc32c::crc32c(&bytes[..end]));
-    if stored != computed {
-        return Err(SnapshotError::Crc { len: end, computed, stored });
-    }
+    let (header, end) = (verify(bytes)?, bytes.len() - CRC_LEN);
     if header.feature_level > FEATURE_LEVEL {
         return Err(SnapshotError::FeatureLevel { found: header.feature_level });
     }
@@ -210,6 +202,24 @@ pub fn decode(bytes: &[u8]) -> Result<Image, SnapshotError> {
         return Err(SnapshotError::FeatureLevelMismatch { header: header_level, records });
     }
     Ok(image)
+}
+
+/// Checks a snapshot's length and checksum without decoding its records, and returns its header.
+///
+/// # Errors
+///
+/// Returns [`SnapshotError`] if the header is invalid, or if the snapshot is truncated or corrupt.
+pub fn verify(bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
+    let header = decode_header(bytes)?;
+    let end = bytes.len() - CRC_LEN.min(bytes.len());
+    if end < HEADER_LEN {
+        return Err(SnapshotError::Short(bytes.len()));
+    }
+    let (stored, computed) = (u32::from_be_bytes(field(bytes, end)), crc32c::crc32c(&bytes[..end]));
+    if stored != computed {
+        return Err(SnapshotError::Crc { len: end, computed, stored });
+    }
+    Ok(header)
 }
 
 fn field<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {

@@ -604,6 +604,8 @@ impl Simulation {
             heartbeat_ticks: 2,
             retained_bytes: 6_000,
             parse_change,
+            is_valid_entry: |_| true,
+            is_valid_snapshot: |_| true,
         };
         let mut line = String::new();
         let _ = write!(

@@ -145,6 +145,11 @@ impl Driver {
             heartbeat_ticks: (options.heartbeat_ms / TICK_MS).max(1) as usize,
             retained_bytes: options.retained_bytes,
             parse_change: disk::parse_change,
+            is_valid_entry: |value| disk::decode_entry(value).is_ok(),
+            is_valid_snapshot: |received| {
+                let header = snapshot::verify(&received.bytes);
+                header.is_ok_and(|header| (header.last_offset, header.epoch) == (received.offset, received.epoch))
+            },
         };
         let engine = Engine::new(engine_options, restored, env.random.next_u64());
         let fingerprints = Fingerprints::new(&published.image());
@@ -272,7 +277,7 @@ impl Driver {
                          directory, and start it with --join; it then copies the metadata from the other nodes"
                     ));
                 }
-                Err(error) => tracing::warn!(%error, "ignoring a Raft message that cannot be decoded"),
+                Err(error) => tracing::warn!(%error, "ignoring an invalid Raft message"),
             },
             LogCommand::SnapshotSent { to, is_sent } => self.engine.on_snapshot_sent(to, is_sent),
             LogCommand::Read(reply) => {

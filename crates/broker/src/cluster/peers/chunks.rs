@@ -38,7 +38,7 @@ impl Reassembler {
         if *position == 0 {
             *self = Reassembler { message: *message, bytes: BytesMut::new() };
         }
-        let end = position + bytes.len() as u64;
+        let end = position.saturating_add(bytes.len() as u64);
         if *message != self.message
             || *position != self.bytes.len() as u64
             || end > *total

@@ -18,6 +18,7 @@ mod hangs;
 mod lost_files;
 mod peers;
 mod reconciler;
+mod peer_fuzzing;
 mod regressions;
 mod replicas;
 mod stalled;
