@@ -1,6 +1,8 @@
 //! Manages the membership of the metadata quorum. Membership changes one member at a time, so the old and new
 //! majorities always overlap (Ongaro 2014, section 4.1).
 
+use std::collections::BTreeSet;
+
 use chronik_protocol::types::BrokerId;
 
 use super::EntryBuilder;
@@ -157,10 +159,13 @@ impl EntryBuilder<'_> {
         Ok(JoinedQuorum { cluster_id, node_id, member_id, members: self.image.quorum().cloned().collect() })
     }
 
-    /// Returns a node ID above all IDs in use, which avoids reusing a lower ID that was recently freed.
+    /// Returns a node ID above all IDs in use, which avoids reusing a lower ID that was recently freed. If
+    /// there is no such ID, returns the lowest free one.
     fn unused_node_id(&self) -> BrokerId {
         let members = self.image.quorum().map(|member| member.node_id);
-        members.chain(self.image.brokers().map(|broker| broker.id)).max().map_or(1, |highest| highest + 1)
+        let used: BTreeSet<_> = members.chain(self.image.brokers().map(|broker| broker.id)).collect();
+        let lowest_free = || (1..BrokerId::MAX).find(|id| !used.contains(id));
+        used.last().and_then(|highest| highest.checked_add(1)).or_else(lowest_free).unwrap_or(1)
     }
 
     /// Returns the record that removes a decommissioned node from the metadata quorum. Removing a voter fails unless a

@@ -1,4 +1,5 @@
 //! Sends seeded random messages of the node-to-node protocol to a running cluster, and checks that no node panics.
+//! Set `CHRONIK_FUZZ_SEED` to run one particular seed.
 
 mod arbitrary;
 
@@ -23,8 +24,9 @@ use tokio::time::{sleep, timeout};
 use self::arbitrary::Arbitrary;
 use crate::scenarios::client::Client;
 use crate::scenarios::three_nodes::{create_replicated_topic, run_cluster, wait_for};
+use crate::seeds::{bounded, env_number};
 
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 10;
 const MESSAGES: usize = 1_000;
 
 thread_local! {
@@ -75,7 +77,7 @@ fn fuzz(script: impl AsyncFn(&mut Peer, usize) + Copy + 'static) {
             previous(info);
         }));
     });
-    for seed in 0..SEEDS {
+    for seed in env_number("CHRONIK_FUZZ_SEED").map_or(0..bounded(SEEDS), |seed| seed..seed + 1) {
         PANICS.set(0);
         run_cluster(async move |brokers, [controller, ..]| {
             create_replicated_topic(&brokers, &[0, 1, 2]).await;
