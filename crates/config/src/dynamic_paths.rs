@@ -14,8 +14,8 @@ const ALLOWED_DIRS: &str = "dynamic.config.allowed.dirs";
 const PATH_SUFFIXES: [&str; 5] = [".cmd", ".file", ".location", ".path", ".url"];
 
 /// Checks that the dynamic setting `name` names no file, the file that `static_settings` already have for it, or a file
-/// in `dynamic.config.allowed.dirs`. `canonicalize` resolves symbolic links and `..`, and returns `None` for a path that
-/// does not exist.
+/// in `dynamic.config.allowed.dirs`. `canonicalize` resolves symbolic links and `..`, and returns `None` for a path
+/// that does not exist.
 ///
 /// # Errors
 ///

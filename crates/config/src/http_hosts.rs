@@ -12,7 +12,7 @@ use crate::broker_config::BrokerConfig;
 const PRIVATE_DOMAINS: [&str; 4] = ["*.localhost", "*.internal", "*.svc", "*.cluster.local"];
 
 impl BrokerConfig {
-    /// Returns whether the HTTP server accepts a request with this `Host` header. `own_name` is the machine's host name.
+    /// Returns whether the HTTP server accepts a request with this `Host` header. `own_name` is the machine's name.
     pub fn accepts_http_host(&self, header: &str, own_name: &str) -> bool {
         let is_port = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let host = header.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(header, |(host, _)| host);
