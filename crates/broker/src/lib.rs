@@ -70,7 +70,7 @@ mod backpressure;
 
 mod quotas;
 
-mod access;
+mod authorization;
 
 mod audit;
 

@@ -13,7 +13,7 @@ use chronik_security::sasl::Mechanism;
 use chronik_security::scram::Hash;
 use serde_json::{Value, json};
 
-use crate::access::{Access, AuditedChanges};
+use crate::authorization::{Access, AuditedChanges};
 use crate::handlers::admin::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
 /// A request that modifies state and is recorded in the audit log.

@@ -26,8 +26,8 @@ use tokio::time::Instant;
 use tracing::error;
 
 pub(crate) use self::outgoing::Outgoing;
-use crate::access::Access;
 use crate::audit::Audit;
+use crate::authorization::Access;
 use crate::handlers::{Meter, RequestContext, Throttled, Timed, admin, cluster, data, group};
 use crate::metrics::Metrics;
 use crate::offload::offload_if_many;

@@ -7,7 +7,7 @@ use chronik_env::Env;
 use chronik_protocol::frame::RequestHeader;
 
 use super::metering::Meter;
-use crate::access::Access;
+use crate::authorization::Access;
 use crate::offload::offload;
 use crate::origin::Origin;
 use crate::time_slice::TimeSlice;

@@ -14,7 +14,7 @@ use chronik_security::acl::Operation;
 use chronik_security::sasl::{Mechanism, SaslError, verify_credentials};
 use tokio::sync::Mutex;
 
-use crate::access::Access;
+use crate::authorization::Access;
 use crate::network::{ListenerAccounts, Network};
 use crate::origin::Origin;
 

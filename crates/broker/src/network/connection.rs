@@ -30,7 +30,7 @@ use super::connections::ConnectionGuard;
 use super::input::{FrameReader, InputError, ReadStatus};
 use super::output::ResponseWriter;
 use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
-use crate::access::is_node;
+use crate::authorization::is_node;
 use crate::api::{self, Reply};
 use crate::cluster::NODE_CLIENT_ID;
 use crate::offload::offload;

@@ -11,7 +11,7 @@ use chronik_config::BrokerConfig;
 use parking_lot::Mutex;
 
 use super::AuthRateLimiter;
-use super::auth_rate_limiter::host_key;
+use super::authentication::host_key;
 
 /// The number of connection slots reserved for inter-node listeners and loopback clients, so that nodes and
 /// administrators can connect during a connection flood.

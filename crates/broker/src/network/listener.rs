@@ -12,12 +12,10 @@ use chronik_env::net::{self, ListenOptions};
 use serde_json::json;
 use tracing::{debug, warn};
 
+use super::authentication::{IdentityProviders, NodeAccounts, TlsListeners, tls_handshake};
 use super::connection::Connection;
 use super::connections::{ConnectionAttempt, Connections};
 use super::gate::StartupGate;
-use super::jwks::IdentityProviders;
-use super::node_accounts::NodeAccounts;
-use super::tls::{self, TlsListeners};
 use crate::audit::{Actor, Audit};
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::Peers;
@@ -188,7 +186,7 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
             Ok(stream) => stream,
             Err(e) => return warn!(%peer, "failed to set up the socket of an accepted connection: {e}"),
         };
-        let Some((stream, chain)) = tls::tls_handshake(&shared, stream, &mut origin).await else { return };
+        let Some((stream, chain)) = tls_handshake(&shared, stream, &mut origin).await else { return };
         if config.listeners[listener].sasl.is_none() {
             guard.mark_authenticated();
         }

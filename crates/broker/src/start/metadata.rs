@@ -16,7 +16,7 @@ use chronik_quorum::{
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use crate::access::locked_out_principal;
+use crate::authorization::locked_out_principal;
 use crate::cluster::{JoiningNode, Membership, Peers, quorum_address, resolve_membership};
 use crate::directory::{Checkpoints, DataDir, LogDirs};
 use crate::error::StartError;

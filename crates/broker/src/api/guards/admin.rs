@@ -34,7 +34,7 @@ use chronik_protocol::messages::{
 use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded, take_denied};
-use crate::access::Access;
+use crate::authorization::Access;
 use crate::handlers::admin::elect_leaders;
 use crate::handlers::admin::resource_type::{GROUP, TOPIC};
 use crate::handlers::text;

@@ -14,7 +14,7 @@ use chronik_protocol::messages::{
 use chronik_security::acl::Operation;
 
 use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
-use crate::access::Access;
+use crate::authorization::Access;
 
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
 

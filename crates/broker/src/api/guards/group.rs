@@ -27,7 +27,7 @@ use chronik_protocol::messages::{
 use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
-use crate::access::Access;
+use crate::authorization::Access;
 use crate::handlers::text;
 
 const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed as i16;

@@ -18,7 +18,7 @@ use chronik_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, FetchRequest, MetadataRequest, MetadataResponse, ProduceRequest,
 };
 
-use crate::access::Access;
+use crate::authorization::Access;
 
 /// Proof that a request has passed its ACL checks. Only this module can create one, and a handler's context cannot be
 /// obtained without it.

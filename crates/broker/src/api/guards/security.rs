@@ -12,7 +12,7 @@ use chronik_protocol::messages::{
 use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded};
-use crate::access::Access;
+use crate::authorization::Access;
 use crate::handlers::admin::{acls, delegation_tokens};
 
 fn authorization_errors<T: Clone>(count: usize) -> Vec<Result<T, acls::AclApiError>> {

@@ -18,7 +18,7 @@ use chronik_security::Acls;
 use chronik_security::acl::{AclBinding, AclBindingFilter, CLUSTER_NAME};
 
 use super::Context;
-use crate::access::locked_out_principal;
+use crate::authorization::locked_out_principal;
 use crate::handlers::text;
 
 /// An error code and message for one ACL or filter.

@@ -5,7 +5,7 @@ use chronik_protocol::error::ErrorCode;
 use tracing::warn;
 
 use super::Context;
-use crate::access::AuditedChanges;
+use crate::authorization::AuditedChanges;
 use crate::handlers::charge_topic_creation;
 use crate::topics::is_internal;
 

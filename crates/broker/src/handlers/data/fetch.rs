@@ -22,7 +22,7 @@ use tokio::time::{Duration, Instant};
 use tracing::warn;
 
 use super::{Context, Services, current_leader};
-use crate::access::{Access, is_node};
+use crate::authorization::{Access, is_node};
 use crate::backpressure::FetchReservation;
 use crate::handlers::data::fetch_session::{
     FetchKind, LastSentOffsets, NO_OFFSETS_SENT, SessionOwner, Target, TargetKey, Targets,

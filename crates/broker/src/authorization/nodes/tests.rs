@@ -1,5 +1,7 @@
 //! Tests of which principals are accepted as cluster nodes.
 
+use std::sync::Arc;
+
 use chronik_metadata::Record;
 use chronik_metadata::record::AclRecord;
 

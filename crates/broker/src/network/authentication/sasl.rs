@@ -21,13 +21,14 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{ListenerAccounts, Network};
+use super::ListenerAccounts;
 use crate::api::{self, HandledRequest, Outgoing, Reply};
 use crate::handlers::text;
+use crate::network::Network;
 use crate::origin::Origin;
 
 /// The time limit for a new connection to complete SASL authentication.
-pub(super) const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of frames accepted before authentication completes. A legitimate client needs at most five.
 const MAX_FRAMES: u8 = 8;
 /// The longest session lifetime reported to a client. Clients convert it to nanoseconds or to 32-bit milliseconds, so a
@@ -35,7 +36,7 @@ const MAX_FRAMES: u8 = 8;
 const MAX_LIFETIME_MS: u64 = i32::MAX as u64;
 
 /// The SASL authentication state of one connection.
-pub(super) struct SaslAuthenticator {
+pub(crate) struct SaslAuthenticator {
     network: Arc<Network>,
     listener: usize,
     state: Mutex<AuthState>,
@@ -54,18 +55,18 @@ struct AuthState {
 }
 
 impl SaslAuthenticator {
-    pub(super) fn new(network: Arc<Network>, listener: usize) -> Arc<Self> {
+    pub(crate) fn new(network: Arc<Network>, listener: usize) -> Arc<Self> {
         Arc::new(SaslAuthenticator { network, listener, state: Mutex::default() })
     }
 
     /// Returns whether the client has authenticated at least once on this connection.
-    pub(super) fn is_authenticated(&self) -> bool {
+    pub(crate) fn is_authenticated(&self) -> bool {
         self.state.lock().session.identity().is_some()
     }
 
     /// Returns whether the authenticator must handle this frame, because authentication is incomplete or the frame
     /// starts a re-authentication.
-    pub(super) fn intercepts(&self, frame: &[u8]) -> bool {
+    pub(crate) fn intercepts(&self, frame: &[u8]) -> bool {
         let session = &self.state.lock().session;
         // A SaslHandshake that comes too soon after the last authentication does not start a re-authentication. It goes
         // to the normal request handler, which responds as it would on a listener without SASL.
@@ -79,7 +80,7 @@ impl SaslAuthenticator {
     /// # Errors
     ///
     /// Fails if the session has expired, its credential was revoked, or authentication is incomplete.
-    pub(super) fn set_principal(&self, origin: &mut Origin) -> Result<(), SessionError> {
+    pub(crate) fn set_principal(&self, origin: &mut Origin) -> Result<(), SessionError> {
         let state = self.state.lock();
         let requester = state.session.requester(&self.accounts(), self.now_ms())?;
         origin.principal = requester.principal.clone();
@@ -89,19 +90,19 @@ impl SaslAuthenticator {
 
     /// Fails if the credential that the client authenticated with is no longer valid. See
     /// [`SaslSession::check_revocation`].
-    pub(super) fn check_revocation(&self) -> Result<(), SessionError> {
+    pub(crate) fn check_revocation(&self) -> Result<(), SessionError> {
         self.state.lock().session.check_revocation(&self.accounts())
     }
 
     /// Writes an authentication failure to the audit log, at most once per connection.
-    pub(super) fn log_failure(&self, origin: &Origin, claimed: Option<&Principal>, reason: &str) {
+    pub(crate) fn log_failure(&self, origin: &Origin, claimed: Option<&Principal>, reason: &str) {
         if !std::mem::replace(&mut self.state.lock().is_failure_logged, true) {
             self.network.audit.log_authentication_failure(origin.peer.ip(), claimed, reason);
         }
     }
 
     /// Handles a frame for which [`SaslAuthenticator::intercepts`] returned true.
-    pub(super) async fn handle_frame(self: Arc<Self>, origin: Origin, frame: Bytes) -> HandledRequest {
+    pub(crate) async fn handle_frame(self: Arc<Self>, origin: Origin, frame: Bytes) -> HandledRequest {
         let handled = self.dispatch(&origin, frame).await.unwrap_or_else(|reason| Reply::Close(reason).into());
         if let Reply::RespondAndClose(_, reason) | Reply::Close(reason) = &handled.reply {
             self.log_failure(&origin, None, reason);

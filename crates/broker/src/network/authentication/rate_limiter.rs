@@ -36,7 +36,7 @@ impl AuthRateLimiter {
 
 /// Returns the key for per-host limits: an IPv4 address, or the /64 prefix of an IPv6 address, because a host can
 /// change the low 64 bits at will (RFC 8981).
-pub(super) fn host_key(ip: IpAddr) -> IpAddr {
+pub(crate) fn host_key(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
         ip => ip,

@@ -15,8 +15,8 @@ use chronik_security::oauth::{BearerError, VerifiedToken};
 use chronik_security::sasl::{Accounts, Mechanism, VerifiedCredential};
 use chronik_security::scram::{Credential, CredentialKind, Hash};
 
-use super::Network;
 use super::node_accounts::NodeAccount;
+use crate::network::Network;
 
 /// The credentials that one listener accepts, based on the configuration and metadata image at the time of creation.
 pub(crate) struct ListenerAccounts<'a> {

@@ -13,9 +13,9 @@ use chronik_tls::{AcceptedClient, ClientChain, HandshakeError, TlsServer};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::Network;
 use crate::cluster::Peers;
 use crate::error::StartError;
+use crate::network::Network;
 use crate::origin::Origin;
 
 /// The time limit for a TLS handshake.
@@ -43,7 +43,7 @@ impl TlsListeners {
     }
 
     /// Verifies a client's certificate chain again. See [`TlsServer::recheck`].
-    pub(super) fn recheck(&self, listener: usize, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
+    pub(crate) fn recheck(&self, listener: usize, chain: &mut ClientChain, now_ms: i64) -> Result<(), HandshakeError> {
         self.0.get(listener).and_then(Option::as_ref).map_or(Ok(()), |server| server.load().recheck(chain, now_ms))
     }
 

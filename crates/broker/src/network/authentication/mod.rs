@@ -1,0 +1,16 @@
+//! Authentication: establishes the principal of a connection with TLS or SASL, and keeps the credentials current.
+//! `crate::authorization` decides what the principal may do.
+
+mod accounts;
+mod jwks;
+mod node_accounts;
+mod rate_limiter;
+mod sasl;
+mod tls;
+
+pub(crate) use accounts::ListenerAccounts;
+pub(crate) use jwks::IdentityProviders;
+pub(crate) use node_accounts::NodeAccounts;
+pub(crate) use rate_limiter::{AuthRateLimiter, host_key};
+pub(crate) use sasl::{AUTHENTICATION_TIMEOUT, SaslAuthenticator};
+pub(crate) use tls::{TlsListeners, spawn_certificate_reloader, tls_handshake};
