@@ -46,13 +46,17 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
 /// An in-memory connection within one process.
 impl Stream for DuplexStream {}
 
-/// An accepted connection that is not yet registered with a runtime. The worker that will serve it converts it into a
-/// [`Stream`].
+/// An accepted connection. The thread that will serve it converts it into a [`Stream`].
 pub trait Incoming: Send {
     /// Returns the address of the remote peer.
     fn peer(&self) -> SocketAddr;
     /// Returns the local address that the peer connected to.
     fn local(&self) -> SocketAddr;
+    /// Waits for the first bytes and copies them to `buffer` without consuming them. Returns their number, or 0 if the
+    /// connection is closed or the implementation cannot peek.
+    fn peek<'a>(&'a mut self, _buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
+        Box::pin(async { Ok(0) })
+    }
     /// Registers the connection with the calling thread's runtime and returns it as a stream.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use chronik_broker::{Broker, NoLoggers};
 use chronik_client::Connection;
@@ -55,6 +55,29 @@ impl Threaded {
                 _ = released.blocking_recv();
             }));
             has_entered.await.expect("the blocking job should start");
+            guards.push(release);
+        }
+        guards
+    }
+
+    /// Blocks every worker and the handshake thread until the returned senders are dropped.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the threads have shut down.
+    pub async fn occupy_client_threads(&self) -> Vec<mpsc::SyncSender<()>> {
+        let mut guards = Vec::new();
+        for thread in 0..=WORKERS {
+            let ((entered, has_entered), (release, released)) = (oneshot::channel(), mpsc::sync_channel(0));
+            let block = Box::pin(async move {
+                _ = entered.send(());
+                _ = released.recv();
+            });
+            match thread {
+                WORKERS => self.tasks.spawn_handshake(block),
+                worker => self.tasks.spawn_on(worker, block),
+            }
+            has_entered.await.expect("the task should start");
             guards.push(release);
         }
         guards

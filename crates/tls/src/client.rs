@@ -31,6 +31,10 @@ pub struct ClientTls {
     pub versions: TlsVersions,
 }
 
+/// The ALPN protocol that nodes offer to each other. Listeners do not negotiate it, but use it to recognize a node's
+/// connection before the handshake.
+pub const NODE_ALPN: &[u8] = b"chronik-node";
+
 /// A TLS client configuration that performs handshakes on outgoing connections.
 #[derive(Clone, Debug)]
 pub struct Connector {
@@ -87,7 +91,9 @@ impl Connector {
             verify_hostname: listener.verify_hostname,
             versions: listener.versions,
         };
-        Connector::load(&client, disk)
+        let mut connector = Connector::load(&client, disk)?;
+        Arc::make_mut(&mut connector.config).alpn_protocols = vec![NODE_ALPN.to_vec()];
+        Ok(connector)
     }
 
     /// Performs the TLS handshake on `stream`. `host` is the name that the server's certificate is verified against.

@@ -39,7 +39,7 @@ mod trust;
 mod version_1;
 
 pub use authority::{AuthorityError, CertificateAuthority, IssuedCertificate, certificate_hosts, valid_since};
-pub use client::{ClientTls, Connector};
+pub use client::{ClientTls, Connector, NODE_ALPN};
 pub use server::{AcceptedClient, ClientChain, HandshakeError, TlsServer, linger};
 pub use store::TlsError;
 

@@ -4,7 +4,7 @@
 //! closes the connection if the client is idle or ties up memory that other connections need.
 //!
 //! Each connection is one task. On a TLS or SASL client listener, the task starts on the handshake thread and moves to
-//! a worker after authentication.
+//! a worker after authentication. A connection that carries inter-node requests runs on the control thread.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -19,7 +19,7 @@ use chronik_env::block::BlockPool;
 use chronik_env::net::Stream;
 use chronik_protocol::api::{Scheduling, by_key};
 use chronik_protocol::frame::{self, Frame, FrameError};
-use chronik_protocol::peer::{PeerError, PeerRequest};
+use chronik_protocol::peer::{self, PeerError, PeerRequest};
 use chronik_tls::{ClientChain, linger};
 use tokio::time::{Instant, Sleep};
 use tracing::{debug, info, warn};
@@ -31,6 +31,7 @@ use super::input::{FrameReader, InputError, ReadStatus};
 use super::output::ResponseWriter;
 use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use crate::authorization::is_node;
+use super::placement::Thread;
 use crate::api::{self, Reply};
 use crate::cluster::NODE_CLIENT_ID;
 use crate::offload::offload;
@@ -54,15 +55,16 @@ const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// The idle timeout used for `connections.max.idle.ms=-1` (never). A century is long enough and does not overflow the
 /// timer.
 const MAX_IDLE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
+/// The number of bytes that a new connection on the control thread may buffer while request memory is exhausted.
+const MAX_FIRST_NODE_REQUEST_BYTES: usize = 4096;
 /// The close reason for a client that ties up request memory while other connections wait for it.
 const SLOW_CLIENT_REASON: &str = "queued.max.request.bytes is exhausted and this client is tying up request memory: it is sending too slowly, not \
      reading its responses, or throttled by a quota";
 
 /// The reason that a connection's event loop stopped.
 enum StopReason {
-    /// The client has authenticated. The connection stays open and moves to a worker from the thread reserved for TLS
-    /// and SASL handshakes.
-    Authenticated,
+    /// The connection stays open and moves to another thread.
+    WrongThread,
     /// This node is isolated from the cluster, or fenced because its disk is full, so the client is disconnected to
     /// make it use other brokers. The cause is logged once elsewhere, not per connection.
     BrokerUnavailable,
@@ -88,7 +90,9 @@ pub(super) struct Connection {
     /// Whether the peer has sent an inter-node request. Such connections are exempt from the request memory limit, so
     /// that clients cannot block elections.
     is_node: bool,
-    is_on_handshake_thread: bool,
+    /// Whether the peer has sent a Kafka request other than those that authenticate it.
+    is_client: bool,
+    thread: Thread,
     /// The bytes that this connection has charged against `queued.max.request.bytes`.
     charged_bytes: usize,
     /// The reason that no more input will be read. Requests that were already received are still handled.
@@ -116,6 +120,7 @@ impl Connection {
         origin: Origin,
         pool: BlockPool,
         guard: ConnectionGuard,
+        thread: Thread,
     ) -> Box<Self> {
         let config = network.settings.config();
         let idle_timeout = Duration::from_millis(
@@ -131,7 +136,8 @@ impl Connection {
             requests: Pipeline::default(),
             output: ResponseWriter::new(network.responses.clone()),
             is_node: false,
-            is_on_handshake_thread: false,
+            is_client: false,
+            thread,
             charged_bytes: 0,
             end_of_input: None,
             closing: None,
@@ -147,36 +153,43 @@ impl Connection {
         })
     }
 
-    /// Serves the connection on the low-priority thread reserved for TLS and SASL handshakes until the client has
-    /// authenticated, then moves it to `worker`.
-    pub(super) async fn authenticate_and_hand_off(mut self: Box<Self>, worker: usize, mut chain: ClientChain) {
-        self.is_on_handshake_thread = true;
-        match self.run(&mut chain).await {
-            StopReason::Authenticated => self.is_on_handshake_thread = false,
-            stop_reason => return self.finish(stop_reason).await,
-        }
-        let tasks = self.network.env.tasks.clone();
-        let served = async move {
-            // Sockets and timers are bound to the runtime that created them, so both must be registered with the
-            // worker's runtime.
-            self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
-            if let Err(e) = self.stream.move_to_current_runtime() {
-                debug!(peer = %self.origin.peer,
-                    "failed to move the socket to a worker thread. The connection still works but may be slower, \
-                     because its I/O events are handled by the low-priority thread for TLS and SASL handshakes: {e}");
-            }
-            self.serve(chain).await;
-        };
-        tasks.spawn_on(worker, Box::pin(served));
-    }
-
-    /// Serves the connection until it closes.
+    /// Serves the connection until it closes or moves to another thread.
     pub(super) async fn serve(mut self: Box<Self>, mut chain: ClientChain) {
         let stop_reason = match self.run(&mut chain).await {
             StopReason::BrokerUnavailable if self.is_node => self.run(&mut chain).await,
             stop_reason => stop_reason,
         };
-        self.finish(stop_reason).await;
+        match stop_reason {
+            StopReason::WrongThread => self.move_to_proper_thread(chain),
+            stop_reason => self.finish(stop_reason).await,
+        }
+    }
+
+    /// Returns the thread on which the connection belongs, given what it has received so far.
+    fn proper_thread(&self) -> Thread {
+        let is_authenticated = || self.authentication.as_ref().is_none_or(|sasl| sasl.is_authenticated());
+        match self.thread {
+            _ if self.is_client => Thread::Worker,
+            _ if self.is_node => Thread::Control,
+            Thread::Handshake if is_authenticated() => Thread::Worker,
+            thread => thread,
+        }
+    }
+
+    fn move_to_proper_thread(mut self: Box<Self>, chain: ClientChain) {
+        self.thread = self.proper_thread();
+        let (thread, tasks, connection_id) = (self.thread, self.network.env.tasks.clone(), self.origin.connection_id);
+        let served = async move {
+            // Sockets and timers are bound to the runtime that created them, so both must be registered again.
+            self.idle = Box::pin(tokio::time::sleep(self.idle_timeout));
+            if let Err(e) = self.stream.move_to_current_runtime() {
+                debug!(peer = %self.origin.peer,
+                    "failed to move the socket to another thread. The connection still works but may be slower, \
+                     because the previous thread handles its I/O events: {e}");
+            }
+            self.serve(chain).await;
+        };
+        thread.spawn(&*tasks, connection_id, Box::pin(served));
     }
 
     async fn run(&mut self, chain: &mut ClientChain) -> StopReason {
@@ -197,7 +210,7 @@ impl Connection {
     async fn finish(mut self: Box<Self>, stop_reason: StopReason) {
         let peer = self.origin.peer;
         match stop_reason {
-            StopReason::Authenticated
+            StopReason::WrongThread
             | StopReason::BrokerUnavailable
             | StopReason::ClosedByPeer
             | StopReason::ShuttingDown => {
@@ -317,10 +330,8 @@ impl Connection {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StopReason> {
         let time_slice = TimeSlice::start(&*self.network.env.clock);
         loop {
-            if self.is_on_handshake_thread
-                && self.authentication.as_ref().is_none_or(|authenticator| authenticator.is_authenticated())
-            {
-                return Poll::Ready(StopReason::Authenticated);
+            if self.proper_thread() != self.thread {
+                return Poll::Ready(StopReason::WrongThread);
             }
             let mut progress = self.poll_throttle(cx);
             while self.poll_responses(cx) | self.start_next_request(cx) {
@@ -428,6 +439,8 @@ impl Connection {
     /// connections are exempt.
     fn has_memory(&self, cx: &Context<'_>) -> bool {
         self.is_node
+            // The control thread reads the first request of a node, which is small.
+            || self.thread == Thread::Control && self.input.buffered_bytes() < MAX_FIRST_NODE_REQUEST_BYTES
             || self.guard.is_unauthenticated()
             || self.network.requests.may_read(self.origin.connection_id, self.input.buffered_bytes() > 0, cx)
     }
@@ -526,6 +539,13 @@ impl Connection {
         if !self.may_start_request() {
             return false;
         }
+        if !self.is_client && self.requests.next_waiting().is_some_and(|frame| self.is_kafka_request(frame)) {
+            self.is_client = true;
+            return true;
+        }
+        if self.is_client && self.thread != Thread::Worker {
+            return false;
+        }
         let Some(frame) = self.requests.pop_startable(self.origin.has_pending_effects.load(Ordering::Acquire)) else {
             return false;
         };
@@ -541,6 +561,12 @@ impl Connection {
         };
         self.requests.push_started(response, bytes, scheduling, cx);
         true
+    }
+
+    /// Returns whether the frame is neither an inter-node request nor part of SASL authentication.
+    fn is_kafka_request(&self, frame: &[u8]) -> bool {
+        frame::api_key(frame) != Some(peer::API_KEY)
+            && self.authentication.as_ref().is_none_or(|sasl| !sasl.intercepts(frame))
     }
 
     /// Returns the response if the frame is part of SASL authentication or the session is no longer valid. Otherwise

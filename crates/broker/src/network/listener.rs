@@ -14,8 +14,9 @@ use tracing::{debug, warn};
 
 use super::authentication::{IdentityProviders, NodeAccounts, TlsListeners, tls_handshake};
 use super::connection::Connection;
-use super::connections::{ConnectionAttempt, Connections};
+use super::connections::{ConnectionAttempt, ConnectionGuard, Connections};
 use super::gate::StartupGate;
+use super::placement::{NodeDetector, Thread};
 use crate::audit::{Actor, Audit};
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::cluster::Peers;
@@ -101,8 +102,8 @@ pub(crate) struct Network {
 
 /// Spawns a task that accepts connections on `bound` and assigns them to the workers round-robin.
 pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
-    let pools: Arc<Vec<BlockPool>> = Arc::new((0..network.env.tasks.workers()).map(|_| BlockPool::default()).collect());
-    let tasks = network.env.tasks.clone();
+    let pools: Vec<BlockPool> = (0..network.env.tasks.workers()).map(|_| BlockPool::default()).collect();
+    let (tasks, detector) = (network.env.tasks.clone(), NodeDetector::new());
     let network = network.clone();
     tasks.spawn_control(Box::pin(async move {
         let mut stop = network.stop.clone();
@@ -113,7 +114,7 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
                 accepted = bound.socket.accept() => accepted,
             };
             match accepted {
-                Ok(incoming) => admit(&network, incoming, bound.listener, &pools),
+                Ok(incoming) => admit(&network, incoming, bound.listener, &pools, &detector),
                 Err(e) => {
                     warn!(listener = %bound.address, "failed to accept a connection; retrying in 100 ms: {e}");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -143,7 +144,13 @@ fn throttle_ms(network: &Network, config: &BrokerConfig, attempt: ConnectionAtte
     shared_throttle_ms.max(network.quotas.charge_ip_connection(image.quotas(), &ip.to_string(), now_ms))
 }
 
-fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usize, pools: &Arc<Vec<BlockPool>>) {
+fn admit(
+    network: &Arc<Network>,
+    mut incoming: Box<dyn net::Incoming>,
+    listener: usize,
+    pools: &[BlockPool],
+    detector: &NodeDetector,
+) {
     let (peer, config) = (incoming.peer(), network.settings.config());
     let attempt = ConnectionAttempt {
         ip: peer.ip().to_canonical(),
@@ -154,7 +161,7 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
             .get(listener)
             .is_some_and(|listener| listener.sasl.is_some() || listener.tls.is_some()),
     };
-    let mut guard = match network.connections.admit(attempt, &config) {
+    let guard = match network.connections.admit(attempt, &config) {
         Ok(guard) => guard,
         Err(reason) => {
             let actor = Actor { principal: None, host: peer.ip() };
@@ -175,29 +182,39 @@ fn admit(network: &Arc<Network>, incoming: Box<dyn net::Incoming>, listener: usi
     }
     let mut origin = Origin::new(peer, incoming.local(), listener, network.connections.next_id());
     origin.is_controller_listener = config.listeners.get(listener).is_some_and(|listener| listener.controller);
-    let worker = origin.connection_id as usize;
-    let pool = pools[worker % pools.len()].clone();
-    let shared = network.clone();
-    // Inter-node connections bypass the shared thread that runs clients' TLS and SASL handshakes, so that a flood of
-    // those cannot delay elections.
-    let use_handshake_thread = attempt.is_unauthenticated && !attempt.is_inter_node;
-    let served = Box::pin(async move {
+    let pool = pools[origin.connection_id as usize % pools.len()].clone();
+    // Listeners that only nodes use bypass the thread for clients' handshakes.
+    let thread = if attempt.is_unauthenticated && !attempt.is_inter_node { Thread::Handshake } else { Thread::Worker };
+    if ![config.inter_broker.controllers.index, config.inter_broker.brokers.index].contains(&listener) {
+        return serve_on(thread, network.clone(), incoming, origin, pool, guard);
+    }
+    let (shared, detector) = (network.clone(), detector.clone());
+    network.env.tasks.spawn_control(Box::pin(async move {
+        let is_node = detector.matches(&*shared.env.tasks, &config.listeners[listener], &mut *incoming).await;
+        serve_on(if is_node { Thread::Control } else { thread }, shared, incoming, origin, pool, guard);
+    }));
+}
+
+/// Spawns the task that performs the TLS handshake of an admitted connection on `thread` and then serves it.
+fn serve_on(
+    thread: Thread,
+    network: Arc<Network>,
+    incoming: Box<dyn net::Incoming>,
+    mut origin: Origin,
+    pool: BlockPool,
+    mut guard: ConnectionGuard,
+) {
+    let (tasks, connection_id) = (network.env.tasks.clone(), origin.connection_id);
+    let served = async move {
         let stream = match incoming.into_stream() {
             Ok(stream) => stream,
-            Err(e) => return warn!(%peer, "failed to set up the socket of an accepted connection: {e}"),
+            Err(e) => return warn!(peer = %origin.peer, "failed to set up the socket of an accepted connection: {e}"),
         };
-        let Some((stream, chain)) = tls_handshake(&shared, stream, &mut origin).await else { return };
-        if config.listeners[listener].sasl.is_none() {
+        let Some((stream, chain)) = tls_handshake(&network, stream, &mut origin).await else { return };
+        if network.settings.config().listeners[origin.listener].sasl.is_none() {
             guard.mark_authenticated();
         }
-        let connection = Connection::new(shared, stream, origin, pool, guard);
-        match use_handshake_thread {
-            true => connection.authenticate_and_hand_off(worker, chain).await,
-            false => connection.serve(chain).await,
-        }
-    });
-    match use_handshake_thread {
-        true => network.env.tasks.spawn_handshake(served),
-        false => network.env.tasks.spawn_on(worker, served),
-    }
+        Connection::new(network, stream, origin, pool, guard, thread).serve(chain).await;
+    };
+    thread.spawn(&*tasks, connection_id, Box::pin(served));
 }

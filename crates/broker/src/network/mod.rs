@@ -9,6 +9,7 @@ mod input;
 mod listener;
 mod output;
 mod pipeline;
+mod placement;
 
 pub(crate) use authentication::{
     AuthRateLimiter, IdentityProviders, ListenerAccounts, NodeAccounts, TlsListeners, spawn_certificate_reloader,

@@ -82,6 +82,11 @@ impl Pipeline {
         !self.waiting.is_empty()
     }
 
+    /// Returns the next frame that has been read but not yet started.
+    pub(super) fn next_waiting(&self) -> Option<&Bytes> {
+        self.waiting.front()
+    }
+
     /// Returns whether the in-flight requests are below `max_in_flight` and `MAX_PENDING_BYTES`. One request is always
     /// allowed.
     pub(super) fn has_capacity(&self, max_in_flight: usize) -> bool {

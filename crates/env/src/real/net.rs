@@ -1,7 +1,7 @@
 //! The [`Net`] implementation for TCP.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream as StdStream};
+use std::net::SocketAddr;
 #[cfg(target_os = "linux")]
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -163,7 +163,7 @@ impl Listener for RealListener {
 }
 
 struct RealIncoming {
-    stream: StdStream,
+    stream: TcpStream,
     peer: SocketAddr,
     local: SocketAddr,
 }
@@ -172,8 +172,7 @@ impl RealIncoming {
     fn new(stream: TcpStream, peer: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let local = stream.local_addr()?;
-        // `into_std` deregisters the socket from the listener's runtime. The socket stays non-blocking.
-        Ok(RealIncoming { stream: stream.into_std()?, peer, local })
+        Ok(RealIncoming { stream, peer, local })
     }
 }
 
@@ -186,7 +185,12 @@ impl Incoming for RealIncoming {
         self.local
     }
 
+    fn peek<'a>(&'a mut self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
+        Box::pin(self.stream.peek(buffer))
+    }
+
     fn into_stream(self: Box<Self>) -> io::Result<Box<dyn Stream>> {
-        Ok(Box::new(TcpStream::from_std(self.stream)?))
+        // `into_std` deregisters the socket from the listener's runtime. The socket stays non-blocking.
+        Ok(Box::new(TcpStream::from_std(self.stream.into_std()?)?))
     }
 }

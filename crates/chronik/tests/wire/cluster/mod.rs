@@ -13,6 +13,7 @@ mod operations;
 mod outages;
 mod placement;
 mod reassignments;
+mod rejoining;
 mod repair;
 mod replicas;
 mod secured;

@@ -68,7 +68,12 @@ impl Nodes {
             Nodes::allocate(self.nodes.len() + 1, &self.temp_dir).pop().expect("new node should be allocated");
         node.flags = vec!["--join".to_owned(), self.address(1).to_string()];
         self.nodes.push(node);
-        self.start_all();
+        self.start_one(self.nodes.len() as i32);
+    }
+
+    /// Adds a setting (`key=value`) to the flags that a node gets on its next starts.
+    pub fn add_setting(&mut self, id: i32, setting: &str) {
+        self.node_mut(id).flags.extend(["--set".to_owned(), setting.to_owned()]);
     }
 
     /// Clears the command-line flags, such as `--join`, that each node gets on its next start.

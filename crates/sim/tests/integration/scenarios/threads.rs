@@ -13,6 +13,7 @@ use chronik_env::sim_disk::{CrashMode, DiskCall, Failure, FaultRule, Gate, SimDi
 use chronik_protocol::batch::Compression;
 use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::messages::DescribeLogDirsRequest;
+use chronik_sim::files::{Files, write_files};
 use chronik_sim::threads::{Threaded, WORKERS, on_threads};
 
 const LOG_OF_T: &str = "/data/t-0/";
@@ -477,4 +478,47 @@ fn concurrent_describe_log_dirs_requests_use_one_blocking_thread() {
         assert_eq!(written.await.expect("failed to receive the response"), (0, 1));
         threaded.broker.shutdown().await;
     });
+}
+
+/// Joining takes discovery, forwarded requests, Raft messages and heartbeats, each on a new connection.
+#[test]
+fn node_joins_while_the_workers_and_the_handshake_thread_are_blocked() {
+    let login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"b\";";
+    let sasl = [
+        ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
+        ("security.inter.broker.protocol", "SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-256"),
+        ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256"),
+        ("sasl.jaas.config", login),
+    ];
+    let tls = [
+        ("listener.security.protocol.map", "PLAINTEXT:SSL"),
+        ("ssl.client.auth", "required"),
+        ("ssl.keystore.location", "/tls/broker.jks"),
+        ("ssl.keystore.password", "storepass"),
+        ("ssl.key.password", "keypass1"),
+        ("ssl.truststore.location", "/tls/trust.jks"),
+        ("ssl.truststore.password", "storepass"),
+    ];
+    let disk_with_stores = || {
+        let (disk, testdata) = (disk(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/testdata"));
+        let read = |name: &str| (name.to_owned(), std::fs::read(testdata.join(name)).expect("the store should exist"));
+        write_files(&disk, "/tls", &Files::from(["broker.jks", "trust.jks"].map(read)));
+        disk
+    };
+    for security in [Vec::new(), sasl.to_vec(), tls.to_vec()] {
+        on_threads(&disk_with_stores(), &security.clone(), async move |first| {
+            let _guards = first.occupy_client_threads().await;
+            let seed = first.broker.addresses()[0].to_string();
+            let second = std::thread::spawn(move || {
+                let join = [("node.id", "2"), ("controller.quorum.bootstrap.servers", &*seed)];
+                on_threads(&disk_with_stores(), &[&security[..], &join].concat(), async |second| {
+                    let is_unfenced = || second.broker.image().broker(2).is_some_and(|broker| !broker.fenced);
+                    until("the second node is unfenced", is_unfenced).await;
+                });
+            });
+            until("the second node has joined", || second.is_finished()).await;
+            second.join().expect("the second node should start");
+        });
+    }
 }
