@@ -204,6 +204,8 @@ pub struct FileSlice {
     pub offset: u64,
     /// The length of the range in bytes.
     pub len: usize,
+    /// A reference by which the owner of the file counts the slices that keep files open.
+    pub lease: Arc<()>,
 }
 
 /// An open file. All I/O is positional and unbuffered, so threads can share one handle.

@@ -241,7 +241,11 @@ impl Log {
 
     /// Appends a batch that has already been validated.
     pub(crate) fn write(&mut self, header: &BatchHeader, body: &[u8], now_ms: i64) -> Result<(), AppendError> {
-        self.write_to_segment(header, body, (HEADER_LEN + body.len()) as u64, now_ms)?;
+        self.write_to_segment(header, body, (HEADER_LEN + body.len()) as u64, now_ms).inspect_err(|e| {
+            if let AppendError::ResourceExhausted(error) = e {
+                self.shared.files.close_files_after(error);
+            }
+        })?;
         self.on_append(header, now_ms);
         Ok(())
     }
@@ -506,6 +510,11 @@ impl Log {
     /// unflushed files open.
     pub fn should_sync(&self) -> bool {
         self.shared.files.too_many_unsynced() && !self.unsynced.is_empty()
+    }
+
+    /// Returns whether the writer should wait for the flush of this log (see [`FileCache::is_exhausted`]).
+    pub fn must_sync(&self) -> bool {
+        self.shared.files.is_exhausted() && !self.unsynced.is_empty()
     }
 
     /// Returns whether the log has writes that have not been flushed.

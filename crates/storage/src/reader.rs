@@ -246,8 +246,8 @@ impl LogReader {
     /// Locates the batches that [`LogReader::read`] would return, reading only their headers.
     ///
     /// Returns `None` if the caller must use [`LogReader::read`] instead: the batches are few or small, the log has
-    /// corruption, or a check fails. Data written by an earlier process is also excluded until a read has verified its
-    /// CRCs.
+    /// corruption, too many slices exist, or a check fails. Data written by an earlier process is also excluded until a
+    /// read has verified its CRCs.
     pub fn slice(&self, from: i64, max_bytes: usize, before: i64) -> Option<BatchSlice> {
         let before = before.min(self.shared.end());
         let is_healthy = self.shared.corrupt_ranges.load().is_empty() && !self.shared.is_abandoned();
@@ -263,6 +263,7 @@ impl LogReader {
         if left < MIN_SLICE_BYTES {
             return None;
         }
+        let lease = self.shared.files.lease_slice()?;
         file.prefetch(offset, left);
         let mut batches = self.collector(segment, before);
         let mut header = [0; HEADER_LEN];
@@ -285,7 +286,7 @@ impl LogReader {
             return None;
         }
         segment.add_hint(batches.expected, offset + batches.len as u64);
-        Some(BatchSlice { bytes: FileSlice { file, offset, len: batches.len }, next_offset: batches.expected })
+        Some(BatchSlice { bytes: FileSlice { file, offset, len: batches.len, lease }, next_offset: batches.expected })
     }
 
     /// Returns an empty batch collector for `segment`.

@@ -41,16 +41,20 @@ impl<B> RequestContext<'_, B> {
     /// connection then starts no further request until [`RequestContext::mark_applied`] is called.
     pub(crate) async fn yield_if_expired(&self, time_slice: &mut TimeSlice, clock: &dyn chronik_env::clock::Clock) {
         if time_slice.is_expired(clock) {
-            self.origin.has_pending_effects.store(true, Ordering::Relaxed);
-            time_slice.yield_if_expired(clock).await;
+            self.in_order(time_slice.yield_if_expired(clock)).await;
         }
     }
 
     /// Continues this request on a bulk thread. As after a yield, this connection starts no further request until
     /// [`RequestContext::mark_applied`] is called.
     pub(crate) async fn offload(&self, env: &Env) {
+        self.in_order(offload(env)).await;
+    }
+
+    /// Awaits `work`. This connection starts no further request until [`RequestContext::mark_applied`] is called.
+    pub(crate) async fn in_order<T>(&self, work: impl Future<Output = T>) -> T {
         self.origin.has_pending_effects.store(true, Ordering::Relaxed);
-        offload(env).await;
+        work.await
     }
 
     /// Signals that the request has taken effect (for example, its records are appended), which allows the connection

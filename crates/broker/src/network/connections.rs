@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use super::AuthRateLimiter;
 use super::authentication::host_key;
+use crate::backpressure::connection_budget;
 
 /// The number of connection slots reserved for inter-node listeners and loopback clients, so that nodes and
 /// administrators can connect during a connection flood.
@@ -22,8 +23,6 @@ const MAX_UNAUTHENTICATED_PER_IP: usize = 256;
 /// The maximum number of concurrent unauthenticated connections on the broker. Each may buffer a frame of
 /// `sasl.server.max.receive.size` bytes.
 const MAX_UNAUTHENTICATED: usize = 16_384;
-/// The number of file descriptors set aside for uses other than connections and log segments.
-const OTHER_FILES: usize = 256;
 
 /// The connection counts of a broker, shared by all its listeners.
 pub(crate) struct Connections {
@@ -81,10 +80,8 @@ pub(super) struct ConnectionGuard {
 impl Connections {
     /// Creates the broker's connection counters, all at zero. `open_files` is the process's file descriptor limit.
     pub(crate) fn new(open_files: u64, config: &BrokerConfig) -> Self {
-        let open_files = usize::try_from(open_files).unwrap_or(usize::MAX);
-        // Logs open their files on demand and can work with few descriptors, so they get at most half of the limit.
-        let log_fds = (config.max_open_files + OTHER_FILES).min(open_files / 2);
-        Connections { counts: Mutex::default(), last_id: AtomicU64::new(0), fd_budget: open_files - log_fds }
+        let fd_budget = usize::try_from(connection_budget(open_files, config)).unwrap_or(usize::MAX);
+        Connections { counts: Mutex::default(), last_id: AtomicU64::new(0), fd_budget }
     }
 
     pub(crate) fn total(&self) -> usize {

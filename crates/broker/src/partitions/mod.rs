@@ -5,6 +5,7 @@
 
 mod apply_image;
 mod compaction;
+mod descriptors;
 mod eviction;
 mod open_partitions;
 mod opening;
@@ -37,7 +38,7 @@ use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{LeaderEpoch, Offset, PartitionId, PartitionKey, TopicId, TopicName};
 use chronik_quorum::ControllerHandle;
 use chronik_storage::partition_metadata::encode_id;
-use chronik_storage::{DEFAULT_INDEX_BYTES, FileCache};
+use chronik_storage::{DEFAULT_INDEX_BYTES, FileCache, OpenError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tracing::{error, warn};
@@ -45,6 +46,7 @@ use tracing::{error, warn};
 use self::open_partitions::OpenPartitions;
 use self::readable::MetaPartition;
 use self::removal::Removals;
+use crate::backpressure::log_budget;
 use crate::directory::{Checkpoints, DataDir, LogDirs, Strays};
 use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
@@ -101,6 +103,7 @@ impl Partitions {
                 pool,
                 settings.config().max_open_files as u64,
                 DEFAULT_INDEX_BYTES,
+                log_budget(env.tasks.open_file_limit(), env.tasks.workers(), &settings.config()),
             ),
             directories: LogDirs::new(env.clone(), dir.clone()),
             strays: Strays::new(dir.clone()),
@@ -174,6 +177,9 @@ impl Partitions {
         }
         let name = TopicName::new(topic.name()).map_err(|_| ErrorCode::InvalidTopicException)?;
         let partition = self.open_log(&image, key, &name, metadata).map_err(|e| {
+            if let OpenError::Io { error, .. } = &e {
+                self.files.close_files_after(error);
+            }
             error!(topic = %name, partition = key.index, "cannot open the partition's log, so the replica is unavailable: {e}");
             ErrorCode::KafkaStorageError
         })?;

@@ -121,7 +121,8 @@ pub(super) const KEYS: &[Key] = &[
         "How long a tiered partition keeps segments on local disk. -2 uses `log.retention.ms`."),
     broker("log.max.open.files", Int, Some("4096"), AtLeast(16), Medium, ReadOnly,
         "Maximum number of segment files that the broker keeps open. A broker can have more partitions than this, \
-         because it closes files and reopens them on demand.").is(Extension),
+         because it closes files and reopens them on demand. The broker keeps fewer files open if its open file \
+         limit (`ulimit -n`) is too low for this value.").is(Extension),
     broker("log.message.downconversion.enable", String, None, Any, Low, ReadOnly,
         "Removed from Kafka.").is(Removed),
     broker("log.message.format.version", String, None, Any, Low, ReadOnly,

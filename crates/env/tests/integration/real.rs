@@ -177,7 +177,7 @@ fn sendfile_sends_a_file_range() {
         let (client, incoming) = tokio::join!(task_env.net.connect(addr), listener.accept());
         let (mut client, mut stream) = (client.unwrap(), incoming.unwrap().into_stream().unwrap());
         let send = async {
-            let mut bytes = FileSlice { file, offset: 1, len: contents.len() - 2 };
+            let mut bytes = FileSlice { file, offset: 1, len: contents.len() - 2, lease: Default::default() };
             while bytes.len > 0 {
                 let sent = poll_fn(|cx| {
                     stream

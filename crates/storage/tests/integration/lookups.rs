@@ -142,7 +142,7 @@ fn reopen(
 ) -> Log {
     // Half of the runs allow only one open file and one small index in memory.
     let (open_files, index_bytes) = if rng.below(2) == 0 { (1, 100) } else { (100, 1 << 20) };
-    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), open_files, index_bytes);
+    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), open_files, index_bytes, u64::MAX);
     let (log, recovery) =
         Log::open_in(&files, dir(), TOPIC_ID, options.clone(), with_recovery_point(recovery_point), last_shutdown, NOW)
             .expect("open the log");

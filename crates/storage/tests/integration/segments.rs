@@ -594,7 +594,7 @@ fn trailing_garbage_in_closed_segment_is_ignored() {
 #[test]
 fn should_sync_reports_too_many_unflushed_files() {
     let disk = disk();
-    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), 9, 1000);
+    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), 9, 1000, u64::MAX);
     let mut logs: Vec<Log> = (0..4)
         .map(|n| {
             let dir = dir().with_file_name(format!("t-{n}"));
@@ -615,7 +615,7 @@ fn should_sync_reports_too_many_unflushed_files() {
 #[test]
 fn open_files_stay_within_limit() {
     let disk = disk();
-    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), 3, 1000);
+    let files = FileCache::with_limits(Arc::new(disk.clone()), BlockPool::default(), 3, 1000, u64::MAX);
     let mut log = Log::open_in(&files, dir(), TOPIC_ID, options(), with_recovery_point(0), LastShutdown::Clean, NOW)
         .expect("open the log")
         .0;

@@ -28,7 +28,8 @@ use crate::topics::{self, ResolvedTopic};
 /// The first version that identifies topics by ID (KIP-516).
 const FIRST_WITH_TOPIC_IDS: i16 = 13;
 /// The errors of an append after which a producer sends the same batch again.
-const RETRIABLE_ERRORS: [ErrorCode; 6] = [
+const RETRIABLE_ERRORS: [ErrorCode; 7] = [
+    ErrorCode::RequestTimedOut,
     ErrorCode::UnknownTopicOrPartition,
     ErrorCode::UnknownTopicId,
     ErrorCode::LeaderNotAvailable,
@@ -77,7 +78,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> Produce
     };
     let (is_acks_zero, bytes) = (request.acks == 0, record_bytes(&request));
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
-    let topics = append_all(cx, request.topic_data, acks).await;
+    let topics = append_all(cx, request.topic_data, acks, deadline).await;
     let needs_leader_check =
         topics.iter().flat_map(|(_, partitions)| partitions).any(|partition| partition.leadership.is_some());
     // Before `OUT_OF_ORDER_SEQUENCE_NUMBER` is returned, this broker confirms that it is still the leader. It first
@@ -137,12 +138,13 @@ fn acks_zero_reply(responses: &[TopicProduceResponse]) -> ProduceReply {
     }
 }
 
-/// Appends the batches in request order. Yields to other connections only when its time slice expires, and later
-/// requests on this connection wait until it finishes.
+/// Appends the batches in request order. If it has to wait or yield, later requests on this connection wait until it
+/// finishes.
 async fn append_all(
     cx: &Context<'_>,
     topics: Vec<TopicProduceData>,
     acks: Result<Acks, ErrorCode>,
+    deadline: Instant,
 ) -> Vec<PendingTopic> {
     let image = cx.broker.controller.image();
     let clock = &*cx.broker.env.clock;
@@ -161,12 +163,12 @@ async fn append_all(
             let key = || BuildHasherDefault::<DefaultHasher>::new().hash_one((&topic.name, topic.topic_id, index));
             let mut pending = match cx.origin.sequence_gaps.take(key, &records) {
                 Some(error) => Err(reject(error, Some("the producer's previous batch was rejected".into()))),
-                None => append_partition(cx, &found, index, &records, acks, max_bytes),
+                None => append_partition(cx, &found, index, &records, acks, max_bytes, deadline).await,
             };
             if max_bytes < usize::MAX && pending.as_ref().is_err_and(|e| e.error == ErrorCode::MessageTooLarge) {
                 cx.offload(&cx.broker.env).await;
                 max_bytes = usize::MAX;
-                pending = append_partition(cx, &found, index, &records, acks, max_bytes);
+                pending = append_partition(cx, &found, index, &records, acks, max_bytes, deadline).await;
             }
             if let Err(rejection) = &pending
                 && RETRIABLE_ERRORS.contains(&rejection.error)
@@ -182,13 +184,14 @@ async fn append_all(
     appended
 }
 
-fn append_partition(
+async fn append_partition(
     cx: &Context<'_>,
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
     index: i32,
     records: &Bytes,
     acks: Result<Acks, ErrorCode>,
     max_decompressed_bytes: usize,
+    deadline: Instant,
 ) -> Result<PendingPartition, ProduceRejection> {
     let acks = acks.map_err(|error| reject(error, None))?;
     let topic = match found {
@@ -203,6 +206,10 @@ fn append_partition(
         }
         Err(error) => return Err(reject(*error, None)),
     };
+    if cx.broker.partitions.is_out_of_descriptors() {
+        let waited = cx.in_order(cx.broker.partitions.wait_for_descriptors(deadline)).await;
+        waited.map_err(|e| reject(e.code(), Some(e.to_string())))?;
+    }
     let partition = cx
         .broker
         .partitions

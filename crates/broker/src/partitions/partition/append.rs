@@ -35,6 +35,8 @@ pub(crate) enum ProduceError {
     LowSpace,
     #[error("the broker has run out of disk space or file descriptors")]
     OutOfResources,
+    #[error("timed out waiting for other logs to be flushed, because the broker's open file limit is low")]
+    FlushBacklog,
     #[error("the batch is larger than segment.bytes")]
     LargerThanSegment,
     #[error("{0}")]
@@ -53,6 +55,7 @@ impl ProduceError {
             ProduceError::DirectoryFailed | ProduceError::LowSpace | ProduceError::OutOfResources => {
                 ErrorCode::KafkaStorageError
             }
+            ProduceError::FlushBacklog => ErrorCode::RequestTimedOut,
             ProduceError::LargerThanSegment => ErrorCode::RecordListTooLarge,
             ProduceError::Sequence(SequenceError::OutOfOrder { .. }) => ErrorCode::OutOfOrderSequenceNumber,
             ProduceError::Sequence(SequenceError::StaleEpoch { .. }) => ErrorCode::InvalidProducerEpoch,

@@ -140,7 +140,7 @@ impl Partition {
     /// Applies the leader's response to the fetch that was sent at `position`, by appending to or truncating the log.
     /// Blocks the calling thread.
     pub(crate) fn apply_leader_response(
-        &self,
+        self: &Arc<Self>,
         position: &FetchPosition,
         response: &LeaderResponse<'_>,
         now_ms: i64,
@@ -180,6 +180,13 @@ impl Partition {
                 return NextFetch::BackOff;
             }
         };
+        // The caller flushes only after the whole response, whose partitions may outnumber the file descriptors.
+        if state.log.should_sync() {
+            self.schedule_sync(&mut state);
+        }
+        if state.log.must_sync() {
+            self.finish_syncs(&mut state);
+        }
         let logged = std::mem::replace(&mut state.last_follower_error, result.clone().err());
         match result {
             Ok(()) if is_truncation => NextFetch::ResetSession,

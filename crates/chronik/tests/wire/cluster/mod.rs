@@ -9,6 +9,7 @@ mod metadata;
 mod metrics;
 mod min_isr;
 mod nodes;
+mod open_files;
 mod operations;
 mod outages;
 mod placement;

@@ -28,6 +28,8 @@ struct Node {
     log: PathBuf,
     /// Command-line flags in addition to the data directory and listeners.
     flags: Vec<String>,
+    /// The hard limit on open files, or `None` to inherit it.
+    open_file_limit: Option<u32>,
     /// The process, or `None` while the node is down.
     process: Option<Child>,
 }
@@ -50,6 +52,16 @@ impl Nodes {
         for (id, node) in (1..).zip(&mut nodes.nodes) {
             node.flags.extend(["--set".to_owned(), format!("broker.rack=rack-{id}")]);
         }
+        nodes.start_all();
+        nodes
+    }
+
+    /// Works like [`Nodes::start`], but with a hard limit on each node's open files.
+    pub fn start_with_open_file_limit(count: usize, limit: u32) -> Nodes {
+        let temp_dir = create_temp_dir().expect("temporary directory should be created");
+        let mut nodes = Nodes { nodes: Nodes::allocate(count, &temp_dir), settings: &[], temp_dir };
+        nodes.set_cluster_flags();
+        nodes.nodes.iter_mut().for_each(|node| node.open_file_limit = Some(limit));
         nodes.start_all();
         nodes
     }
@@ -111,6 +123,7 @@ impl Nodes {
             data_dir: temp_dir.join(format!("data-{id}")),
             log: temp_dir.join(format!("log-{id}")),
             flags: Vec::new(),
+            open_file_limit: None,
             process: None,
         };
         (1..=count).map(node).collect()
@@ -367,6 +380,12 @@ impl Node {
     fn start(&mut self, settings: &[&str]) {
         let mut command = start_command(&self.data_dir, self.address, self.http);
         command.args(&self.flags).args(settings.iter().flat_map(|setting| ["--set", setting]));
+        if let Some(limit) = self.open_file_limit {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"]).env_clear();
+            shell.arg(command.get_program()).args(command.get_args());
+            command = shell;
+        }
         let log = File::options().create(true).append(true).open(&self.log).expect("log file should open");
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("log file should be accessible")).stderr(log);
         self.process = Some(command.spawn().expect("chronik should launch"));
