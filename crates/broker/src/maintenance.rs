@@ -1,5 +1,5 @@
-//! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing, ISR shrinking, leader
-//! elections, and expiry of offsets and delegation tokens.
+//! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing, ISR shrinking and expiry of
+//! offsets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,6 @@ use std::time::Duration;
 use chronik_env::Env;
 use chronik_env::sync_timer::SyncTimer;
 use chronik_env::task::{Pool, blocking_on};
-use chronik_metadata::request::{ElectLeaders, Request};
 use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
@@ -21,7 +20,7 @@ use crate::settings::LiveSettings;
 use crate::stop::Stop;
 
 /// Interval of the frequent checks, such as free disk space and ISR lag. It is also the minimum interval for
-/// compaction, scrubbing and token expiry.
+/// compaction and scrubbing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the disk's fsync latency is sampled.
 const LATENCY_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -105,18 +104,6 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
         move |_| Duration::from_millis(period.max(1)),
         move |broker| async move { broker.groups.expire_offsets(retention_ms).await },
     );
-    if let Some(interval_ms) = broker.settings.config().leader_balance_interval_ms {
-        schedule_with_delay(broker, move |_| Duration::from_millis(interval_ms), balance_leaders);
-    }
-    schedule_with_delay(
-        broker,
-        |_| CHECK_INTERVAL,
-        |broker| async move { broker.partitions.elect_unclean_leaders().await },
-    );
-    if let Some(tokens) = &broker.settings.config().delegation_tokens {
-        let delay = Duration::from_millis(tokens.expiry_check_interval_ms).max(CHECK_INTERVAL);
-        schedule_with_delay(broker, move |_| delay, remove_expired_tokens);
-    }
     // The backoff has a lower bound because a value of 0 would make compaction run in a busy loop.
     let delay = |broker: &MaintenanceContext| Duration::from_millis(broker.settings.config().log_cleaner_backoff_ms);
     schedule_with_delay(
@@ -146,23 +133,6 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
     schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.image())
     });
-}
-
-/// Triggers a preferred leader election for all partitions if this node is the active controller and there are several
-/// brokers.
-async fn balance_leaders(broker: Arc<MaintenanceContext>) {
-    let controller = &broker.controller;
-    if controller.log().leader().is_active_leader && controller.image().brokers().nth(1).is_some() {
-        // The error is ignored because the election is retried at the next interval.
-        let _ = controller.elect_leaders(ElectLeaders { unclean: false, partitions: None }).await;
-    }
-}
-
-async fn remove_expired_tokens(broker: Arc<MaintenanceContext>) {
-    if broker.controller.log().leader().is_active_leader {
-        // The error is ignored because an expired token cannot authenticate, even before it is removed.
-        let _ = broker.controller.submit(Request::RemoveExpiredDelegationTokens).await;
-    }
 }
 
 /// Runs `work` repeatedly, waiting for `delay` before each run. `delay` is evaluated each time, so it can follow a

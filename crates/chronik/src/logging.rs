@@ -72,7 +72,6 @@ const LOGGERS: &[&str] = &[
     "chronik_broker.partitions.partition.sync",
     "chronik_broker.partitions.recovery",
     "chronik_broker.partitions.retention",
-    "chronik_broker.partitions.unclean_elections",
     "chronik_broker.settings",
     "chronik_broker.start",
     "chronik_broker.start.metadata",

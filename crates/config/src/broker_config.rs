@@ -136,6 +136,8 @@ pub struct BrokerConfig {
     /// `leader.imbalance.check.interval.seconds`, converted to milliseconds, or `None` if
     /// `auto.leader.rebalance.enable` is false.
     pub leader_balance_interval_ms: Option<u64>,
+    /// `unclean.leader.election.enable`
+    pub unclean_leader_election_enable: bool,
     /// `replica.lag.time.max.ms`
     pub replica_lag_time_max_ms: i64,
     /// Whether `replica.selector.class` lets a consumer that sets `client.rack` fetch from a replica in its rack
@@ -285,6 +287,7 @@ impl BrokerConfig {
             replica_fetch_wait_max_ms: settings.int("replica.fetch.wait.max.ms").max(0),
             follower_replication_throttled_rate: settings.long("follower.replication.throttled.rate"),
             leader_replication_throttled_rate: settings.long("leader.replication.throttled.rate"),
+            unclean_leader_election_enable: settings.bool("unclean.leader.election.enable"),
             leader_balance_interval_ms: settings
                 .bool("auto.leader.rebalance.enable")
                 .then(|| get_u64(settings, "leader.imbalance.check.interval.seconds") * 1_000),

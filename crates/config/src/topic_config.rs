@@ -108,8 +108,6 @@ pub struct TopicConfig {
     pub segment_jitter_ms: i64,
     /// Age at which the active segment is rolled.
     pub segment_ms: i64,
-    /// Whether an out-of-sync replica can become leader, at the risk of data loss.
-    pub unclean_leader_election_enable: bool,
 }
 
 impl TopicConfig {
@@ -149,7 +147,6 @@ impl TopicConfig {
             segment_index_bytes: resolver.size("segment.index.bytes"),
             segment_jitter_ms: resolver.long("segment.jitter.ms"),
             segment_ms: resolver.long("segment.ms"),
-            unclean_leader_election_enable: resolver.value("unclean.leader.election.enable") == Value::Boolean(true),
         }
     }
 }

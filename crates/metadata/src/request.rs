@@ -131,8 +131,6 @@ pub enum Request {
     CreateDelegationToken(CreateDelegationToken),
     /// Renews or expires a delegation token.
     ChangeDelegationToken(ChangeDelegationToken),
-    /// Removes expired delegation tokens.
-    RemoveExpiredDelegationTokens,
 }
 
 /// A group coordinator's write to the metadata log. A broker learns only after a delay that it is no longer a group's
@@ -275,8 +273,6 @@ pub enum Response {
     CreateDelegationToken(Result<DelegationTokenRecord, DelegationTokenError>),
     /// The token's new expiry time in milliseconds since the Unix epoch.
     ChangeDelegationToken(Result<i64, DelegationTokenError>),
-    /// Acknowledges the request to remove expired delegation tokens.
-    RemoveExpiredDelegationTokens,
 }
 
 /// A request to change finalized feature levels atomically (KIP-1022).

@@ -1,8 +1,10 @@
-//! Logs and counts the controller's decisions to fence and unfence brokers, and to move replicas off offline brokers.
+//! Logs and counts the controller's decisions to fence and unfence brokers, to move replicas off offline brokers, and
+//! to elect leaders uncleanly.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use chronik_metadata::request::ElectedLeader;
 use chronik_metadata::{Image, Record};
 use chronik_protocol::types::BrokerId;
 
@@ -54,5 +56,21 @@ pub(crate) fn report_changes(
              brokers"
         );
         metrics.replaced_replicas.fetch_add(partitions, Ordering::Relaxed);
+    }
+}
+
+/// Logs and counts successful unclean elections. The number of lost records becomes known only when a replica that had
+/// them comes back online.
+pub(crate) fn report_unclean_elections(elections: &[ElectedLeader], image: &Image, metrics: &QuorumMetrics) {
+    for ElectedLeader { topic_id, partition, result } in elections {
+        if let (Ok(leader), Some(topic)) = (result, image.topic_by_id(*topic_id)) {
+            metrics.unclean_elections.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!(
+                topic = topic.name(),
+                partition,
+                leader,
+                "unclean leader election: the new leader may be missing acknowledged records"
+            );
+        }
     }
 }

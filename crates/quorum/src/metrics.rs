@@ -32,6 +32,8 @@ pub struct QuorumMetrics {
     /// The number of replicas that this node, as the controller, reassigned because their broker was offline for too
     /// long.
     pub replaced_replicas: AtomicU64,
+    /// The number of unclean leader elections that this node performed as the controller.
+    pub unclean_elections: AtomicU64,
     /// The number of this broker's heartbeats that received no response from a controller.
     pub unanswered_heartbeats: AtomicU64,
     /// The timer for the writes and fsyncs of this node's metadata log.

@@ -122,7 +122,11 @@ impl ActiveController {
 
     pub fn handle_request(&mut self, request: Request, reply: Reply) {
         let responds_before_commit = request.responds_before_commit();
+        let is_unclean = matches!(&request, Request::ElectLeaders(election) if election.unclean);
         let Decision { records, response } = self.controller.handle(self.env.clock.wall_ms(), request);
+        if let (true, Response::ElectLeaders(elected)) = (is_unclean, &response) {
+            brokers::report_unclean_elections(elected, self.controller.pending_image(), self.log.metrics());
+        }
         if self.controller.has_pending_work() {
             self.next_tick_ms = Some(self.env.clock.monotonic_ms());
         }
@@ -194,7 +198,9 @@ impl ActiveController {
         let unresponsive: BTreeSet<_> = unresponsive.collect();
         let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
         self.controller.set_unreachable_brokers(members.map(|member| member.node_id).collect());
-        let TickResult { records, next_ms } = self.controller.tick(now_ms);
+        self.controller.set_wall_clock(self.env.clock.wall_ms());
+        let TickResult { records, next_ms, unclean_elections } = self.controller.tick(now_ms);
+        brokers::report_unclean_elections(&unclean_elections, self.controller.pending_image(), self.log.metrics());
         let silence_ms = |broker| self.controller.silence_ms(broker, now_ms);
         brokers::report_changes(&records, &image, silence_ms, self.log.metrics());
         self.has_tick_entry = !records.is_empty();

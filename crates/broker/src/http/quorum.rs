@@ -139,6 +139,10 @@ fn write_counters(text: &mut Exposition, metrics: &QuorumMetrics) {
          than broker.replacement.timeout.ms";
     text.family("chronik_replaced_replicas", MetricType::Counter, help)
         .sample(&[], metrics.replaced_replicas.load(Ordering::Relaxed));
+    let help = "Number of unclean leader elections that this node performed as active controller; each may have lost \
+         acknowledged records";
+    text.family("chronik_unclean_leader_elections", MetricType::Counter, help)
+        .sample(&[], metrics.unclean_elections.load(Ordering::Relaxed));
     text.family(
         "chronik_quorum_elections",
         MetricType::Counter,

@@ -89,11 +89,6 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         broker.partitions.metrics().repaired_ranges.clone(),
     );
     registry.register(
-        "unclean_leader_elections",
-        "Number of unclean leader elections requested through this node; each may have lost acknowledged records",
-        broker.partitions.metrics().unclean_elections.clone(),
-    );
-    registry.register(
         "truncated_records",
         "Number of records that this node truncated because the partition leader does not have them, whether or not \
          they were acknowledged",

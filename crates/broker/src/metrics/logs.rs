@@ -37,8 +37,6 @@ pub(crate) struct LogMetrics {
     pub(crate) isr_expands: AtomicU64,
     /// The number of corrupt log ranges repaired with records from other replicas.
     pub(crate) repaired_ranges: Counter,
-    /// The number of unclean leader elections that this broker requested.
-    pub(crate) unclean_elections: Counter,
     /// The number of records that this broker truncated because the partition leader does not have them.
     pub(crate) truncated_records: Counter,
     /// The number of committed records that this broker truncated as a follower. Any such record means that a replica
@@ -56,7 +54,6 @@ impl Default for LogMetrics {
             isr_shrinks: AtomicU64::new(0),
             isr_expands: AtomicU64::new(0),
             repaired_ranges: Counter::default(),
-            unclean_elections: Counter::default(),
             truncated_records: Counter::default(),
             lost_records: Counter::default(),
         }

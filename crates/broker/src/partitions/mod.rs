@@ -22,7 +22,6 @@ mod scrub;
 #[cfg(test)]
 mod tests;
 mod throttle;
-mod unclean_elections;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;

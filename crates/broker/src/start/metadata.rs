@@ -128,6 +128,9 @@ pub(super) async fn open(
         limits: metadata_limits(),
         broker_session_timeout_ms: config.broker_session_timeout_ms,
         broker_replacement_timeout_ms: config.broker_replacement_timeout_ms,
+        unclean_leader_election_enable: config.unclean_leader_election_enable,
+        leader_balance_interval_ms: config.leader_balance_interval_ms,
+        token_expiry_interval_ms: config.delegation_tokens.as_ref().map(|tokens| tokens.expiry_check_interval_ms),
     };
     let controller_options = ControllerOptions { rules, ..ControllerOptions::default() };
     let seeds = seed_addresses(env, config);

@@ -6,6 +6,7 @@ mod brokers;
 mod cluster;
 mod configs;
 mod delegation_tokens;
+mod duties;
 mod elections;
 mod features;
 mod groups;
@@ -31,8 +32,10 @@ use crate::ids::TopicIdGenerator;
 use crate::image::Image;
 use crate::record::Record;
 use crate::request::{
-    Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, HeartbeatResponse, Limits, Request, Response,
+    Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, ElectedLeader, HeartbeatResponse, Limits, Request,
+    Response,
 };
+use duties::Duties;
 use replacements::{Replacements, replacement_timeout_ms};
 use sessions::{BrokerSessions, BrokerTransitions};
 
@@ -62,6 +65,12 @@ pub struct ControllerConfig {
     /// `broker.replacement.timeout.ms`: the time a broker may be offline before its replicas are reassigned. `None`
     /// disables replacement. A cluster-wide dynamic config overrides this value.
     pub broker_replacement_timeout_ms: Option<u64>,
+    /// `unclean.leader.election.enable`. Dynamic broker and topic configs override this value.
+    pub unclean_leader_election_enable: bool,
+    /// The interval between preferred leader elections. `None` disables them.
+    pub leader_balance_interval_ms: Option<u64>,
+    /// The interval between removals of expired delegation tokens. `None` disables them.
+    pub token_expiry_interval_ms: Option<u64>,
 }
 
 impl Default for ControllerConfig {
@@ -70,6 +79,9 @@ impl Default for ControllerConfig {
             limits: Limits::default(),
             broker_session_timeout_ms: 9_000,
             broker_replacement_timeout_ms: Some(900_000),
+            unclean_leader_election_enable: false,
+            leader_balance_interval_ms: None,
+            token_expiry_interval_ms: None,
         }
     }
 }
@@ -93,6 +105,8 @@ pub struct TickResult {
     /// The monotonic time in milliseconds by which `Controller::tick` must be called again. `None` if no tick is needed
     /// until the next broker heartbeat.
     pub next_ms: Option<u64>,
+    /// The results of the unclean leader elections in `records`.
+    pub unclean_elections: Vec<ElectedLeader>,
 }
 
 /// The state machine of the active controller for one controller epoch.
@@ -109,6 +123,9 @@ pub struct Controller {
     config: ControllerConfig,
     sessions: BrokerSessions,
     replacements: Replacements,
+    duties: Duties,
+    /// The wall-clock time for timer ticks, in milliseconds since the Unix epoch.
+    wall_ms: i64,
     /// The brokers that the last timer tick decided to fence.
     to_fence: Vec<BrokerId>,
     /// The brokers that must hand over their partition leaderships because they are shutting down or low on disk space,
@@ -131,6 +148,8 @@ impl Controller {
             config,
             sessions,
             replacements: Replacements::default(),
+            duties: Duties::default(),
+            wall_ms: 0,
             to_fence: Vec::new(),
             handing_over: Vec::new(),
             // The previous controller may have stopped in the middle of a change that spans several metadata log
@@ -181,6 +200,11 @@ impl Controller {
         self.sessions.unreachable = brokers;
     }
 
+    /// Sets the wall-clock time in milliseconds since the Unix epoch, by which the next tick expires delegation tokens.
+    pub fn set_wall_clock(&mut self, wall_ms: i64) {
+        self.wall_ms = wall_ms;
+    }
+
     /// Returns the last heartbeat that this controller received from a broker, if any.
     pub fn last_heartbeat(&self, broker_id: BrokerId) -> Option<&BrokerHeartbeat> {
         self.sessions.last_heartbeat(broker_id)
@@ -198,8 +222,13 @@ impl Controller {
         self.needs_partition_scan |=
             !to_unfence.is_empty() || !to_fence.is_empty() || handing_over != self.handing_over;
         self.handing_over = handing_over;
-        let mut builder =
-            EntryBuilder::new(std::mem::take(&mut self.pending_image), self.epoch, &self.config, &self.handing_over, 0);
+        let mut builder = EntryBuilder::new(
+            std::mem::take(&mut self.pending_image),
+            self.epoch,
+            &self.config,
+            &self.handing_over,
+            self.wall_ms,
+        );
         let mut records = builder.fencing_records(&to_unfence, false);
         if records.is_empty() {
             records = builder.demotion_records();
@@ -220,15 +249,21 @@ impl Controller {
                 records = builder.replacement_records(now_ms, &lost, &mut self.replacements);
             }
         }
-        if !records.is_empty() {
-            builder.add_unchecked(records);
+        let mut unclean_elections = Vec::new();
+        match records.is_empty() {
+            true => unclean_elections = self.duties.run(&mut builder, &self.config, self.activation.node_id, now_ms),
+            false => builder.add_unchecked(records),
         }
+        // An unclean election shrinks the ISR, which changes the condition for completing a reassignment.
+        self.needs_partition_scan |= !unclean_elections.is_empty();
         let EntryBuilder { image, records, .. } = builder;
         self.pending_image = image;
         self.to_fence = to_fence;
-        let next_ms =
-            if records.is_empty() { self.sessions.next_ms(now_ms, &self.pending_image) } else { Some(now_ms) };
-        TickResult { records, next_ms }
+        let next_ms = match records.is_empty() {
+            true => self.sessions.next_ms(now_ms, &self.pending_image).into_iter().chain(self.duties.next_ms()).min(),
+            false => Some(now_ms),
+        };
+        TickResult { records, next_ms, unclean_elections }
     }
 
     /// Returns the milliseconds since a broker's last heartbeat, for reporting why it was fenced. `now_ms` is monotonic
@@ -315,10 +350,6 @@ impl Controller {
             Request::AlterScramCredentials(r) => Response::AlterScramCredentials(builder.alter_scram_credentials(r)),
             Request::CreateDelegationToken(r) => Response::CreateDelegationToken(builder.create_delegation_token(r)),
             Request::ChangeDelegationToken(r) => Response::ChangeDelegationToken(builder.change_delegation_token(&r)),
-            Request::RemoveExpiredDelegationTokens => {
-                builder.remove_expired_delegation_tokens();
-                Response::RemoveExpiredDelegationTokens
-            }
             Request::CreateAcls(r) => Response::CreateAcls(builder.create_acls(r)),
             Request::DeleteAcls(r) => Response::DeleteAcls(builder.delete_acls(r)),
             Request::UpdateFeatures(r) => Response::UpdateFeatures(builder.update_features(r)),

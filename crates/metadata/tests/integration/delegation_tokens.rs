@@ -1,10 +1,11 @@
 //! Tests who may renew and expire delegation tokens, their lifetime, and the limits on their number.
 
+use chronik_metadata::controller::ControllerConfig;
 use chronik_metadata::error::DelegationTokenError::{self, Expired, NotFound, OwnerMismatch, TooMany};
 use chronik_metadata::request::*;
 use chronik_metadata::{Controller, Response, snapshot};
 
-use crate::common::controller;
+use crate::common::{controller, run_ticks};
 
 /// Creates a token at time 0 with a renewal period of 100 ms and a maximum lifetime of 250 ms. Returns its expiry time.
 fn create(controller: &mut Controller, id: &str, owner: &str) -> Result<i64, DelegationTokenError> {
@@ -48,12 +49,14 @@ fn owner_and_renewers_can_renew_up_to_max_lifetime() {
 
 #[test]
 fn tokens_are_limited_per_user_and_removed_after_expiry() {
-    let mut controller = controller(1);
+    let config = ControllerConfig { token_expiry_interval_ms: Some(5_000), ..ControllerConfig::default() };
+    let mut controller = Controller::new(1, 2, controller(1).pending_image().clone(), config);
     (0..1_000).for_each(|id| assert_eq!(create(&mut controller, &id.to_string(), "User:ann"), Ok(100)));
     assert_eq!(create(&mut controller, "more", "User:ann"), Err(TooMany));
     assert_eq!(create(&mut controller, "more", "User:bob"), Ok(100));
-    for (now_ms, remaining) in [(99, 1_001), (100, 0)] {
-        controller.handle(now_ms, Request::RemoveExpiredDelegationTokens);
+    for (now_ms, wall_ms, remaining) in [(0, 0, 1_001), (5_000, 99, 1_001), (10_000, 100, 0)] {
+        controller.set_wall_clock(wall_ms);
+        assert_eq!(run_ticks(&mut controller, now_ms).1, Some(now_ms + 5_000));
         assert_eq!(controller.pending_image().delegation_tokens().len(), remaining);
     }
 }

@@ -6,6 +6,7 @@ mod broker_histories;
 mod common;
 mod decisions;
 mod delegation_tokens;
+mod duties;
 mod entries;
 mod features;
 mod quorum;

@@ -66,9 +66,6 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
         Ok(elected) => elected,
         Err(e) => return error_response(request.topic_partitions, cx.version(), e.code(), &e.to_string()),
     };
-    if unclean {
-        cx.broker.partitions.report_unclean_elections(&elected);
-    }
     let image = cx.broker.controller.image();
     for elected in elected {
         let Some(name) = name_of(&image, elected.topic_id) else { continue };

@@ -73,7 +73,7 @@ pub fn send_heartbeat(
 pub fn run_ticks(controller: &mut Controller, now_ms: u64) -> (Vec<Vec<Record>>, Option<u64>) {
     let mut entries = Vec::new();
     loop {
-        let TickResult { records, next_ms } = controller.tick(now_ms);
+        let TickResult { records, next_ms, .. } = controller.tick(now_ms);
         if records.is_empty() {
             return (entries, next_ms);
         }
