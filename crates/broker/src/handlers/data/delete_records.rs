@@ -13,6 +13,7 @@ use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use tracing::warn;
 
 use super::Context;
+use super::leadership::{Leadership, confirm_leadership};
 use crate::cluster::Stage;
 use crate::partitions::Partition;
 use crate::topics::{self, ResolvedTopic};
@@ -21,13 +22,12 @@ use crate::topics::{self, ResolvedTopic};
 const HIGH_WATERMARK: i64 = -1;
 
 pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let (mut topics, mut controller_error) = (Vec::with_capacity(request.topics.len()), None);
+    let (mut topics, mut controller_error, mut leadership) = (Vec::with_capacity(request.topics.len()), None, None);
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
-            partitions.push(
-                delete(cx, &topic.name, requested.partition_index, requested.offset, &mut controller_error).await,
-            );
+            let (index, offset) = (requested.partition_index, requested.offset);
+            partitions.push(delete(cx, &topic.name, index, offset, &mut controller_error, &mut leadership).await);
         }
         topics.push((topic, partitions));
     }
@@ -54,13 +54,14 @@ pub(crate) async fn handle(cx: &Context<'_>, request: DeleteRecordsRequest) -> D
 /// metadata.
 ///
 /// `controller_error` holds the failure of an earlier partition's controller request. It is returned without a new
-/// attempt, because each attempt could take seconds.
+/// attempt, because each attempt could take seconds. For the same reason, `leadership` is confirmed only once.
 async fn delete(
     cx: &Context<'_>,
     topic: &str,
     index: i32,
     offset: i64,
     controller_error: &mut Option<ErrorCode>,
+    leadership: &mut Option<Leadership>,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let image = cx.broker.controller.image();
     let (partition, topic_id) = find(cx, &image, topic, index)?;
@@ -74,7 +75,12 @@ async fn delete(
     let offsets = partition.offsets();
     let offset = if offset == HIGH_WATERMARK { offsets.high_watermark } else { offset };
     if offset < 0 || offset > offsets.high_watermark {
-        return Err(ErrorCode::OffsetOutOfRange);
+        let leadership = match leadership {
+            Some(leadership) => leadership,
+            None => leadership.insert(confirm_leadership(cx.broker).await),
+        };
+        let leads = leadership.leads(partition.key, offsets.leader_epoch);
+        return Err(if leads { ErrorCode::OffsetOutOfRange } else { ErrorCode::NotLeaderOrFollower });
     }
     if offset > offsets.log_start {
         if let Some(error) = *controller_error {

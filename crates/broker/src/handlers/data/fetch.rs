@@ -21,6 +21,7 @@ use chronik_storage::{BatchSlice, ReadError};
 use tokio::time::{Duration, Instant};
 use tracing::warn;
 
+use super::leadership::confirm_leadership;
 use super::{Context, Services, current_leader};
 use crate::authorization::{Access, is_node};
 use crate::backpressure::FetchReservation;
@@ -38,7 +39,6 @@ use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 use crate::topics;
 
-mod beyond_end;
 mod wait;
 
 /// The first version that identifies topics by ID (KIP-516).
@@ -234,7 +234,15 @@ pub(crate) async fn handle(cx: &Context<'_>, mut request: FetchRequest) -> (Fetc
     };
     let mut result = read_min_bytes(cx, kind.targets(), &params).await;
     if !result.beyond_end.is_empty() {
-        result = beyond_end::confirm_out_of_range(cx, kind.targets(), &params, result).await;
+        if confirm_leadership(cx.broker).await.is_confirmed() {
+            // The first result is dropped before the second read, because it counts against the response memory limit.
+            drop(result);
+            result = read_pending(cx, kind.targets(), &params).await;
+        } else {
+            for index in &result.beyond_end {
+                result.partitions[*index].1.data.error_code = ErrorCode::NotLeaderOrFollower.code();
+            }
+        }
     }
     let is_throttled =
         params.follower.is_none() && cx.charge(QuotaType::Fetch, result.records.bytes).max(cx.charge_time().into()) > 0;

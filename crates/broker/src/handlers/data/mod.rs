@@ -5,6 +5,7 @@ pub(crate) mod delete_records;
 pub(crate) mod fetch;
 mod fetch_session;
 pub(crate) mod init_producer_id;
+mod leadership;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;

@@ -18,6 +18,7 @@ use chronik_replication::Acks;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant, timeout_at};
 
+use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
 use crate::handlers::text;
 use crate::partitions::{ProduceError, produce_rules};
@@ -60,10 +61,7 @@ struct PendingPartition {
 }
 
 /// The partition and leader epoch that this broker believed it was leading at the time of an append.
-struct AssumedLeadership {
-    key: PartitionKey,
-    epoch: LeaderEpoch,
-}
+type AssumedLeadership = (PartitionKey, LeaderEpoch);
 
 /// The response for one topic, with the pending responses of its partitions.
 type PendingTopic = (TopicProduceResponse, Vec<PendingPartition>);
@@ -79,16 +77,14 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ProduceRequest) -> Produce
     let (is_acks_zero, bytes) = (request.acks == 0, record_bytes(&request));
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.max(0) as u64);
     let topics = append_all(cx, request.topic_data, acks, deadline).await;
-    let needs_leader_check =
+    let needs_confirmation =
         topics.iter().flat_map(|(_, partitions)| partitions).any(|partition| partition.leadership.is_some());
-    // Before `OUT_OF_ORDER_SEQUENCE_NUMBER` is returned, this broker confirms that it is still the leader. It first
-    // catches up with the metadata quorum, because an isolated broker would not know about a new leader.
-    let is_caught_up = needs_leader_check && cx.broker.controller.catch_up().await.is_ok();
+    let confirmed = if needs_confirmation { Some(confirm_leadership(cx.broker).await) } else { None };
     let mut responses = Vec::with_capacity(topics.len());
     for (mut topic, partitions) in topics {
         for partition in partitions {
             let may_have_lost_leadership =
-                partition.leadership.as_ref().is_some_and(|leadership| !is_caught_up || !still_leads(cx, leadership));
+                partition.leadership.zip(confirmed.as_ref()).is_some_and(|((key, epoch), now)| !now.leads(key, epoch));
             topic.partition_responses.push(match may_have_lost_leadership {
                 true => reject(ErrorCode::NotLeaderOrFollower, None).response(partition.response.index),
                 false => wait_for_ack(partition, deadline).await,
@@ -233,8 +229,7 @@ async fn append_partition(
         let rejection =
             reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
         let needs_leader_check = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
-        let key = PartitionKey { topic_id: topic.id, index };
-        ProduceRejection { leadership: needs_leader_check.then_some(AssumedLeadership { key, epoch }), ..rejection }
+        ProduceRejection { leadership: needs_leader_check.then_some((partition.key, epoch)), ..rejection }
     })?;
     cx.broker.metrics.record_produce(count as u64, size as u64);
     partition.traffic().record_produce(count as u64, size as u64);
@@ -274,14 +269,6 @@ async fn wait_for_ack(pending: PendingPartition, deadline: Instant) -> Partition
         ),
     };
     error.response(response.index)
-}
-
-/// Returns whether the local metadata still shows this broker as the partition's leader in the same epoch. This is
-/// checked before returning `OUT_OF_ORDER_SEQUENCE_NUMBER`, because that error can be fatal for an idempotent producer.
-fn still_leads(cx: &Context<'_>, leadership: &AssumedLeadership) -> bool {
-    let image = cx.broker.controller.image();
-    let state = image.topic_by_id(leadership.key.topic_id).and_then(|topic| topic.partition(leadership.key.index));
-    state.is_some_and(|state| state.leader == cx.broker.settings.node_id() && state.leader_epoch == leadership.epoch)
 }
 
 /// The reason why a partition's batch was rejected.

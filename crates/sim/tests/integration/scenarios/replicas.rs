@@ -120,6 +120,10 @@ fn former_leader_does_not_report_valid_offset_out_of_range() {
         assert_eq!(client.produce("t", -1, "second").await, (0, 1));
         let mut client = Client::new(brokers.connect(leader).await);
         assert_eq!(client.fetch("t", 2).await.0, NOT_LEADER_OR_FOLLOWER);
+        let partition = DeleteRecordsPartition::default().with_offset(2);
+        let topic = DeleteRecordsTopic::default().with_name(TopicName("t".into())).with_partitions(vec![partition]);
+        let deleted = client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2).await;
+        assert_eq!(deleted.topics[0].partitions[0].error_code, NOT_LEADER_OR_FOLLOWER);
         assert_eq!(
             client.fetch("t", 0).await,
             (0, vec!["first".to_owned()]),

@@ -1,0 +1,51 @@
+//! Confirms leadership before the broker returns an error that is true only on the current leader.
+//!
+//! `OFFSET_OUT_OF_RANGE` makes a consumer reset its position, and `OUT_OF_ORDER_SEQUENCE_NUMBER` can be fatal for an
+//! idempotent producer. But the offset or the missing batches may be on a newer leader that this broker does not know
+//! about, because the broker was paused, isolated, or out of disk space for its metadata. KIP-320 protects only clients
+//! that send a leader epoch and already know the newer one.
+
+use std::sync::Arc;
+
+use chronik_metadata::Image;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
+use tokio::time::{Duration, timeout};
+
+use super::Services;
+
+/// The maximum time to wait for a confirmation. The other partitions of the request are delayed too.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The result of [`confirm_leadership`].
+pub(super) struct Leadership {
+    /// The metadata that a majority confirmed as current, or `None` if it could not be confirmed.
+    image: Option<Arc<Image>>,
+    node_id: BrokerId,
+}
+
+impl Leadership {
+    /// Returns whether the roles of this broker's partitions are known to be current.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.image.is_some()
+    }
+
+    /// Returns whether this broker is confirmed as the partition's leader in `epoch`.
+    pub(super) fn leads(&self, key: PartitionKey, epoch: LeaderEpoch) -> bool {
+        let state = self.image.as_ref().and_then(|image| image.partition(key.topic_id, key.index));
+        state.is_some_and(|state| state.leader == self.node_id && state.leader_epoch == epoch)
+    }
+}
+
+/// Waits until this broker has applied every leader change that was committed before the call. Without a confirmation,
+/// the caller must return `NOT_LEADER_OR_FOLLOWER`, so that the client refreshes its metadata.
+pub(super) async fn confirm_leadership(broker: &Services) -> Leadership {
+    let catch_up = async {
+        broker.controller.catch_up().await.ok()?;
+        broker.reconciler.wait_until_caught_up().await;
+        Some(())
+    };
+    // A standalone node needs no confirmation, because no other broker can be the leader.
+    let is_standalone = broker.controller.image().quorum().next().is_none();
+    let is_current = is_standalone || timeout(CONFIRMATION_TIMEOUT, catch_up).await == Ok(Some(()));
+    Leadership { image: is_current.then(|| broker.controller.image()), node_id: broker.settings.node_id() }
+}
