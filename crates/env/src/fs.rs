@@ -259,6 +259,10 @@ pub trait File: Send + Sync {
     fn is_linked(&self) -> io::Result<bool>;
     /// Hints that this byte range will be read soon, so that the operating system can read it ahead in one operation.
     fn prefetch(&self, _offset: u64, _len: usize) {}
+    /// Returns whether the byte at `offset` can be read without waiting for the disk, or `true` if that is unknown.
+    fn is_cached(&self, _offset: u64) -> bool {
+        true
+    }
     /// Returns the file descriptor, or `None` if the file has none, as on the simulated disk.
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None

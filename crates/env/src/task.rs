@@ -13,6 +13,8 @@ pub type Job = Box<dyn FnOnce() + Send + 'static>;
 pub enum Pool {
     /// Short jobs that a request or a metadata change waits for.
     Blocking,
+    /// Opening, creating and removing partition logs, and reading data that is not in the page cache.
+    LogIo,
     /// Writes and fsyncs of the metadata log.
     Metadata,
     /// Fsyncs of the partitions that this broker leads.

@@ -14,6 +14,9 @@ use crate::scan::{Scan, ScanItem, validate_header};
 use crate::segment::Segment;
 use crate::shared::Shared;
 
+/// The number of most recently written bytes of a log that are assumed to be in the page cache.
+const HOT_TAIL_BYTES: u64 = 4 << 20;
+
 /// A read handle for one log. It is cheap to clone and takes no lock that the writer holds during a write.
 #[derive(Clone)]
 pub struct LogReader {
@@ -77,6 +80,25 @@ impl LogReader {
     /// occurs.
     pub fn read(&self, from: i64, max_bytes: usize, at_least_one: bool, before: i64) -> Result<Bytes, ReadError> {
         self.unless_removed(self.read_with_retries(from, max_bytes, at_least_one, before))
+    }
+
+    /// Returns whether a read of `max_bytes` from offset `from` is likely to wait for the disk. For a reader near the
+    /// end of a log that is being written, this needs no system call.
+    pub fn is_cold(&self, from: i64, max_bytes: usize) -> bool {
+        let segments = self.shared.segments.load();
+        let Some(at) = segments.partition_point(|segment| segment.base_offset <= from).checked_sub(1) else {
+            return false;
+        };
+        let (segment, is_active) = (&segments[at], at + 1 == segments.len());
+        let start = (from == segment.base_offset).then_some(0);
+        let Some(position) = start.or_else(|| segment.hint(from)).or_else(|| segment.indexed_position(from)) else {
+            return true;
+        };
+        let end = segment.size().min(position.saturating_add(max_bytes as u64));
+        if position >= end || is_active && segment.is_recent(position, HOT_TAIL_BYTES) {
+            return false;
+        }
+        segment.file(&self.shared).is_ok_and(|file| !file.is_cached(position) || !file.is_cached(end - 1))
     }
 
     /// Replaces `read` with [`ReadError::Removed`] if the log was deleted, because the data or error may come from

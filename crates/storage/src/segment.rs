@@ -105,6 +105,21 @@ impl Segment {
         if self.written_from <= position.max(verified_to) { self.size() } else { verified_to }
     }
 
+    /// Returns whether this process wrote all bytes from `position` on, and they number at most `max_bytes`.
+    pub fn is_recent(&self, position: u64, max_bytes: u64) -> bool {
+        position >= self.written_from && self.size().saturating_sub(position) <= max_bytes
+    }
+
+    /// Returns a position at or before the batch that contains `offset`, or `None` if the indexes are not in memory.
+    pub fn indexed_position(&self, offset: i64) -> Option<u64> {
+        let floor = match &*self.indexes.read() {
+            IndexState::Writable(indexes) => indexes.floor(offset),
+            IndexState::Loaded(indexes) => indexes.floor(offset),
+            IndexState::Unloaded => return None,
+        };
+        Some(floor.map_or(0, |(position, _)| position))
+    }
+
     pub fn path(&self, shared: &Shared) -> PathBuf {
         shared.dir.join(names::log(self.base_offset))
     }

@@ -235,10 +235,10 @@ impl Api {
                 call.encode_with_files(response, files)
             }
             RequestBody::ListOffsets(request) => {
-                allowed!(call, data, |cx, request| data::list_offsets::handle(cx, request))
+                allowed!(call, data, |cx, request| data::list_offsets::handle(cx, request).await)
             }
             RequestBody::OffsetForLeaderEpoch(request) => {
-                allowed!(call, data, |cx, request| data::offset_for_leader_epoch::handle(cx, request))
+                allowed!(call, data, |cx, request| data::offset_for_leader_epoch::handle(cx, request).await)
             }
             RequestBody::DeleteRecords(request) => {
                 audited!(call, data, |cx, request| data::delete_records::handle(cx, request))
@@ -335,7 +335,7 @@ impl Api {
                 allowed!(call, admin, |cx, request| admin::describe_log_dirs::handle(cx, request).await)
             }
             RequestBody::DescribeProducers(request) => {
-                allowed!(call, admin, |cx, request| admin::describe_producers::handle(cx, request))
+                allowed!(call, admin, |cx, request| admin::describe_producers::handle(cx, request).await)
             }
             RequestBody::ElectLeaders(request) => {
                 audited!(call, admin, |cx, request| admin::elect_leaders::handle(cx, request))

@@ -19,7 +19,7 @@ use chronik_protocol::types::BrokerId;
 use chronik_protocol::validate::validate;
 use chronik_quorum::ControllerHandle;
 use chronik_replication::Acks;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::Peers;
@@ -134,9 +134,11 @@ impl AuditTopicWriter {
     }
 
     async fn append(&self, topic: &Topic, batch: &Bytes, now_ms: i64) -> Result<(), WriteError> {
-        let partition = self.partitions.get_leader(topic, 0).map_err(ErrorCode::name)?;
+        let partition = self.partitions.open(topic, 0, Partitions::get_leader).await.map_err(ErrorCode::name)?;
         let rules = produce_rules(&self.settings.config(), &partition.config(), PRODUCE_VERSION);
-        let appended = partition.append(validate(batch, &rules, now_ms)?, Acks::All, now_ms)?;
+        let batch = validate(batch, &rules, now_ms)?;
+        let appended =
+            self.partitions.append(&partition, batch, Acks::All, now_ms, Instant::now() + WRITE_TIMEOUT).await?;
         if let Some(ack) = appended.ack {
             ack.await??;
         }

@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_env::task::{Tasks, blocking};
+use chronik_env::task::{Pool, Tasks, blocking_on};
 use chronik_metadata::Image;
 use chronik_protocol::types::Offset;
 use chronik_quorum::ControllerHandle;
@@ -93,6 +93,7 @@ impl Reconciler {
         next: Option<watch::Sender<Arc<Image>>>,
         mut stop: Stop,
     ) {
+        let pool = if stage == Stage::Roles { Pool::Blocking } else { Pool::LogIo };
         let (mut retry_at, mut backoff) = (None, INITIAL_RETRY_BACKOFF);
         loop {
             let new_image = images.borrow_and_update().clone();
@@ -100,7 +101,7 @@ impl Reconciler {
             // The job runs on a blocking thread, because it waits for the locks of logs that are being written.
             let job = is_due.then(|| {
                 let (reconciler, old_image, new_image) = (self.clone(), old_image.clone(), new_image.clone());
-                blocking(&*tasks, move || reconciler.apply(stage, &old_image, &new_image))
+                blocking_on(&*tasks, pool, move || reconciler.apply(stage, &old_image, &new_image))
             });
             if stage == Stage::Roles && !new_image.shares_brokers(&old_image) {
                 self.groups.apply_image(&new_image).await;

@@ -79,6 +79,11 @@ impl Checkpoints {
         }
     }
 
+    /// Returns whether a partition has entries, as every closed log with files does.
+    pub(crate) fn contains(&self, topic: &str, index: PartitionId) -> bool {
+        self.entries.lock().recovery_point.contains_key(&(topic.to_owned(), index))
+    }
+
     /// Sets a partition's recovery point and log start offset. The next [`Checkpoints::write`] persists them.
     pub(crate) fn set_offsets(&self, topic: &str, index: PartitionId, recovery_point: Offset, log_start: Offset) {
         let name = (topic.to_owned(), index);

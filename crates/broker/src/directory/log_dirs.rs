@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chronik_env::Env;
 use chronik_env::fs::{Disk, is_resource_exhausted};
-use chronik_env::task::Tasks;
+use chronik_env::task::{Pool, Tasks};
 use chronik_protocol::types::{PartitionId, TopicId, TopicName};
 use chronik_storage::OpenError;
 use chronik_storage::partition_metadata::{self, decode_id, encode_id};
@@ -136,7 +136,7 @@ impl LogDirs {
 /// Schedules a background job that deletes the first directory in the deletion queue and then schedules the job for the
 /// next directory.
 fn remove_first(tasks: Arc<dyn Tasks>, disk: Arc<dyn Disk>, removals: Arc<Mutex<VecDeque<PathBuf>>>) {
-    tasks.clone().run_blocking(Box::new(move || {
+    tasks.clone().run_on(Pool::LogIo, Box::new(move || {
         let Some(path) = removals.lock().front().cloned() else { return };
         if let Err(e) = disk.remove_dir_all(&path)
             && e.kind() != io::ErrorKind::NotFound

@@ -30,9 +30,9 @@ use super::connections::ConnectionGuard;
 use super::input::{FrameReader, InputError, ReadStatus};
 use super::output::ResponseWriter;
 use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
-use crate::authorization::is_node;
 use super::placement::Thread;
 use crate::api::{self, Reply};
+use crate::authorization::is_node;
 use crate::cluster::NODE_CLIENT_ID;
 use crate::offload::offload;
 use crate::origin::Origin;
@@ -296,7 +296,8 @@ fn start_request(
             let (header, body) = *request;
             let api = by_key(header.api_key);
             if let Some(api) = api.filter(|api| origin.is_controller_listener && !api.is_served_by_controllers()) {
-                let reason = format!("a controller listener does not serve {} requests; use a client listener", api.name);
+                let reason =
+                    format!("a controller listener does not serve {} requests; use a client listener", api.name);
                 let reason = network.audit.log_refusal(&origin, reason);
                 return (PendingResponse::Ready(Reply::Close(reason).into()), Scheduling::Sequential);
             }

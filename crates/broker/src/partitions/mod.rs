@@ -5,7 +5,6 @@
 
 mod apply_image;
 mod compaction;
-mod descriptors;
 mod eviction;
 mod open_partitions;
 mod opening;
@@ -17,6 +16,7 @@ mod readable;
 mod recovery;
 mod removal;
 mod replicas;
+mod requests;
 mod retention;
 mod scrub;
 #[cfg(test)]
@@ -123,6 +123,7 @@ impl Partitions {
     }
 
     /// Returns a partition that this broker leads, opening its log if necessary, and marks it as recently used.
+    /// Blocks the calling thread, so request handlers call it through [`Partitions::open`].
     pub(crate) fn get_leader(&self, topic: &Topic, index: PartitionId) -> Result<Arc<Partition>, ErrorCode> {
         let key = PartitionKey { topic_id: topic.id, index };
         let open = self.open.read().get(&key).cloned();
@@ -224,14 +225,14 @@ impl Partitions {
     }
 
     /// Returns a readable view of a topic partition that this broker leads, or of the metadata log.
-    pub(crate) fn readable(
-        &self,
+    pub(crate) async fn readable(
+        self: &Arc<Self>,
         image: &Image,
         resolved: &ResolvedTopic<'_>,
         index: PartitionId,
     ) -> Result<Readable, ErrorCode> {
         match resolved {
-            ResolvedTopic::Topic(topic) => self.get_leader(topic, index).map(Readable::Data),
+            ResolvedTopic::Topic(topic) => self.open(topic, index, Self::get_leader).await.map(Readable::Data),
             ResolvedTopic::Meta if index == 0 => {
                 let log_end = image.offset() + 1;
                 let reader = self.controller.reader();

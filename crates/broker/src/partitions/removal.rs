@@ -22,7 +22,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    fn contains(&self, topic: &TopicName, index: PartitionId) -> bool {
+    pub(super) fn contains(&self, topic: &TopicName, index: PartitionId) -> bool {
         let of_directory = (topic.clone(), index, TopicId::nil())..=(topic.clone(), index, TopicId::max());
         self.queue.lock().range(of_directory).next().is_some()
     }

@@ -201,6 +201,12 @@ impl File for RealFile {
         _ = rustix::fs::fadvise(&self.0, offset, NonZero::new(len as u64), rustix::fs::Advice::WillNeed);
     }
 
+    #[cfg(target_os = "linux")]
+    fn is_cached(&self, offset: u64) -> bool {
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
+        rustix::io::preadv2(&self.0, &mut [io::IoSliceMut::new(&mut [0])], offset, flags) != Err(Errno::AGAIN)
+    }
+
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }

@@ -62,6 +62,7 @@ impl RealTasks {
         bulk.iter().chain([&handshake]).for_each(|thread| drop(thread.spawn(async { lower_thread_priority() })));
         let pools = [
             (Pool::Blocking, "blocking", BLOCKING_THREADS),
+            (Pool::LogIo, "log-io", options.sync_threads.max(BLOCKING_THREADS)),
             (Pool::Metadata, "metadata", 1),
             (Pool::Sync, "sync", options.sync_threads),
             (Pool::Replication, "replication", options.replication_threads),

@@ -76,6 +76,10 @@ impl File for SimFile {
         self.with_inner(self.disk.0.lock(), |inner| Ok(!inner.unlinked.contains(&self.inode)))
     }
 
+    fn is_cached(&self, _offset: u64) -> bool {
+        !self.disk.is_blocked(DiskCall::Read, &self.path)
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.with(DiskCall::Read, |inner| {
             if let Some(error) = self.next_fault(DiskCall::Read, inner).and_then(Failure::error) {

@@ -53,6 +53,11 @@ impl SimDisk {
         Gate { disk: self.clone(), id }
     }
 
+    /// Returns whether a gate blocks this kind of disk call on `path`.
+    pub(super) fn is_blocked(&self, call: DiskCall, path: &Path) -> bool {
+        self.0.lock().gates.iter().any(|gate| gate.call == call && path.to_string_lossy().contains(&gate.path_contains))
+    }
+
     /// Waits until no test is pausing this kind of disk call on `path`, then locks the simulated disk and returns the
     /// lock guard. A pause that begins after the call has started does not affect it.
     pub(super) fn admit(&self, call: DiskCall, path: &Path) -> MutexGuard<'_, Inner> {

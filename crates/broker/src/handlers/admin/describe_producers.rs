@@ -7,22 +7,27 @@ use chronik_protocol::messages::describe_producers_response::{PartitionResponse,
 use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
 use super::Context;
+use crate::partitions::Partitions;
 
-pub(crate) fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
+pub(crate) async fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let image = cx.broker.controller.image();
     let mut seen = BTreeMap::<_, BTreeSet<_>>::new();
-    let topics = request.topics.into_iter().map(|requested| {
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for requested in request.topics {
         let topic = image.topic(&requested.name);
         // Duplicate partitions are described only once, so that a small request cannot produce a huge response.
         let seen = seen.entry(requested.name.clone()).or_default();
-        let partitions = requested.partition_indexes.into_iter().filter(|index| seen.insert(*index));
-        let partitions = partitions.map(|index| {
+        let mut partitions = Vec::new();
+        for index in requested.partition_indexes {
+            if !seen.insert(index) {
+                continue;
+            }
             let response = PartitionResponse::default().with_partition_index(index).with_error_message(None);
-            let partition = topic
-                .filter(|topic| topic.partition(index).is_some())
-                .ok_or(ErrorCode::UnknownTopicOrPartition)
-                .and_then(|topic| cx.broker.partitions.get_leader(topic, index));
-            match partition {
+            let partition = match topic.filter(|topic| topic.partition(index).is_some()) {
+                Some(topic) => cx.broker.partitions.open(topic, index, Partitions::get_leader).await,
+                None => Err(ErrorCode::UnknownTopicOrPartition),
+            };
+            partitions.push(match partition {
                 Ok(partition) => response.with_active_producers(partition.with_producers(|all| {
                     let state = |(producer_id, state): (i64, &chronik_storage::producers::ProducerState)| {
                         ProducerState::default()
@@ -36,10 +41,9 @@ pub(crate) fn handle(cx: &Context<'_>, request: DescribeProducersRequest) -> Des
                     all.iter().map(state).collect()
                 })),
                 Err(error) => response.with_error_code(error.code()),
-            }
-        });
-        let partitions = partitions.collect();
-        TopicResponse::default().with_partitions(partitions).with_name(requested.name)
-    });
-    DescribeProducersResponse::default().with_topics(topics.collect())
+            });
+        }
+        topics.push(TopicResponse::default().with_partitions(partitions).with_name(requested.name));
+    }
+    DescribeProducersResponse::default().with_topics(topics)
 }

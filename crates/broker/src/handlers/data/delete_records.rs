@@ -15,7 +15,7 @@ use tracing::warn;
 use super::Context;
 use super::leadership::{Leadership, confirm_leadership};
 use crate::cluster::Stage;
-use crate::partitions::Partition;
+use crate::partitions::{Partition, Partitions};
 use crate::topics::{self, ResolvedTopic};
 
 /// The special offset that deletes all records below the high watermark.
@@ -64,7 +64,7 @@ async fn delete(
     leadership: &mut Option<Leadership>,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let image = cx.broker.controller.image();
-    let (partition, topic_id) = find(cx, &image, topic, index)?;
+    let (partition, topic_id) = find(cx, &image, topic, index).await?;
     let policy = partition.config().cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
@@ -99,10 +99,14 @@ async fn delete(
     Ok(partition)
 }
 
-fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {
+async fn find(cx: &Context<'_>, image: &Image, topic: &str, index: i32) -> Result<(Arc<Partition>, Uuid), ErrorCode> {
     match topics::find_by_name(image, topic)? {
         ResolvedTopic::Topic(found) if found.id != AUDIT_TOPIC_ID => Ok((
-            cx.broker.partitions.get_leader(found, index).map_err(|e| topics::deleted_topic_error(e, false))?,
+            cx.broker
+                .partitions
+                .open(found, index, Partitions::get_leader)
+                .await
+                .map_err(|e| topics::deleted_topic_error(e, false))?,
             found.id,
         )),
         ResolvedTopic::Topic(_) | ResolvedTopic::Meta => Err(ErrorCode::InvalidTopicException),

@@ -34,7 +34,7 @@ use crate::offload::offload_if_many;
 use crate::origin::Origin;
 use crate::partitions::Waiter;
 use crate::partitions::{NO_EPOCH, Readable, batch_headers};
-use crate::partitions::{Offsets, Partition};
+use crate::partitions::{Offsets, Partition, Partitions};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 use crate::topics;
@@ -349,8 +349,7 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
     for position in pending {
         time_slice.yield_if_expired(clock).await;
         let Some(target) = targets.get_mut(position) else { continue };
-        let (remaining, is_first) = (result.records.remaining(), result.records.bytes == 0);
-        let read = match fetch_cx.find_and_watch(position, target) {
+        let read = match fetch_cx.find_and_watch(position, target).await {
             Ok(partition) => {
                 if let Readable::Meta(_) = partition {
                     result.meta = Some(position);
@@ -359,7 +358,16 @@ async fn read_pending<'a>(cx: &'a Context<'a>, targets: &mut Targets, params: &F
                 let throttled =
                     catching_up.and_then(|replica| cx.broker.throttle.throttled_until(replica, Instant::now()));
                 result.throttled_until = result.throttled_until.into_iter().chain(throttled).min();
-                let (remaining, is_first) = if throttled.is_some() { (0, false) } else { (remaining, is_first) };
+                let max_bytes = result.records.remaining().min(target.request.partition_max_bytes.max(0) as usize);
+                if throttled.is_none() && max_bytes > 0 {
+                    cx.broker.partitions.prefetch(partition.reader(), target.request.fetch_offset, max_bytes).await;
+                }
+                // The remaining memory is checked again, because other fetches may have used it in the meantime.
+                let (remaining, is_first) = if throttled.is_some() {
+                    (0, false)
+                } else {
+                    (result.records.remaining(), result.records.bytes == 0)
+                };
                 let read = fetch_cx.read(&partition, target, remaining, is_first, &mut time_slice).await;
                 let is_out_of_range = matches!(read, Err(ErrorCode::OffsetOutOfRange)) && !params.is_debug_fetch;
                 if is_out_of_range && target.request.fetch_offset >= partition.offsets().log_start {
@@ -409,10 +417,10 @@ impl<'a> FetchContext<'a> {
     }
 
     /// Looks up the partition and subscribes to it, so that the fetch is notified of any later change.
-    fn find_and_watch(&self, position: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
+    async fn find_and_watch(&self, position: u64, target: &mut Target) -> Result<Readable, ErrorCode> {
         let cx = Context { access: self.access.as_ref(), ..*self.cx };
         loop {
-            let readable = find(&cx, &self.image, target, self.params)?;
+            let readable = find(&cx, &self.image, target, self.params).await?;
             let Readable::Data(partition) = &readable else { return Ok(readable) };
             if target.watch.as_ref().is_some_and(|watch| watch.rearm(partition.watches())) {
                 return Ok(readable);
@@ -599,7 +607,7 @@ fn read_error_code(
     }
 }
 
-fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) -> Result<Readable, ErrorCode> {
+async fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) -> Result<Readable, ErrorCode> {
     let TargetKey { topic_id, topic, index } = &target.key;
     let is_allowed = |name: &str| match (cx.access, params.follower) {
         _ if params.is_node => true,
@@ -625,9 +633,9 @@ fn find(cx: &Context<'_>, image: &Image, target: &Target, params: &FetchParams) 
     let partitions = &cx.broker.partitions;
     let readable = match &found {
         topics::ResolvedTopic::Topic(topic) if params.is_debug_fetch || params.rack.is_some() => {
-            partitions.get_replica(topic, *index).map(Readable::Data)
+            partitions.open(topic, *index, Partitions::get_replica).await.map(Readable::Data)
         }
-        _ => partitions.readable(image, &found, *index),
+        _ => partitions.readable(image, &found, *index).await,
     };
     readable.map_err(|e| topics::deleted_topic_error(e, false))
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_env::task::{Pool, blocking_on};
 use chronik_metadata::Image;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -26,7 +27,7 @@ const LATEST_TIERED: i64 = -5;
 /// Requests the first offset that awaits upload to tiered storage (KIP-1023). The result is always -1.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-pub(crate) fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub(crate) async fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let image = cx.broker.controller.image();
     // Count the occurrences of each partition to detect duplicates.
     let mut counts = BTreeMap::<&str, BTreeMap<i32, u32>>::new();
@@ -36,27 +37,28 @@ pub(crate) fn handle(cx: &Context<'_>, request: ListOffsetsRequest) -> ListOffse
             *topic_counts.entry(partition.partition_index).or_default() += 1;
         }
     }
-    let topics = request.topics.iter().map(|topic| {
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
         let topic_counts = &counts[topic.name.as_str()];
-        let partitions = topic.partitions.iter().map(|partition| {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in &topic.partitions {
             let index = partition.partition_index;
             let response = match topic_counts.get(&index) {
                 // As in Kafka, every occurrence of a duplicated partition gets an error.
                 Some(2..) => Err(ErrorCode::InvalidRequest),
-                _ => look_up(cx, &image, &topic.name, partition),
+                _ => look_up(cx, &image, &topic.name, partition).await,
             };
             let response =
                 response.unwrap_or_else(|e| ListOffsetsPartitionResponse::default().with_error_code(e.code()));
             let epoch = if cx.version() >= FIRST_WITH_LEADER_EPOCH { response.leader_epoch } else { -1 };
-            response.with_partition_index(index).with_leader_epoch(epoch)
-        });
-        let partitions = partitions.collect();
-        ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions)
-    });
-    ListOffsetsResponse::default().with_topics(topics.collect())
+            partitions.push(response.with_partition_index(index).with_leader_epoch(epoch));
+        }
+        topics.push(ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions));
+    }
+    ListOffsetsResponse::default().with_topics(topics)
 }
 
-fn look_up(
+async fn look_up(
     cx: &Context<'_>,
     image: &Image,
     topic: &str,
@@ -67,6 +69,7 @@ fn look_up(
         .broker
         .partitions
         .readable(image, &found, request.partition_index)
+        .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(request.current_leader_epoch)?;
     let offsets = partition.offsets();
@@ -85,10 +88,21 @@ fn look_up(
     match request.timestamp {
         special if cx.version() < first_version_of(special) => Err(ErrorCode::UnsupportedVersion),
         LATEST => Ok(at(offsets.high_watermark, offsets.leader_epoch)),
-        EARLIEST | EARLIEST_LOCAL => Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start))),
-        MAX_TIMESTAMP => timed(partition.reader().max_timestamp(offsets.high_watermark)),
+        EARLIEST | EARLIEST_LOCAL => {
+            cx.broker.partitions.prefetch(partition.reader(), offsets.log_start, 1).await;
+            Ok(at(offsets.log_start, partition.epoch_of(offsets.log_start)))
+        }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(-1, -1)),
-        time if time >= 0 => timed(partition.reader().offset_for_timestamp(time, offsets.high_watermark)),
+        MAX_TIMESTAMP | 0.. if offsets.high_watermark == 0 => Ok(at(-1, -1)),
+        time @ (MAX_TIMESTAMP | 0..) => {
+            // A search by timestamp can load the indexes of many segments and decompress batches.
+            let (reader, end) = (partition.reader().clone(), offsets.high_watermark);
+            let search = move || match time {
+                MAX_TIMESTAMP => reader.max_timestamp(end),
+                time => reader.offset_for_timestamp(time, end),
+            };
+            timed(blocking_on(&*cx.broker.env.tasks, Pool::LogIo, search).await.ok_or(ErrorCode::KafkaStorageError)?)
+        }
         _ => Err(ErrorCode::UnsupportedVersion),
     }
 }

@@ -10,24 +10,23 @@ use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpo
 use super::Context;
 use crate::topics;
 
-pub(crate) fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+pub(crate) async fn handle(cx: &Context<'_>, request: OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
     let image = cx.broker.controller.image();
-    let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|requested| {
-            let result = look_up(cx, &image, &topic.topic, requested);
-            result
-                .unwrap_or_else(|e| {
-                    EpochEndOffset::default().with_error_code(e.code()).with_leader_epoch(-1).with_end_offset(-1)
-                })
-                .with_partition(requested.partition)
-        });
-        let partitions = partitions.collect();
-        OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions)
-    });
-    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for requested in &topic.partitions {
+            let result = look_up(cx, &image, &topic.topic, requested).await.unwrap_or_else(|e| {
+                EpochEndOffset::default().with_error_code(e.code()).with_leader_epoch(-1).with_end_offset(-1)
+            });
+            partitions.push(result.with_partition(requested.partition));
+        }
+        topics.push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
+    }
+    OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
-fn look_up(
+async fn look_up(
     cx: &Context<'_>,
     image: &Image,
     topic: &str,
@@ -38,6 +37,7 @@ fn look_up(
         .broker
         .partitions
         .readable(image, &found, requested.partition)
+        .await
         .map_err(|e| topics::deleted_topic_error(e, false))?;
     partition.check_epoch(requested.current_leader_epoch)?;
     let (epoch, end_offset) = partition.end_offset_for_epoch(requested.leader_epoch);

@@ -21,7 +21,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
 use crate::handlers::text;
-use crate::partitions::{ProduceError, produce_rules};
+use crate::partitions::{Partitions, ProduceError, produce_rules};
 use crate::quotas::QuotaType;
 use crate::time_slice::TimeSlice;
 use crate::topics::{self, ResolvedTopic};
@@ -202,14 +202,10 @@ async fn append_partition(
         }
         Err(error) => return Err(reject(*error, None)),
     };
-    if cx.broker.partitions.is_out_of_descriptors() {
-        let waited = cx.in_order(cx.broker.partitions.wait_for_descriptors(deadline)).await;
-        waited.map_err(|e| reject(e.code(), Some(e.to_string())))?;
-    }
+    let partitions = &cx.broker.partitions;
     let partition = cx
-        .broker
-        .partitions
-        .get_leader(topic, index)
+        .in_order(partitions.open(topic, index, Partitions::get_leader))
+        .await
         .map_err(|e| reject(topics::deleted_topic_error(e, cx.version() >= FIRST_WITH_TOPIC_IDS), None))?;
     let now_ms = cx.broker.env.clock.wall_ms();
     let config = partition.config();
@@ -223,7 +219,7 @@ async fn append_partition(
     let count = batch.header.records_count;
     let is_replicated = topic.partition(index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
-    let appended = partition.append(batch, acks, now_ms).map_err(|e| {
+    let appended = cx.in_order(partitions.append(&partition, batch, acks, now_ms, deadline)).await.map_err(|e| {
         let is_unknown_topic_id =
             e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
         let rejection =

@@ -35,7 +35,7 @@ use crate::directory::{Checkpoints, DataDir};
 use crate::metrics::{LogMetrics, TopicTraffic};
 use crate::partitions::purgatory::Watches;
 
-pub(crate) use self::append::ProduceError;
+pub(crate) use self::append::{Appended, ProduceError};
 pub(crate) use self::replication::{LeaderResponse, NextFetch};
 
 /// The offsets and leader epoch of a partition, as reported to readers.

@@ -522,3 +522,38 @@ fn node_joins_while_the_workers_and_the_handshake_thread_are_blocked() {
         });
     }
 }
+
+/// Sends `request` while `gate` blocks its disk call, and asserts that every worker serves other clients meanwhile.
+async fn assert_workers_are_free<T>(gate: Gate, clients: &mut [Client], request: impl Future<Output = T>) -> T {
+    let others = async move {
+        until("the request waits for the disk", || gate.blocked_calls() > 0).await;
+        for client in clients {
+            assert_eq!(client.fetch("other", 0).await, (0, numbered("value", 0..1)));
+        }
+    };
+    tokio::join!(request, others).0
+}
+
+#[test]
+fn workers_do_not_wait_for_logs_to_open_or_for_cold_reads() {
+    let disk = disk();
+    on_threads(&disk, &[], async |threaded| {
+        let mut client = client(&threaded).await;
+        client.create("t", &[]).await;
+        client.produce_all("t", &large(5)).await;
+        threaded.broker.shutdown().await;
+    });
+    disk.crash(CrashMode::Process);
+    on_threads(&disk, &[], async |threaded| {
+        let (mut others, mut client) = (client_per_worker(&threaded).await, client(&threaded).await);
+        let opening = disk.block_calls(DiskCall::Read, LOG_OF_T);
+        assert_eq!(assert_workers_are_free(opening, &mut others, client.offset("t", LATEST)).await, 5);
+        let reading = disk.block_calls(DiskCall::Read, LOG_OF_T);
+        assert!(assert_workers_are_free(reading, &mut others, client.fetch("t", 0)).await == (0, large(5)));
+        let searching = disk.block_calls(DiskCall::Read, LOG_OF_T);
+        assert_eq!(assert_workers_are_free(searching, &mut others, client.offset("t", 0)).await, 0);
+        let marking = disk.block_calls(DiskCall::SyncData, "unclean-partitions");
+        assert_eq!(assert_workers_are_free(marking, &mut others, client.produce("t", -1, "value")).await, (0, 5));
+        threaded.broker.shutdown().await;
+    });
+}

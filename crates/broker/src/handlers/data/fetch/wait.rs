@@ -27,14 +27,14 @@ pub(super) async fn for_new_data(
 ) -> bool {
     // Subscribing before checking the metadata log ensures that no change is missed.
     let mut metadata = meta.map(|_| cx.broker.controller.subscribe());
-    let mut grown = growth(cx, targets, params, meta);
+    let mut grown = growth(cx, targets, params, meta).await;
     while grown < missing {
         tokio::select! {
             biased;
             () = poll_fn(|_| if is_interrupted(cx, params) { Poll::Ready(()) } else { Poll::Pending }) => break,
             changed = timeout_at(deadline, next_change(targets.waiter(), metadata.as_mut())) => if changed.is_err() { break },
         }
-        grown = grown.saturating_add(growth(cx, targets, params, meta));
+        grown = grown.saturating_add(growth(cx, targets, params, meta).await);
         if grown < missing {
             // With a steady stream of records this loop would never block, so it yields to other tasks.
             yield_now().await;
@@ -67,14 +67,14 @@ async fn next_change(waiter: &Waiter, metadata: Option<&mut watch::Receiver<Arc<
 
 /// Returns the number of bytes by which the changed partitions have grown, or `u64::MAX` if a partition has to be
 /// reread immediately, for example to report an error.
-fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, meta: Option<u64>) -> u64 {
+async fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, meta: Option<u64>) -> u64 {
     let changed = targets.collect_changes();
     cx.broker.metrics.record_partition_checks(changed.len());
     let fetch_cx = FetchContext::new(cx, targets, params);
     let mut grown: u64 = 0;
     for position in changed.into_iter().chain(meta) {
         if let Some(target) = targets.get_mut(position) {
-            grown = grown.saturating_add(fetch_cx.growth(position, target));
+            grown = grown.saturating_add(fetch_cx.growth(position, target).await);
         }
     }
     grown
@@ -82,8 +82,8 @@ fn growth(cx: &Context<'_>, targets: &mut Targets, params: &FetchParams, meta: O
 
 impl FetchContext<'_> {
     /// Returns the number of bytes by which one partition has grown, or `u64::MAX` if it has to be reread immediately.
-    fn growth(&self, position: u64, target: &mut Target) -> u64 {
-        let Ok(partition) = self.find_and_watch(position, target) else { return u64::MAX };
+    async fn growth(&self, position: u64, target: &mut Target) -> u64 {
+        let Ok(partition) = self.find_and_watch(position, target).await else { return u64::MAX };
         if partition.check_epoch(target.request.current_leader_epoch.max(NO_EPOCH)).is_err() {
             return u64::MAX;
         }

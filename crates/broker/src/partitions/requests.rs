@@ -1,0 +1,110 @@
+//! Gives request handlers access to logs without blocking their worker thread. Work that waits for the disk runs on
+//! [`Pool::LogIo`]. Appends to open logs and reads from the page cache run on the worker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::Topic;
+use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{Offset, PartitionId, TopicName};
+use chronik_protocol::validate::ValidatedBatch;
+use chronik_replication::Acks;
+use chronik_storage::LogReader;
+use tokio::time::{Instant, sleep};
+
+use super::partition::Appended;
+use super::{Partition, Partitions, ProduceError};
+
+/// The function by which [`Partitions::open`] looks up a partition: `get_leader` or `get_replica`.
+type Lookup = fn(&Partitions, &Topic, PartitionId) -> Result<Arc<Partition>, ErrorCode>;
+
+/// The first interval between two checks of the budget. It doubles up to `MAX_POLL_INTERVAL`. A waiter polls instead of
+/// queuing, because a pipelined request is not polled while earlier ones are in flight, and would block the queue.
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(64);
+
+impl Partitions {
+    /// Returns a partition as `lookup` does, but opens an existing log on another thread.
+    pub(crate) async fn open(
+        self: &Arc<Self>,
+        topic: &Topic,
+        index: PartitionId,
+        lookup: Lookup,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        match self.get_if_open(topic.id, index) {
+            Some(partition) if partition.is_leader() => {
+                partition.mark_used();
+                Ok(partition)
+            }
+            None if self.is_slow_to_open(topic, index) => {
+                let (partitions, topic) = (self.clone(), topic.clone());
+                let opened = blocking_on(&*self.env.tasks, Pool::LogIo, move || lookup(&partitions, &topic, index));
+                opened.await.unwrap_or(Err(ErrorCode::KafkaStorageError))
+            }
+            _ => lookup(self, topic, index),
+        }
+    }
+
+    /// Returns whether opening a log is likely to wait for the disk or for another thread. A log that has never been
+    /// written has no files to read.
+    fn is_slow_to_open(&self, topic: &Topic, index: PartitionId) -> bool {
+        let is_occupied = |name: TopicName| {
+            self.removals.contains(&name, index) || self.open.read().topic_id_of(&name, index).is_some()
+        };
+        self.opening.is_locked()
+            || self.checkpoints.contains(topic.name(), index)
+            || TopicName::new(topic.name()).is_ok_and(is_occupied)
+    }
+
+    /// Appends a batch like [`Partition::append`]. Waits until `deadline` if the logs are out of file descriptors.
+    pub(crate) async fn append(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        batch: ValidatedBatch,
+        acks: Acks,
+        now_ms: i64,
+        deadline: Instant,
+    ) -> Result<Appended, ProduceError> {
+        if self.files.is_exhausted() {
+            self.wait_for_descriptors(deadline).await?;
+        }
+        if partition.appended_bytes() > 0 {
+            return partition.append(batch, acks, now_ms);
+        }
+        // The first append waits for fsyncs, because it marks the log as unclean and may create its directory.
+        let partition = partition.clone();
+        let appended = blocking_on(&*self.env.tasks, Pool::LogIo, move || partition.append(batch, acks, now_ms));
+        appended.await.unwrap_or(Err(ProduceError::Closed))
+    }
+
+    /// Loads up to `max_bytes` from offset `from` into the page cache if they are not there, so that reading them does
+    /// not block. Errors are left for that read to report.
+    pub(crate) async fn prefetch(&self, reader: &LogReader, from: Offset, max_bytes: usize) {
+        if from < reader.log_end_offset() && reader.is_cold(from, max_bytes) {
+            let reader = reader.clone();
+            let read = move || drop(reader.read(from, max_bytes, true, Offset::MAX));
+            blocking_on(&*self.env.tasks, Pool::LogIo, read).await;
+        }
+    }
+
+    /// Waits until enough logs are flushed that another one can be written. Fails at `deadline`.
+    async fn wait_for_descriptors(self: &Arc<Self>, deadline: Instant) -> Result<(), ProduceError> {
+        let mut interval = INITIAL_POLL_INTERVAL;
+        while self.files.is_exhausted() {
+            self.dir.check_writable()?;
+            if Instant::now() >= deadline {
+                return Err(ProduceError::FlushBacklog);
+            }
+            if interval == MAX_POLL_INTERVAL / 2 {
+                // Appends schedule their own flushes, but other writes, such as segment rolls by retention, do not.
+                let partitions = self.clone();
+                let flush = move || partitions.all_open().iter().for_each(Partition::start_flush);
+                self.env.tasks.run_on(Pool::LogIo, Box::new(flush));
+            }
+            sleep(interval).await;
+            interval = MAX_POLL_INTERVAL.min(2 * interval);
+        }
+        Ok(())
+    }
+}
