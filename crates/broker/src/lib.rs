@@ -68,6 +68,8 @@ mod metrics;
 
 mod backpressure;
 
+mod budget;
+
 mod quotas;
 
 mod authorization;

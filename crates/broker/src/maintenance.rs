@@ -13,7 +13,6 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::audit::Audit;
 use crate::directory::DataDir;
-use crate::groups::Groups;
 use crate::metrics::{Metrics, WINDOW};
 use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
@@ -32,7 +31,6 @@ pub(crate) struct MaintenanceContext {
     pub(crate) controller: ControllerHandle,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) partitions: Arc<Partitions>,
-    pub(crate) groups: Arc<Groups>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: Stop,
@@ -96,14 +94,6 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
         broker.partitions.checkpoint()
     });
     schedule_blocking(broker, Pool::Blocking, Arc::default(), WINDOW, |broker| broker.metrics.rotate_window());
-    let groups = broker.settings.config().groups.clone();
-    let (period, retention_ms) =
-        (groups.offsets_retention_check_interval_ms, i64::from(groups.offsets_retention_minutes) * 60_000);
-    schedule_with_delay(
-        broker,
-        move |_| Duration::from_millis(period.max(1)),
-        move |broker| async move { broker.groups.expire_offsets(retention_ms).await },
-    );
     // The backoff has a lower bound because a value of 0 would make compaction run in a busy loop.
     let delay = |broker: &MaintenanceContext| Duration::from_millis(broker.settings.config().log_cleaner_backoff_ms);
     schedule_with_delay(

@@ -237,7 +237,6 @@ impl Broker {
             controller: controller.clone(),
             dir: dir.clone(),
             partitions: partitions.clone(),
-            groups: groups.clone(),
             audit: audit.clone(),
             metrics,
             stop: Stop::new(&stopping),

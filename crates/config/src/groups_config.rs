@@ -15,6 +15,12 @@ pub struct GroupsConfig {
     pub max_session_timeout_ms: i32,
     /// `group.max.size`
     pub max_size: usize,
+    /// `group.members.max.bytes.per.principal`
+    pub members_budget_bytes: u64,
+    /// `group.offsets.max.bytes.per.principal`
+    pub offsets_budget_bytes: u64,
+    /// `message.max.bytes`, which in Kafka limits the size of one write of a group's state.
+    pub max_write_bytes: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_max_bytes: usize,
     /// `offset.commit.acks`: how durable an offset commit must be before the broker acknowledges it.
@@ -82,6 +88,9 @@ impl GroupsConfig {
             min_session_timeout_ms: settings.int("group.min.session.timeout.ms"),
             max_session_timeout_ms: settings.int("group.max.session.timeout.ms"),
             max_size: get_usize(settings, "group.max.size"),
+            members_budget_bytes: get_u64(settings, "group.members.max.bytes.per.principal"),
+            offsets_budget_bytes: get_u64(settings, "group.offsets.max.bytes.per.principal"),
+            max_write_bytes: get_usize(settings, "message.max.bytes"),
             commit_acks: match settings.text("offset.commit.acks").as_deref() {
                 Some("leader") => CommitAcks::Leader,
                 Some("none") => CommitAcks::None,

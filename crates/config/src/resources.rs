@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use regex::Regex;
+use regex_syntax::ast::parse::Parser;
 
 use crate::error::ResourceConfigError;
 use crate::groups_config::ConsumerGroupsConfig;
@@ -176,7 +176,8 @@ pub fn validate_client_metrics<'a>(
 fn check_patterns(patterns: &[String]) -> Result<(), ResourceConfigError> {
     for pattern in patterns {
         let valid = pattern.split_once('=').filter(|(name, expression)| {
-            CLIENT_ATTRIBUTES.contains(&name.trim()) && Regex::new(expression.trim()).is_ok()
+            // The expression is only parsed, because compiling a short one can take seconds.
+            CLIENT_ATTRIBUTES.contains(&name.trim()) && Parser::new().parse(expression.trim()).is_ok()
         });
         if valid.is_none() {
             return Err(ResourceConfigError::InvalidPattern(pattern.clone()));

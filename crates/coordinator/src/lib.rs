@@ -46,13 +46,15 @@
 
 pub mod classic;
 pub mod consumer;
+mod memory;
 
 pub use classic::{
     ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, JoinedMember,
     LeavingMember, MemberSummary, MigratingMember, Protocol, SyncRequest, SyncResponse, Waiter,
 };
 pub use consumer::{
-    Assignment, AssignmentWithEpochs, Assignor, BrokerView, CommitScope, ConsumerGroup, ConsumerGroupError,
-    ConsumerMemberSummary, ConsumerSettings, ConsumerState, ConsumerSummary, Heartbeat, HeartbeatResult, MemberState,
-    MemberTimeout, Migration, TopicInfo, Topics,
+    Assignment, AssignmentWithEpochs, AssignmentWork, Assignor, BrokerView, CommitScope, ConsumerGroup,
+    ConsumerGroupError, ConsumerMemberSummary, ConsumerSettings, ConsumerState, ConsumerSummary, Heartbeat,
+    HeartbeatResult, MemberState, MemberTimeout, Migration, Pattern, TopicInfo, Topics,
 };
+pub use memory::Growth;

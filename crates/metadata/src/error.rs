@@ -29,6 +29,9 @@ pub enum LimitError {
     /// The configs of one resource would take more than this many bytes.
     #[error("the config keys and values would exceed the limit of {0} bytes per resource")]
     ConfigBytes(usize),
+    /// One config value would take more than this many bytes.
+    #[error("a config value would exceed the limit of {0} bytes")]
+    ConfigValueBytes(usize),
     /// The metadata records of one request would take more than this many bytes.
     #[error(
         "the metadata changes would exceed the limit of {0} bytes per request; split the request into smaller ones"
@@ -40,7 +43,7 @@ impl LimitError {
     /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            LimitError::ConfigBytes(_) => ErrorCode::InvalidConfig,
+            LimitError::ConfigBytes(_) | LimitError::ConfigValueBytes(_) => ErrorCode::InvalidConfig,
             _ => ErrorCode::PolicyViolation,
         }
     }
@@ -551,6 +554,9 @@ pub enum GroupError {
     #[error("the commit would exceed the cluster's limit of {0} committed offsets")]
     #[serde(rename = "CommittedOffsets")]
     TooManyOffsets(u64),
+    /// The principal's groups and offsets would take this many bytes, which is more than its budget.
+    #[error("the principal's groups and committed offsets would take {0} bytes, which exceeds its budget")]
+    OverBudget(u64),
     /// The requesting broker is not the group's coordinator, or another broker may have been the coordinator at some
     /// time since the requesting broker loaded the group.
     #[error("this broker is not the group's coordinator, or the coordinator changed while the request was in flight")]
@@ -565,7 +571,9 @@ impl GroupError {
     /// Returns the Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
-            GroupError::TooManyGroups(_) | GroupError::TooManyOffsets(_) => ErrorCode::PolicyViolation,
+            GroupError::TooManyGroups(_) | GroupError::TooManyOffsets(_) | GroupError::OverBudget(_) => {
+                ErrorCode::PolicyViolation
+            }
             GroupError::NotCoordinator => ErrorCode::NotCoordinator,
             GroupError::Limit(e) => e.code(),
         }

@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use serde::{Deserialize, Serialize};
 
-pub use self::groups::{CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup};
+pub use self::groups::{
+    CommitOffsets, DeleteOffsets, NewOffset, RemoveGroups, StoreConsumerGroup, StoreGroup, WriteLimits,
+};
 pub use self::security::{
     AclFilter, AlterQuotas, AlterScramCredentials, ChangeDelegationToken, CreateAcls, CreateDelegationToken,
     DeleteAcls, NewCredential, QuotaChanges, ScramChange,
@@ -147,6 +149,9 @@ pub struct CoordinatorWrite {
     #[serde(default)]
     #[serde(rename = "is_answered_early")]
     pub responds_before_commit: bool,
+    /// The limits that the coordinator sets for this write.
+    #[serde(default)]
+    pub limits: WriteLimits,
     /// The wrapped group or offset request.
     pub request: Box<Request>,
 }

@@ -7,6 +7,8 @@
 use bytes::{Buf, Bytes};
 use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
 
+use crate::MAX_STRING_BYTES;
+
 /// The maximum number of fields in a request, counting every number, length prefix and tag. A Fetch for 100,000
 /// single-partition topics has about one million. The limit keeps a decoded request within about 100 MB.
 pub(crate) const MAX_FIELDS: usize = 1_200_000;
@@ -83,7 +85,10 @@ impl ByteBuf for FieldLimitedBuf {
             return field;
         }
         self.lossy_bytes_left -= size;
-        String::from_utf8_lossy(&field).into_owned().into()
+        let text = String::from_utf8_lossy(&field).into_owned();
+        // No response could contain a string that has outgrown the limit, so the decoder gets the invalid bytes and
+        // rejects the request.
+        if text.len() > MAX_STRING_BYTES { field } else { text.into() }
     }
 
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {

@@ -172,7 +172,9 @@ fn client_id(frame: &mut Bytes) -> Result<Option<StrBytes>, FrameError> {
             }
             // The client ID is copied because it lives until the request completes, and a slice would keep the whole
             // frame in memory.
-            let text = String::from_utf8_lossy(&frame.split_to(len)).into_owned();
+            let mut text = String::from_utf8_lossy(&frame.split_to(len)).into_owned();
+            // Replacing invalid bytes can triple the length, and DescribeGroups must be able to return the ID.
+            text.truncate(text.floor_char_boundary(crate::MAX_STRING_BYTES));
             Ok(Some(StrBytes::from_string(text)))
         }
     }

@@ -52,3 +52,6 @@ pub use kafka_protocol::error::ProtoError;
 pub use kafka_protocol::protocol::buf::ByteBufMut;
 pub use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 pub use uuid::Uuid;
+
+/// The maximum length in bytes of a string in a request or a response.
+pub const MAX_STRING_BYTES: usize = i16::MAX as usize;

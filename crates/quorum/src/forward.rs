@@ -217,6 +217,7 @@ mod tests {
                 broker_id: 1,
                 since_offset: 0,
                 responds_before_commit: false,
+                limits: Default::default(),
                 request,
             })
         };

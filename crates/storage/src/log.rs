@@ -229,7 +229,7 @@ impl Log {
             return Err(AppendError::Failed);
         }
         let size = (HEADER_LEN + body.len()) as u64;
-        if size > self.options.segment_limit() {
+        if size > self.options.segment_limit() && size > self.options.oversized_batch_bytes.into() {
             return Err(AppendError::LargerThanSegment { size, segment_bytes: self.options.segment_limit() });
         }
         let (epoch, latest) = (header.partition_leader_epoch, self.epochs.latest());

@@ -6,6 +6,8 @@ pub struct LogOptions {
     /// `segment.bytes`: the maximum segment size. The leader rejects larger batches. Capped at 2³¹−1, because index
     /// positions are 32-bit.
     pub segment_bytes: u32,
+    /// The size up to which a batch is accepted although it exceeds `segment_bytes`. It gets a segment of its own.
+    pub oversized_batch_bytes: u32,
     /// `segment.ms`: the age of a segment's first batch at which the segment is rolled, in milliseconds.
     pub segment_ms: i64,
     /// `segment.jitter.ms`: the maximum jitter subtracted from `segment.ms`. The jitter differs for each segment.
@@ -32,6 +34,7 @@ impl Default for LogOptions {
     fn default() -> Self {
         LogOptions {
             segment_bytes: 1 << 30,
+            oversized_batch_bytes: 0,
             segment_ms: 7 * 24 * 3600 * 1000,
             segment_jitter_ms: 0,
             segment_index_bytes: 10 << 20,

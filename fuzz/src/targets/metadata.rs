@@ -186,8 +186,10 @@ pub(super) fn records() -> Vec<Record> {
             leader: Some("m".into()),
             members: vec![GroupMember { member_id: "m".into(), assignment: "all".into(), ..GroupMember::default() }],
             changed_ms: 8,
+            owner: String::new(),
         }),
         Record::OffsetCommit(OffsetCommit {
+            owner: String::new(),
             group_id: "g".into(),
             topics: vec![TopicOffsets {
                 topic_id,

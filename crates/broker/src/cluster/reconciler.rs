@@ -74,7 +74,7 @@ impl Reconciler {
         }
         let (reconciler, shared) = (self.clone(), tasks.clone());
         tasks.spawn_control(Box::pin(async move {
-            reconciler.groups.apply_image(&image).await;
+            reconciler.groups.on_brokers_changed();
             if has_followers(&image) {
                 reconciler.fetchers.apply_changes(&Image::default(), &image);
             }
@@ -104,7 +104,7 @@ impl Reconciler {
                 blocking_on(&*tasks, pool, move || reconciler.apply(stage, &old_image, &new_image))
             });
             if stage == Stage::Roles && !new_image.shares_brokers(&old_image) {
-                self.groups.apply_image(&new_image).await;
+                self.groups.on_brokers_changed();
             }
             let mut is_aborted = false;
             if let Some(job) = job {

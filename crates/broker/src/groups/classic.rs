@@ -6,10 +6,15 @@ use chronik_coordinator::{
     ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, Effects, JoinRequest, JoinResponse, LeavingMember,
     SyncRequest, SyncResponse,
 };
+use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use tokio::sync::oneshot;
 
 use super::{AnyGroup, Groups, LoadGroupError, LoadedGroupState};
+use crate::budget::Owner;
+
+/// Maximum number of protocols (assignors) of one member. Each JoinGroup request compares those of all members.
+const MAX_PROTOCOLS: usize = 100;
 
 /// The reason why a group cannot be described.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,32 +55,44 @@ enum PendingResponse<T> {
 
 impl Groups {
     /// Handles JoinGroup. In a classic group, waits until the join phase of the rebalance completes.
-    pub(crate) async fn join(self: &Arc<Self>, group_id: &str, join: JoinRequest) -> JoinResponse {
+    pub(crate) async fn join(self: &Arc<Self>, group_id: &str, owner: &Owner, join: JoinRequest) -> JoinResponse {
         let member_id = join.member_id.clone();
         // As in Kafka, a request that already has a member ID does not create the group.
         let create = member_id.is_empty();
         let id_prefix = join.instance_id.as_deref().unwrap_or(&join.client_id);
-        let new_member_id = format!("{id_prefix}-{}", self.env.random.uuid());
+        let id_suffix = format!("-{}", self.env.random.uuid());
+        let id_prefix = &id_prefix[..id_prefix.floor_char_boundary(MAX_STRING_BYTES - id_suffix.len())];
+        let new_member_id = format!("{id_prefix}{id_suffix}");
+        if join.protocols.len() > MAX_PROTOCOLS {
+            return JoinResponse::rejected(member_id, ErrorCode::InconsistentGroupProtocol);
+        }
         let settings = self.classic_settings();
         let pending = self.with_group(group_id, create, |state, now_ms, out| {
+            if state.is_empty_consumer_group() && !create {
+                return Err(ErrorCode::UnknownMemberId);
+            }
+            let growth = match &state.group {
+                AnyGroup::Classic(group) => group.join_growth(&join, &new_member_id),
+                AnyGroup::Consumer(group) => group.join_growth(&join, &new_member_id),
+            };
+            self.admit(group_id, state, owner, growth, Some(&join.protocol_type))
+                .map_err(|_| ErrorCode::PolicyViolation)?;
+            state.is_resized = true;
             if state.is_empty_consumer_group() {
-                if !create {
-                    return Err(ErrorCode::UnknownMemberId);
-                }
                 state.become_classic(settings, out);
             }
             if let AnyGroup::Consumer(group) = &mut state.group {
                 let snapshot = self.snapshot(group_id);
                 let joined = group.join_classic(&snapshot.view(), join, new_member_id)?;
                 state.maybe_downgrade(group_id, &snapshot.view(), settings, false, out);
+                self.maybe_start_assignment(group_id, state, snapshot);
                 return Ok(PendingResponse::AwaitingDurability(joined, state.durable_receiver(out)));
             }
             let (waiter, receiver) = state.register_waiter();
             state.classic()?.join(now_ms, join, new_member_id, waiter, out);
             Ok(PendingResponse::AwaitingRebalance(receiver))
         });
-        let not_found = if create { ErrorCode::CoordinatorNotAvailable } else { ErrorCode::UnknownMemberId };
-        let result = match pending.unwrap_or_else(|load_error| Err(load_error.error(not_found))) {
+        let result = match pending.unwrap_or_else(|load_error| Err(load_error.error(ErrorCode::UnknownMemberId))) {
             Ok(PendingResponse::AwaitingDurability(joined, durable)) => {
                 wait_until_durable(durable).await.map(|()| joined)
             }
@@ -89,12 +106,19 @@ impl Groups {
     }
 
     /// Handles SyncGroup. In a classic group, waits for the leader's assignment.
-    pub(crate) async fn sync(self: &Arc<Self>, group_id: &str, sync: SyncRequest) -> Result<SyncResponse, ErrorCode> {
+    pub(crate) async fn sync(
+        self: &Arc<Self>,
+        group_id: &str,
+        owner: &Owner,
+        sync: SyncRequest,
+    ) -> Result<SyncResponse, ErrorCode> {
         let pending = self.with_group(group_id, false, |state, now_ms, out| {
             if let AnyGroup::Consumer(group) = &mut state.group {
                 let synced = group.sync_classic(&self.snapshot(group_id).view(), &sync)?;
                 return Ok(PendingResponse::AwaitingDurability(synced, state.durable_receiver(out)));
             }
+            let growth = state.classic()?.sync_growth(&sync);
+            self.admit(group_id, state, owner, growth, None).map_err(|_| ErrorCode::PolicyViolation)?;
             let (waiter, receiver) = state.register_waiter();
             state.classic()?.sync(now_ms, sync, waiter, out);
             Ok(PendingResponse::AwaitingRebalance(receiver))
@@ -120,6 +144,8 @@ impl Groups {
             AnyGroup::Consumer(group) => {
                 let snapshot = self.snapshot(group_id);
                 let result = group.heartbeat_classic(&snapshot.view(), member_id, instance_id, generation);
+                state.is_resized = group.has_changes();
+                self.maybe_start_assignment(group_id, state, snapshot);
                 (result, state.durable_receiver(out))
             }
         });
@@ -135,11 +161,12 @@ impl Groups {
     ) -> Vec<Result<(), ErrorCode>> {
         let settings = self.classic_settings();
         let left = self.with_group(group_id, false, |state, now_ms, out| {
+            state.is_resized = true;
             let results = match &mut state.group {
                 AnyGroup::Classic(group) => group.leave(now_ms, leavers, out),
                 AnyGroup::Consumer(group) => {
                     let snapshot = self.snapshot(group_id);
-                    let results = group.leave_classic(&snapshot.view(), leavers);
+                    let results = group.leave_classic(leavers);
                     state.maybe_downgrade(group_id, &snapshot.view(), settings, true, out);
                     results
                 }

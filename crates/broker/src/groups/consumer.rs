@@ -14,6 +14,7 @@ use tracing::info;
 
 use super::classic::wait_until_durable;
 use super::{AnyGroup, DescribeGroupError, Groups, LoadGroupError, LoadedGroupState};
+use crate::budget::Owner;
 
 /// A snapshot of the inputs to a consumer group operation: the time, the group's settings, the topics and the caller's
 /// ACLs.
@@ -92,6 +93,7 @@ impl Groups {
     pub(crate) async fn consumer_heartbeat(
         self: &Arc<Self>,
         group_id: &str,
+        owner: &Owner,
         request: Heartbeat,
         needs_member_id: bool,
         may_describe: MayDescribe,
@@ -102,6 +104,12 @@ impl Groups {
         let classic_settings = self.classic_settings();
         let handled = self.with_group(group_id, joins, |state, _, out| {
             let snapshot = InputSnapshot { may_describe: Some(may_describe), ..self.snapshot(group_id) };
+            let growth = match &state.group {
+                AnyGroup::Consumer(group) => group.heartbeat_growth(&request),
+                AnyGroup::Classic(_) => ConsumerGroup::new().heartbeat_growth(&request),
+            };
+            self.admit(group_id, state, owner, growth, None)
+                .map_err(|e| ConsumerGroupError::new(ErrorCode::PolicyViolation, e.to_string()))?;
             let response = state.heartbeat(&snapshot.view(), request, new_member_id, out).inspect_err(|rejection| {
                 if joins {
                     info!(
@@ -113,16 +121,14 @@ impl Groups {
                 }
             })?;
             state.maybe_downgrade(group_id, &snapshot.view(), classic_settings, true, out);
+            state.is_resized |= state.has_pending_writes() || out.store.is_some();
+            self.maybe_start_assignment(group_id, state, snapshot);
             Ok((response, state.durable_receiver(out)))
         });
         let to_error = |load_error| match load_error {
             LoadGroupError::NotCoordinator => {
                 ConsumerGroupError::new(ErrorCode::NotCoordinator, "this broker is not the coordinator for the group")
             }
-            LoadGroupError::NotFound if joins => ConsumerGroupError::new(
-                ErrorCode::CoordinatorNotAvailable,
-                "too many new groups are being created; retry later",
-            ),
             LoadGroupError::NotFound => {
                 ConsumerGroupError::new(ErrorCode::GroupIdNotFound, format!("group {group_id} not found"))
             }
@@ -172,6 +178,7 @@ impl LoadedGroupState {
         let response = group.heartbeat(view, request, new_member_id)?;
         classic.finish_upgrade(out);
         self.group = AnyGroup::Consumer(Box::new(group));
+        self.upgrades += 1;
         Ok(response)
     }
 

@@ -5,6 +5,7 @@
 //! an operation in progress. Operations on a group are serialized by its lock, and the resulting writes reach the
 //! controller in the same order.
 
+mod background;
 mod classic;
 mod consumer;
 mod offset_expiry;
@@ -15,37 +16,33 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicUsize;
 
 use chronik_config::CommitAcks;
 use chronik_coordinator::{
-    ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, ConsumerGroup, Effects, MemberTimeout, Waiter,
+    ClassicGroup, ClassicResponse, ClassicSettings, ClassicState, ConsumerGroup, Effects, Growth, Waiter,
 };
 use chronik_env::Env;
 use chronik_metadata::Image;
+use chronik_metadata::image::{Group, group_bytes};
 use chronik_metadata::record::GroupRecord;
-use chronik_metadata::request::{CoordinatorWrite, Request, Response};
+use chronik_metadata::request::{CoordinatorWrite, Request, Response, WriteLimits};
+use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::Offset;
 use chronik_quorum::{ControllerHandle, SubmitError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
-use tracing::info;
 
+use crate::budget::{Budget, Charge, OverBudget, Owner};
 use crate::settings::LiveSettings;
-use crate::stop::Stop;
 
 pub(crate) use classic::{DescribeGroupError, GroupDescription};
 pub(crate) use offsets::Committer;
 
-/// Maximum number of new groups that are in memory but not yet in the metadata log. A classic group is first stored
-/// with its first assignment. Above this limit, requests that would create a group get the retriable
-/// `COORDINATOR_NOT_AVAILABLE`.
-const MAX_UNSTORED_GROUPS: usize = 10_000;
-
-/// Number of groups that a scan processes before it yields to other tasks. Each group takes about 1 µs.
-const GROUPS_PER_YIELD: usize = 256;
+/// The highest value in bytes to which `message.max.bytes` can raise the size of one write. It is below the largest
+/// entry that the metadata log accepts.
+const MAX_WRITE_BYTES: usize = 30 << 20;
 
 /// The groups that this broker coordinates.
 pub(crate) struct Groups {
@@ -53,8 +50,16 @@ pub(crate) struct Groups {
     controller: ControllerHandle,
     settings: Arc<LiveSettings>,
     loaded: Mutex<BTreeMap<String, Arc<LoadedGroup>>>,
-    /// Number of loaded groups that are not in the metadata log yet.
-    unstored: AtomicUsize,
+    /// The memory of the loaded groups that have members or pending member IDs.
+    members_budget: Arc<Budget>,
+    /// The stored groups and offsets. The metadata image keeps the totals, so this only reports rejections.
+    offsets_budget: Arc<Budget>,
+    next_worker: AtomicUsize,
+    brokers_changed: Notify,
+    /// Held while a step of an assignment computation runs on a blocking thread.
+    assignment_lock: tokio::sync::Mutex<()>,
+    /// The locks that let only one step of each owner wait for `assignment_lock`.
+    owner_assignment_locks: Mutex<BTreeMap<Owner, Arc<tokio::sync::Mutex<()>>>>,
     /// Timers as (deadline in monotonic milliseconds, group ID), earliest first.
     timers: Mutex<BTreeSet<(i64, String)>>,
     /// Wakes the timer task when a new timer is earlier than all existing ones.
@@ -83,8 +88,15 @@ struct LoadedGroupState {
     durability_waiters: Vec<oneshot::Sender<Result<(), ErrorCode>>>,
     /// Whether a task is writing this group's changes, or its deletion, to the metadata log.
     storing: bool,
-    /// Whether this group is not in the metadata log yet, and so counts toward [`MAX_UNSTORED_GROUPS`].
-    unstored: bool,
+    /// The group's share of the members budget.
+    charge: Charge,
+    /// Whether the current operation may have changed the group's size, so that `charge` must be updated.
+    is_resized: bool,
+    /// The earliest start of the next assignment computation in monotonic milliseconds, or `i64::MAX` while one is
+    /// running.
+    next_assignment_ms: i64,
+    /// How often the group was converted to a consumer group. A conversion makes a running computation obsolete.
+    upgrades: u64,
     /// Whether the group has been removed from the map of loaded groups. A caller that still holds a reference must
     /// look the group up again.
     is_unloaded: bool,
@@ -107,8 +119,7 @@ pub(crate) struct GroupListing {
 enum LoadGroupError {
     /// This broker is not the group's coordinator.
     NotCoordinator,
-    /// The group does not exist and was not created. Either this operation never creates groups, or
-    /// [`MAX_UNSTORED_GROUPS`] new groups are already waiting to be written to the metadata log.
+    /// The group does not exist, and this operation does not create it.
     NotFound,
 }
 
@@ -153,6 +164,13 @@ impl AnyGroup {
         }
     }
 
+    fn memory_bytes(&self) -> usize {
+        match self {
+            AnyGroup::Classic(group) => group.memory_bytes(),
+            AnyGroup::Consumer(group) => group.memory_bytes(),
+        }
+    }
+
     fn next_deadline_ms(&self) -> Option<i64> {
         match self {
             AnyGroup::Classic(group) => group.next_deadline_ms(),
@@ -172,11 +190,16 @@ impl AnyGroup {
 impl Groups {
     pub(crate) fn new(env: Env, controller: ControllerHandle, settings: Arc<LiveSettings>) -> Self {
         Groups {
+            members_budget: Budget::new("group.members.max.bytes.per.principal", env.clock.clone()),
+            offsets_budget: Budget::new("group.offsets.max.bytes.per.principal", env.clock.clone()),
             env,
             controller,
             settings,
             loaded: Mutex::default(),
-            unstored: AtomicUsize::new(0),
+            next_worker: AtomicUsize::new(0),
+            brokers_changed: Notify::new(),
+            assignment_lock: Default::default(),
+            owner_assignment_locks: Mutex::default(),
             timers: Mutex::default(),
             timer_wakeup: Notify::new(),
             store_tasks: watch::Sender::new(()),
@@ -193,39 +216,46 @@ impl Groups {
         }
     }
 
-    /// Applies a new metadata image. Unloads the groups that may have moved to another coordinator, failing their
-    /// pending requests with `NOT_COORDINATOR`. Loads this broker's groups that have members, which starts their
-    /// session timeouts. Only the task that applies metadata changes (`Reconciler`) calls this.
-    pub(crate) async fn apply_image(self: &Arc<Self>, image: &Image) {
-        let loaded: Vec<_> = self.loaded.lock().values().cloned().collect();
-        let node_id = self.settings.node_id();
-        for loaded in loaded {
-            {
-                let mut state = loaded.state.lock();
-                if state.coordinator_offset >= image.offset() {
-                    continue;
-                }
-                // This broker may have lost and regained the coordinator role between the last applied metadata image
-                // and this one. In that case the in-memory state is stale, and the group must be reloaded.
-                if image.is_coordinator_since(node_id, &loaded.id, state.coordinator_offset) {
-                    state.coordinator_offset = image.offset();
-                    continue;
-                }
-                state.is_lost = true;
-            }
-            self.resign(&loaded);
+    /// Returns each budget and the largest number of bytes that one owner uses of it.
+    pub(crate) fn budgets(&self) -> [(&Budget, u64); 2] {
+        [
+            (&self.members_budget, self.members_budget.max_used_bytes()),
+            (&self.offsets_budget, self.controller.image().max_group_bytes()),
+        ]
+    }
+
+    /// Checks an operation of `owner` that adds `growth` to a group's members against both budgets, and charges the
+    /// group to `owner`. An operation that adds nothing is always admitted. `protocol_type` is that of a JoinGroup
+    /// request.
+    fn admit(
+        &self,
+        group_id: &str,
+        state: &mut LoadedGroupState,
+        owner: &Owner,
+        growth: Growth,
+        protocol_type: Option<&str>,
+    ) -> Result<(), OverBudget> {
+        if growth.bytes == 0 {
+            return Ok(());
         }
-        for (index, (group_id, stored)) in image.groups().enumerate() {
-            if index % GROUPS_PER_YIELD == 0 {
-                tokio::task::yield_now().await;
-            }
-            let has_classic_members =
-                stored.generation.as_ref().is_some_and(|generation| !generation.members.is_empty());
-            if has_classic_members || stored.consumer.as_ref().is_some_and(|consumer| consumer.members().len() > 0) {
-                // Loading fails harmlessly for groups that another broker coordinates.
-                let _ = self.with_group(group_id, false, |_, _, _| ());
-            }
+        // Subscriptions and assignments vary in size, so existing members need some headroom to rebalance.
+        let limit = |bytes: u64| if growth.is_existing_member { bytes.saturating_add(bytes / 4) } else { bytes };
+        let (config, image) = (self.settings.config(), self.controller.image());
+        // The group's record outlives its members, so it counts toward the budget for stored state.
+        let stored = image.group(group_id).and_then(|group| group.membership_charge(group_id));
+        let record_bytes = match (protocol_type, stored) {
+            (None, Some((_, bytes))) => bytes,
+            _ => group_bytes(group_id, protocol_type.unwrap_or_default()),
+        };
+        let charged_bytes = stored.filter(|(stored_owner, _)| *stored_owner == &**owner).map_or(0, |(_, bytes)| bytes);
+        let needed_bytes = image.group_bytes_of(owner) - charged_bytes + record_bytes;
+        let stored_limit = limit(config.groups.offsets_budget_bytes);
+        if record_bytes > charged_bytes && needed_bytes > stored_limit {
+            return Err(self.offsets_budget.reject(owner, group_id, needed_bytes, stored_limit));
         }
+        let overhead = if state.charge.bytes() == 0 { loaded_bytes(group_id) } else { 0 };
+        state.is_resized = true;
+        state.charge.grow(owner, group_id, (growth.bytes + overhead) as u64, limit(config.groups.members_budget_bytes))
     }
 
     /// Submits a change of a group's state or offsets to the controller. The controller accepts it only if no other
@@ -235,19 +265,23 @@ impl Groups {
         since: Offset,
         request: Request,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
-        self.submit_with_acks(since, request, CommitAcks::All)
+        self.submit_with(since, request, CommitAcks::All, None)
     }
 
-    fn submit_with_acks(
+    /// Submits a change like [`Groups::submit`]. `budget` is the owner of an offset commit and its limit in bytes.
+    fn submit_with(
         &self,
         since: Offset,
         request: Request,
         acks: CommitAcks,
+        budget: Option<(String, u64)>,
     ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
+        let max_entry_bytes = self.settings.config().groups.max_write_bytes.min(MAX_WRITE_BYTES);
         self.controller.queue(Request::CoordinatorWrite(CoordinatorWrite {
             broker_id: self.settings.node_id(),
             since_offset: since,
             responds_before_commit: acks != CommitAcks::All,
+            limits: WriteLimits { max_entry_bytes, budget },
             request: Box::new(request),
         }))
     }
@@ -256,80 +290,14 @@ impl Groups {
         image.coordinator_of(group_id) == Some(self.settings.node_id())
     }
 
-    /// Spawns the task that runs the group timers. When the broker stops, the task unloads all groups.
-    pub(crate) fn start(self: &Arc<Self>, mut stop: Stop) {
-        let groups = self.clone();
-        self.env.tasks.spawn_control(Box::pin(async move {
-            loop {
-                let now_ms = groups.now_ms();
-                let due_in = groups.fire_expired_timers(now_ms);
-                tokio::select! {
-                    biased;
-                    () = stop.wait() => break,
-                    () = groups.timer_wakeup.notified() => {}
-                    () = tokio::time::sleep(due_in) => {}
-                }
-            }
-            groups.resign_all();
-        }));
-    }
-
     fn now_ms(&self) -> i64 {
         self.env.clock.monotonic_ms() as i64
-    }
-
-    /// Runs the expired timers and returns the time until the next one, at most 60 seconds.
-    fn fire_expired_timers(self: &Arc<Self>, now_ms: i64) -> Duration {
-        const MAX_SLEEP: Duration = Duration::from_secs(60);
-        loop {
-            let due = {
-                let mut timers = self.timers.lock();
-                match timers.first() {
-                    None => return MAX_SLEEP,
-                    Some((at_ms, _)) if *at_ms > now_ms => {
-                        return Duration::from_millis((at_ms - now_ms) as u64).min(MAX_SLEEP);
-                    }
-                    Some(_) => timers.pop_first(),
-                }
-            };
-            let Some((_, group_id)) = due else { return MAX_SLEEP };
-            let Some(loaded) = self.loaded.lock().get(&group_id).cloned() else { continue };
-            let mut state = loaded.state.lock();
-            if state.is_unloaded {
-                continue;
-            }
-            state.timer_ms = None;
-            let mut out = Effects::default();
-            match &mut state.group {
-                AnyGroup::Classic(group) => group.tick(now_ms, &mut out),
-                AnyGroup::Consumer(group) => {
-                    let snapshot = self.snapshot(&loaded.id);
-                    for (member_id, timeout) in group.tick(&snapshot.view()) {
-                        let cause = match timeout {
-                            MemberTimeout::Session => "session timeout expired",
-                            MemberTimeout::Rebalance => {
-                                "the member did not revoke its partitions or rejoin within the rebalance timeout"
-                            }
-                        };
-                        info!(group = loaded.id, member_id, "removed member from consumer group: {cause}");
-                    }
-                    state.maybe_downgrade(&loaded.id, &snapshot.view(), self.classic_settings(), true, &mut out);
-                }
-            }
-            self.apply_effects(&loaded, state, out);
-        }
     }
 
     /// Waits until all pending group writes have been committed or rejected, so that a member that has left does not
     /// reappear after a restart. The controller must keep running until this returns.
     pub(crate) async fn wait_for_writes(&self) {
         self.store_tasks.closed().await;
-    }
-
-    /// Resigns as the coordinator of every loaded group, on shutdown.
-    fn resign_all(&self) {
-        let all: Vec<_> = self.loaded.lock().values().cloned().collect();
-        all.iter().for_each(|loaded| self.resign(loaded));
     }
 
     /// Resigns as the group's coordinator: fails its pending requests with `NOT_COORDINATOR` and unloads it.
@@ -354,46 +322,50 @@ impl Groups {
             return Err(LoadGroupError::NotCoordinator);
         }
         let stored = image.group(group_id);
-        let group = match stored {
-            Some(persisted) => match (&persisted.generation, &persisted.consumer) {
-                (_, Some(consumer)) => {
-                    let snapshot = self.snapshot(group_id);
-                    let group = ConsumerGroup::restore(&snapshot.view(), consumer);
-                    AnyGroup::Consumer(Box::new(group))
-                }
-                (Some(generation), None) => {
-                    let group = ClassicGroup::restore(self.classic_settings(), generation, self.now_ms());
-                    AnyGroup::Classic(Box::new(group))
-                }
-                (None, None) => self.new_classic(),
-            },
-            None if create && self.unstored.load(Ordering::Relaxed) < MAX_UNSTORED_GROUPS => self.new_classic(),
-            None => return Err(LoadGroupError::NotFound),
-        };
-        // The map lock is still held, so the limit check above and this increment are atomic.
-        if stored.is_none() {
-            self.unstored.fetch_add(1, Ordering::Relaxed);
+        if stored.is_none() && !create {
+            return Err(LoadGroupError::NotFound);
         }
+        let owner = stored.and_then(|stored| stored.membership_charge(group_id)).map(|(owner, _)| owner.into());
         let state = LoadedGroupState {
-            group,
+            group: AnyGroup::Classic(Box::new(ClassicGroup::new(self.classic_settings()))),
             waiting: HashMap::new(),
             last_waiter: 0,
             timer_ms: None,
             to_store: None,
             durability_waiters: Vec::new(),
             storing: false,
-            unstored: stored.is_none(),
+            charge: Charge::new(&self.members_budget, owner.unwrap_or_default()),
+            is_resized: false,
+            next_assignment_ms: 0,
+            upgrades: 0,
             is_unloaded: false,
             coordinator_offset: image.offset(),
             is_lost: false,
         };
         let loaded = Arc::new(LoadedGroup { id: group_id.to_owned(), state: Mutex::new(state) });
         all.insert(group_id.to_owned(), loaded.clone());
+        // Only the group's own lock is held while it is restored, so that a large group does not delay the others.
+        let mut state = loaded.state.lock();
+        drop(all);
+        if let Some(group) = stored.and_then(|stored| self.restore(group_id, stored)) {
+            state.group = group;
+            state.update_charge(group_id);
+        }
+        drop(state);
         Ok(loaded)
     }
 
-    fn new_classic(&self) -> AnyGroup {
-        AnyGroup::Classic(Box::new(ClassicGroup::new(self.classic_settings())))
+    /// Restores a group's membership. Returns `None` if the group has only offsets.
+    fn restore(&self, group_id: &str, stored: &Group) -> Option<AnyGroup> {
+        Some(match &stored.consumer {
+            Some(consumer) => {
+                AnyGroup::Consumer(Box::new(ConsumerGroup::restore(&self.snapshot(group_id).view(), consumer)))
+            }
+            None => {
+                let generation = stored.generation.as_ref()?;
+                AnyGroup::Classic(Box::new(ClassicGroup::restore(self.classic_settings(), generation, self.now_ms())))
+            }
+        })
     }
 
     /// Runs `operation` with the group locked, loading the group if necessary. Afterwards sends the responses, starts
@@ -429,13 +401,16 @@ impl Groups {
         if state.is_lost {
             return;
         }
+        if std::mem::take(&mut state.is_resized) && !state.is_unloaded {
+            state.update_charge(&loaded.id);
+        }
         if out.store.is_some() {
             state.to_store = out.store;
         }
         if state.has_pending_writes() && !state.storing {
             state.storing = true;
             let (store, storing) = (store::store(self.clone(), loaded.clone()), self.store_tasks.subscribe());
-            self.env.tasks.spawn_control(Box::pin(async move {
+            self.spawn(Box::pin(async move {
                 store.await;
                 drop(storing);
             }));
@@ -461,18 +436,10 @@ impl Groups {
     /// Removes the group from memory. The next request reloads it from the metadata image.
     fn unload(&self, loaded: &Arc<LoadedGroup>, mut state: MutexGuard<'_, LoadedGroupState>) {
         state.is_unloaded = true;
-        self.count_as_stored(&mut state);
+        state.charge.set(0);
         let timer_ms = state.timer_ms.take();
         drop(state);
         self.remove_entry(loaded, timer_ms);
-    }
-
-    /// Stops counting the group toward [`MAX_UNSTORED_GROUPS`], the limit on groups that exist only in memory. Call
-    /// this when the group has been written to the metadata log or unloaded.
-    fn count_as_stored(&self, state: &mut LoadedGroupState) {
-        if std::mem::take(&mut state.unstored) {
-            self.unstored.fetch_sub(1, Ordering::Relaxed);
-        }
     }
 
     fn remove_entry(&self, loaded: &Arc<LoadedGroup>, timer_ms: Option<i64>) {
@@ -494,6 +461,10 @@ impl Groups {
 
     /// Returns the group's ListGroups entry, or `None` if the group does not exist or another broker coordinates it.
     pub(crate) fn listing(self: &Arc<Self>, group_id: &str) -> Option<GroupListing> {
+        // An existing data directory can contain an ID that no response can carry. Offset expiration removes its group.
+        if group_id.len() > MAX_STRING_BYTES {
+            return None;
+        }
         let listing = self.with_group(group_id, false, |state, _, _| match &state.group {
             group if group.is_dead() => None,
             AnyGroup::Classic(group) => Some(GroupListing {
@@ -515,7 +486,18 @@ impl Groups {
     }
 }
 
+/// Returns the memory of a loaded group without its members. The map, the timer and the group each hold the ID.
+fn loaded_bytes(group_id: &str) -> usize {
+    1024 + 3 * group_id.len()
+}
+
 impl LoadedGroupState {
+    /// Charges the group's current size to its owner. An idle group costs nothing, because it is about to be unloaded.
+    fn update_charge(&mut self, group_id: &str) {
+        let is_idle = self.group.is_idle() && !self.storing && self.to_store.is_none();
+        self.charge.set(if is_idle { 0 } else { (loaded_bytes(group_id) + self.group.memory_bytes()) as u64 });
+    }
+
     fn register_waiter(&mut self) -> (Waiter, oneshot::Receiver<ClassicResponse>) {
         let (sender, receiver) = oneshot::channel();
         self.last_waiter += 1;

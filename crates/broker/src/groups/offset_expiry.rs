@@ -77,6 +77,7 @@ mod tests {
         };
         let offsets = |id: TopicId, partitions| TopicOffsets { topic_id: id.into(), partitions };
         let commit = OffsetCommit {
+            owner: String::new(),
             group_id: "g".into(),
             topics: vec![
                 offsets(T, vec![offset(0, 100, None), offset(1, 500, None), offset(2, 500, Some(300))]),

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use chronik_config::CommitAcks;
 use chronik_coordinator::{ClassicState, CommitScope};
+use chronik_metadata::error::GroupError;
 use chronik_metadata::record::TopicPartitions;
 use chronik_metadata::request::{CommitOffsets, DeleteOffsets, RemoveGroups, Request, Response};
+use chronik_protocol::MAX_STRING_BYTES;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{Offset, PartitionId, TopicId};
 use chronik_quorum::SubmitError;
@@ -15,7 +17,9 @@ use tracing::{info, warn};
 
 use super::offset_expiry::{self, OffsetUsage};
 use super::store::coordinator_error;
-use super::{AnyGroup, GROUPS_PER_YIELD, Groups, LoadGroupError};
+use super::{AnyGroup, Groups, LoadGroupError};
+use crate::budget::Owner;
+use crate::time_slice::TimeSlice;
 
 /// The partitions that a commit rejected because they were not assigned to the member in the request's epoch, each with
 /// its error code.
@@ -75,10 +79,13 @@ impl Groups {
     /// to the member.
     pub(crate) async fn commit(
         self: &Arc<Self>,
+        owner: &Owner,
         committer: Committer<'_>,
         mut commit: CommitOffsets,
     ) -> Result<RejectedPartitions, ErrorCode> {
-        let (group_id, acks) = (commit.group_id.clone(), self.settings.config().groups.commit_acks);
+        let (group_id, config) = (commit.group_id.clone(), self.settings.config());
+        let (acks, budget_bytes) = (config.groups.commit_acks, config.groups.offsets_budget_bytes);
+        let budget = Some((String::from(&**owner), budget_bytes));
         let queued = self.with_group(&group_id, committer.generation < 0, |state, now_ms, _| {
             let rejected = match &mut state.group {
                 AnyGroup::Classic(group) => {
@@ -98,13 +105,10 @@ impl Groups {
             };
             // The write is queued under the group lock so that it cannot be reordered after the start of the next
             // generation.
-            Ok((rejected, self.submit_with_acks(state.coordinator_offset, Request::CommitOffsets(commit), acks)))
+            Ok((rejected, self.submit_with(state.coordinator_offset, Request::CommitOffsets(commit), acks, budget)))
         });
-        let not_found = match committer {
-            Committer { generation: ..0, .. } => ErrorCode::CoordinatorNotAvailable,
-            Committer { supports_epochs: true, .. } => ErrorCode::GroupIdNotFound,
-            _ => ErrorCode::IllegalGeneration,
-        };
+        let not_found =
+            if committer.supports_epochs { ErrorCode::GroupIdNotFound } else { ErrorCode::IllegalGeneration };
         let (rejected, queued) = queued.map_err(|load_error| load_error.error(not_found))??;
         let result = tokio::select! {
             biased;
@@ -115,6 +119,10 @@ impl Groups {
         };
         match result {
             Ok(Response::CommitOffsets(Ok(()))) => Ok(rejected),
+            Ok(Response::CommitOffsets(Err(e @ GroupError::OverBudget(needed_bytes)))) => {
+                self.offsets_budget.reject(owner, &group_id, needed_bytes, budget_bytes);
+                Err(e.code())
+            }
             Ok(Response::CommitOffsets(Err(e))) => {
                 warn!(group = group_id, "controller rejected offset commit: {e}");
                 Err(e.code())
@@ -204,7 +212,7 @@ impl Groups {
     ) -> oneshot::Receiver<Result<(), ErrorCode>> {
         let (done, deleted) = oneshot::channel();
         let (groups, group_id) = (self.clone(), group_id.to_owned());
-        self.env.tasks.spawn_control(Box::pin(async move {
+        self.spawn(Box::pin(async move {
             let result = match queued.await {
                 Ok(Response::RemoveGroups(result)) => result.map_err(|e| e.code()),
                 Ok(other) => unreachable!("internal error: wrong response type for RemoveGroups: {other:?}"),
@@ -268,10 +276,14 @@ impl Groups {
 
     /// Removes expired offsets, and removes empty groups that have no offsets left. `retention_ms` is the offset
     /// retention period.
-    pub(crate) async fn expire_offsets(self: &Arc<Self>, retention_ms: i64) {
-        for (index, (group_id, _)) in self.controller.image().groups().enumerate() {
-            if index % GROUPS_PER_YIELD == 0 {
-                tokio::task::yield_now().await;
+    pub(super) async fn expire_offsets(self: &Arc<Self>, retention_ms: i64) {
+        let mut time_slice = TimeSlice::start(&*self.env.clock);
+        for (group_id, _) in self.controller.image().groups() {
+            time_slice.yield_if_expired(&*self.env.clock).await;
+            if group_id.len() > MAX_STRING_BYTES {
+                // No request can name this group. If the removal fails, the next check repeats it.
+                let _ = self.remove(group_id, false).await;
+                continue;
             }
             let now_ms = self.env.clock.wall_ms();
             let queued = self.with_group(group_id, false, |state, _, _| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::Effects;
-use chronik_metadata::error::GroupError;
+use chronik_metadata::error::{GroupError, LimitError};
 use chronik_metadata::record::GroupRecord;
 use chronik_metadata::request::{Request, Response, StoreConsumerGroup, StoreGroup};
 use chronik_protocol::error::ErrorCode;
@@ -13,7 +13,7 @@ use chronik_quorum::SubmitError;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState};
+use super::{AnyGroup, Groups, LoadedGroup, LoadedGroupState, MAX_WRITE_BYTES};
 
 /// Maximum number of retries of a write that the controller rejects because it is overloaded.
 const MAX_BUSY_RETRIES: u32 = 40;
@@ -32,12 +32,16 @@ impl LoadedGroupState {
         if self.is_lost || !self.has_pending_writes() {
             return None;
         }
+        let owner = self.charge.owner().to_string();
         if let Some(generation) = self.to_store.take() {
-            return Some(GroupWrite::Generation(generation));
+            return Some(GroupWrite::Generation(GroupRecord { owner, ..generation }));
         }
         let changes = match &mut self.group {
             AnyGroup::Classic(_) => None,
-            AnyGroup::Consumer(group) => group.take_changes(group_id).map(Box::new),
+            AnyGroup::Consumer(group) => group.take_changes(group_id).map(|mut changes| {
+                changes.epochs.owner = owner;
+                Box::new(changes)
+            }),
         };
         Some(GroupWrite::Changes(changes, std::mem::take(&mut self.durability_waiters)))
     }
@@ -65,7 +69,7 @@ pub(super) async fn store(groups: Arc<Groups>, loaded: Arc<LoadedGroup>) {
                 (store_generation(&groups, &loaded, since, generation).await, Vec::new())
             }
             GroupWrite::Changes(Some(changes), waiting) => {
-                (write(&groups, &loaded, since, Request::StoreConsumerGroup(*changes)).await, waiting)
+                (write(&groups, &loaded.id, since, Request::StoreConsumerGroup(*changes)).await, waiting)
             }
             GroupWrite::Changes(None, waiting) => (Ok(()), waiting),
         };
@@ -91,41 +95,40 @@ async fn store_generation(
     stored: GroupRecord,
 ) -> Result<(), ErrorCode> {
     let request = StoreGroup { group: GroupRecord { group_id: loaded.id.clone(), ..stored.clone() } };
-    let result = write(groups, loaded, since, Request::StoreGroup(request)).await;
+    let result = write(groups, &loaded.id, since, Request::StoreGroup(request)).await;
     let mut state = loaded.state.lock();
     let mut out = Effects::default();
     let now_ms = groups.now_ms();
     if let AnyGroup::Classic(group) = &mut state.group {
         group.on_stored(now_ms, &stored, result, &mut out);
     }
+    state.is_resized = true;
     groups.apply_effects(loaded, state, out);
     result
 }
 
-async fn write(
-    groups: &Arc<Groups>,
-    loaded: &Arc<LoadedGroup>,
-    since: Offset,
-    request: Request,
-) -> Result<(), ErrorCode> {
-    match submit_with_retries(groups, since, request).await {
-        Ok(Response::StoreGroup(Ok(())) | Response::StoreConsumerGroup(Ok(()))) => {
-            groups.count_as_stored(&mut loaded.state.lock());
-            Ok(())
-        }
-        Ok(Response::StoreGroup(Err(e)) | Response::StoreConsumerGroup(Err(e))) if e == GroupError::NotCoordinator => {
-            Err(e.code())
-        }
-        Ok(Response::StoreGroup(Err(e)) | Response::StoreConsumerGroup(Err(e))) => {
-            warn!(group = loaded.id, "controller rejected the group state update: {e}");
-            Err(ErrorCode::UnknownServerError)
-        }
+async fn write(groups: &Groups, group_id: &str, since: Offset, request: Request) -> Result<(), ErrorCode> {
+    let result = match submit_with_retries(groups, since, request).await {
+        Ok(Response::StoreGroup(result) | Response::StoreConsumerGroup(result)) => result,
         Ok(other) => unreachable!("internal error: wrong response type for a group state update: {other:?}"),
         Err(e) => {
-            warn!(group = loaded.id, "failed to write the group state to the metadata log: {e}");
-            Err(coordinator_error(&e))
+            warn!(group = group_id, "failed to write the group state to the metadata log: {e}");
+            return Err(coordinator_error(&e));
         }
+    };
+    match result {
+        Ok(()) => return Ok(()),
+        Err(GroupError::NotCoordinator) => return Err(ErrorCode::NotCoordinator),
+        Err(GroupError::Limit(LimitError::EntryBytes(limit_bytes))) => warn!(
+            group = group_id,
+            limit_bytes,
+            "the group cannot rebalance because its members' metadata and assignments are too large to store; raise \
+             message.max.bytes above their total size (at most {MAX_WRITE_BYTES} bytes), or split the group"
+        ),
+        Err(e) => warn!(group = group_id, "controller rejected the group state update: {e}"),
     }
+    // Kafka also returns this code if a group's record is too large.
+    Err(ErrorCode::UnknownServerError)
 }
 
 /// Submits a change of group state to the controller, retrying a limited number of times while the controller is

@@ -1,10 +1,13 @@
-//! Tests that group state is persisted during broker shutdown.
+//! Tests of the group coordinator that need access to its internals.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_coordinator::Heartbeat;
 use chronik_env::sim_disk::DiskCall;
+use chronik_metadata::record::GroupRecord;
+use chronik_metadata::request::StoreGroup;
+use chronik_protocol::messages::ListGroupsRequest;
 
 use crate::testing::TestBroker;
 
@@ -32,14 +35,15 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
     let broker = running.broker.clone();
     running.run(async move {
         let (groups, all) = (&api.group.groups, || Box::new(|_: &str| true));
+        let owner = "User:test".into();
         for member in ["a", "b"] {
             groups
-                .consumer_heartbeat(GROUP, join_request(member), true, all())
+                .consumer_heartbeat(GROUP, &owner, join_request(member), true, all())
                 .await
                 .expect("member should join the group");
         }
         let commit = disk.block_calls(DiskCall::SyncData, "/data/__meta-0/");
-        let first = groups.consumer_heartbeat(GROUP, leave_request("a"), true, all());
+        let first = groups.consumer_heartbeat(GROUP, &owner, leave_request("a"), true, all());
         tokio::pin!(first);
         while commit.blocked_calls() == 0 {
             assert!(
@@ -48,7 +52,7 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
             );
         }
         // The second member's leave request is queued behind the blocked metadata log write for the first member's.
-        let second = groups.consumer_heartbeat(GROUP, leave_request("b"), true, all());
+        let second = groups.consumer_heartbeat(GROUP, &owner, leave_request("b"), true, all());
         tokio::pin!(second);
         assert!(tokio::time::timeout(Duration::ZERO, &mut second).await.is_err());
         let shutdown = broker.shutdown();
@@ -68,4 +72,18 @@ fn member_leaving_during_shutdown_is_absent_after_restart() {
         image.group(GROUP).and_then(|group| group.consumer.as_ref()).expect("group should exist after the restart");
     assert_eq!(group.members().len(), 0);
     restarted.stop();
+}
+
+#[test]
+fn stored_group_id_that_no_response_can_contain_is_hidden_and_removed() {
+    let running = TestBroker::start();
+    let (api, address) = (running.broker.api.clone(), running.broker.addresses()[0]);
+    running.run(async move {
+        let group = GroupRecord { group_id: "\u{fffd}".repeat(11_000), ..GroupRecord::default() };
+        assert_eq!(api.controller.store_group(StoreGroup { group }).await, Ok(Ok(())));
+        assert_eq!(TestBroker::send_request(address, ListGroupsRequest::default(), 0).await.groups, []);
+        api.group.groups.expire_offsets(i64::MAX).await;
+        assert_eq!(api.controller.image().group_count(), 0);
+    });
+    running.stop();
 }

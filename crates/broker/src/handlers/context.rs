@@ -8,6 +8,7 @@ use chronik_protocol::frame::RequestHeader;
 
 use super::metering::Meter;
 use crate::authorization::Access;
+use crate::budget::{Owner, owner_of};
 use crate::offload::offload;
 use crate::origin::Origin;
 use crate::time_slice::TimeSlice;
@@ -35,6 +36,11 @@ impl<B> RequestContext<'_, B> {
     /// Returns the client's IP address in Kafka's format, with a leading slash.
     pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.origin.peer.ip().to_canonical())
+    }
+
+    /// Returns the identity whose budget is charged for the state that this request creates.
+    pub(crate) fn owner(&self) -> Owner {
+        owner_of(self.origin)
     }
 
     /// Yields to other connections if this request has used up its time slice. To preserve request order, this

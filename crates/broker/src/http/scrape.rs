@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_env::task::Usage;
 use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
@@ -18,6 +19,11 @@ use crate::metrics::Metrics;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TopicLabel {
     topic: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct BudgetLabel {
+    setting: &'static str,
 }
 
 /// Returns the body of a `GET /metrics` response. May block on disk I/O.
@@ -110,6 +116,7 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
         Unit::Bytes,
         logs,
     );
+    register_budgets(&mut registry, broker);
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
@@ -200,6 +207,21 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
     // Writing to a `String` cannot fail.
     let _ = prometheus_client::encoding::text::encode(&mut text, &registry);
     text
+}
+
+fn register_budgets(registry: &mut Registry, broker: &MonitoredBroker) {
+    let (rejections, used) = (Family::<BudgetLabel, Counter>::default(), Family::<BudgetLabel, Gauge>::default());
+    for (budget, max_used_bytes) in broker.groups.budgets() {
+        let label = BudgetLabel { setting: budget.setting };
+        rejections.get_or_create(&label).inc_by(budget.rejections.get());
+        used.get_or_create(&label).set(max_used_bytes as i64);
+    }
+    registry.register(
+        "budget_rejections",
+        "Number of requests rejected because their principal or IP address has used up its budget",
+        rejections,
+    );
+    registry.register("budget_max_used_bytes", "Most bytes of the budget that one principal or IP address uses", used);
 }
 
 /// Writes the standard `process_*` metrics that Prometheus client libraries export.

@@ -176,7 +176,8 @@ pub(super) const KEYS: &[Key] = &[
          deletes the files immediately, which does not interrupt reads in progress."),
     broker("message.max.bytes", Int, Some("1048588"), AtLeast(0), High, ClusterWide,
         "Maximum size of a record batch that a producer can send, measured after compression and including the batch \
-         header. Topics can override this with `max.message.bytes`.").is(Supported),
+         header. Topics can override this with `max.message.bytes`. A value above 4 MiB also raises the maximum size \
+         of a classic group's metadata and assignments, to at most 30 MiB.").is(Supported),
     broker("num.partitions", Int, Some("1"), AtLeast(1), Medium, ReadOnly,
         "Partition count of topics that are created without one.").is(Supported),
     broker("num.recovery.threads.per.data.dir", Int, Some("2"), AtLeast(1), High, ClusterWide,

@@ -480,7 +480,7 @@ fn secrets_cannot_be_set_dynamically() {
 }
 
 /// A non-default value for every supported setting whose update mode is cluster-wide.
-const NON_DEFAULT_VALUES: [(&str, &str); 36] = [
+const NON_DEFAULT_VALUES: [(&str, &str); 38] = [
     ("broker.replacement.timeout.ms", "1"),
     ("compression.gzip.level", "9"),
     ("compression.type", "zstd"),
@@ -489,6 +489,8 @@ const NON_DEFAULT_VALUES: [(&str, &str); 36] = [
     ("follower.replication.throttled.rate", "1"),
     ("leader.replication.throttled.rate", "1"),
     ("group.consumer.assignment.interval.ms", "2000"),
+    ("group.members.max.bytes.per.principal", "1"),
+    ("group.offsets.max.bytes.per.principal", "1"),
     ("log.cleaner.backoff.ms", "1"),
     ("log.cleaner.dedupe.buffer.size", "1"),
     ("log.cleaner.delete.retention.ms", "1"),

@@ -5,6 +5,7 @@ use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Protocol};
 use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, Waiter};
+use crate::memory::{Growth, member_bytes, protocol_bytes, string_bytes};
 
 /// Maximum number of pending member IDs per group. At the limit, the ID that expires first is dropped.
 const MAX_PENDING: usize = 1000;
@@ -66,6 +67,15 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
+impl JoinRequest {
+    /// Estimates the memory of the member that this request describes, without its assignment.
+    pub(crate) fn memory_bytes(&self, new_member_id: &str) -> usize {
+        member_bytes(if self.member_id.is_empty() { new_member_id } else { &self.member_id })
+            + string_bytes(self.instance_id.iter().chain([&self.client_id]))
+            + protocol_bytes(&self.protocols)
+    }
+}
+
 impl JoinResponse {
     /// Creates an error response.
     pub fn rejected(member_id: String, error: ErrorCode) -> Self {
@@ -99,6 +109,16 @@ impl ClassicGroup {
             }
             out.respond(Some(waiter), ClassicResponse::Join(JoinResponse::rejected(member_id, error)));
         }
+    }
+
+    /// Returns the memory that [`ClassicGroup::join`] would add.
+    pub fn join_growth(&self, join: &JoinRequest, new_member_id: &str) -> Growth {
+        let static_id = join.instance_id.as_ref().and_then(|instance_id| self.static_members.get(instance_id));
+        let member = self.members.get_key_value(static_id.unwrap_or(&join.member_id));
+        // The first member sets the group's protocol type.
+        let type_bytes = if self.members.is_empty() { join.protocol_type.len() } else { 0 };
+        let before = member.map(|(id, member)| member.memory_bytes(id));
+        Growth::of_member(before, join.memory_bytes(new_member_id) + type_bytes)
     }
 
     fn check_join(&self, join: &JoinRequest) -> Result<(), ErrorCode> {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 pub use chronik_metadata::record::ClassicProtocol as Protocol;
 
 use super::Waiter;
+use crate::memory::{member_bytes, protocol_bytes, string_bytes};
 
 /// How long a new member may wait for its first JoinGroup to complete before it is removed. The value is the same as in
 /// Kafka.
@@ -49,6 +50,13 @@ impl Member {
     pub fn deadline_ms(&self) -> Option<i64> {
         let waits = self.awaiting_join.is_some() || self.awaiting_sync.is_some();
         (!waits || (self.is_new && self.awaiting_join.is_some())).then_some(self.session_deadline_ms)
+    }
+
+    /// Estimates the member's memory, without its assignment.
+    pub fn memory_bytes(&self, member_id: &str) -> usize {
+        member_bytes(member_id)
+            + string_bytes(self.instance_id.iter().chain([&self.client_id]))
+            + protocol_bytes(&self.protocols)
     }
 
     pub fn metadata(&self, protocol: &str) -> Bytes {

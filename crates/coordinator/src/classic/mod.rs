@@ -28,6 +28,7 @@ pub use member::{MemberSummary, Protocol};
 pub use migration::MigratingMember;
 pub use sync::{SyncRequest, SyncResponse};
 
+use crate::memory::member_bytes;
 use member::Member;
 
 /// The protocol type of Kafka consumers. It is the only type whose subscriptions the coordinator parses.
@@ -227,6 +228,22 @@ impl ClassicGroup {
     /// assignment that is being written.
     pub fn is_idle(&self) -> bool {
         self.may_be_deleted() && self.pending.is_empty()
+    }
+
+    /// Estimates the memory that the members, their assignments and the pending member IDs use, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let members = self.members.iter().map(|(id, member)| member.memory_bytes(id));
+        let pending = self.pending.keys().map(|id| member_bytes(id));
+        let names = self.protocol_type.iter().chain(&self.protocol).map(String::len);
+        members.chain(pending).chain(names).sum::<usize>() + self.assignment_bytes()
+    }
+
+    /// Returns the size of the assignment that is being written, or else of the current one.
+    fn assignment_bytes(&self) -> usize {
+        match &self.storing {
+            Some(assignments) => assignments.values().map(Bytes::len).sum(),
+            None => self.members.values().map(|member| member.assignment.len()).sum(),
+        }
     }
 
     /// Returns all members in join order.

@@ -7,6 +7,7 @@ use chronik_metadata::record::GroupRecord;
 use chronik_protocol::error::ErrorCode;
 
 use super::{ClassicGroup, ClassicResponse, ClassicState, Effects, Waiter};
+use crate::memory::Growth;
 
 /// A SyncGroup request. The leader's request contains the assignments of all members.
 #[derive(Clone, Debug)]
@@ -43,6 +44,14 @@ impl ClassicGroup {
         if let Err(error) = self.try_sync(now_ms, sync, waiter, out) {
             out.respond(Some(waiter), ClassicResponse::Sync(Err(error)));
         }
+    }
+
+    /// Returns the memory that [`ClassicGroup::sync`] would add.
+    pub fn sync_growth(&self, sync: &SyncRequest) -> Growth {
+        if self.state != ClassicState::CompletingRebalance || self.leader.as_ref() != Some(&sync.member_id) {
+            return Growth::default();
+        }
+        Growth::of_member(Some(self.assignment_bytes()), sync.assignments.values().map(Bytes::len).sum())
     }
 
     fn try_sync(&mut self, now_ms: i64, sync: SyncRequest, waiter: Waiter, out: &mut Effects) -> Result<(), ErrorCode> {

@@ -8,6 +8,7 @@ use super::embedded::{self, EmbeddedSubscription, PartitionsByName};
 use super::member::{Member, MemberState, Subscription};
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, Migration};
 use crate::classic::{CONSUMER, JoinRequest, JoinResponse, LeavingMember, SyncRequest, SyncResponse};
+use crate::memory::{Growth, member_bytes, string_bytes};
 
 impl ConsumerGroup {
     /// Handles JoinGroup from a classic member. The caller must persist the group's changes before it sends the
@@ -48,7 +49,7 @@ impl ConsumerGroup {
         if let Some(former_id) = former_id {
             self.replace_static(&former_id, &member_id);
         }
-        let changed = former.subscribed_names != parsed.topics || former.pattern().is_some();
+        let changed = *former.subscribed_names != parsed.topics || former.pattern().is_some();
         let protocol = join.protocols.first().map(|protocol| protocol.name.clone());
         let subscription = Subscription {
             instance_id: join.instance_id.or(former.instance_id),
@@ -56,15 +57,14 @@ impl ConsumerGroup {
             client_id: join.client_id,
             client_host: join.client_host,
             rebalance_timeout_ms: join.rebalance_timeout_ms,
-            subscribed_names: parsed.topics,
+            subscribed_names: parsed.topics.into(),
             subscribed_regex: None,
             server_assignor: None,
             classic: Some(ClassicMembership { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols }),
         };
         let assignor_changed = self.subscribe(view, &member_id, subscription);
         self.forget_unused_patterns();
-        self.maybe_bump_epoch(view, changed || assignor_changed);
-        self.maybe_compute_target(view);
+        self.update_target(view, changed || assignor_changed);
         let owned = to_topic_ids(view, &parsed.owned);
         self.reconcile(view, &member_id, changed, Some(&owned));
 
@@ -78,6 +78,15 @@ impl ConsumerGroup {
             protocol,
             ..JoinResponse::rejected(member_id, ErrorCode::None)
         })
+    }
+
+    /// Returns the memory that [`ConsumerGroup::join_classic`] would add for the member, without its partitions.
+    pub fn join_growth(&self, join: &JoinRequest, new_member_id: &str) -> Growth {
+        let member = self.find_member(&join.member_id, join.instance_id.as_deref());
+        let parsed = join.protocols.first().and_then(|protocol| embedded::parse_subscription(&protocol.metadata));
+        let parsed_bytes = parsed.map_or(0, |parsed| string_bytes(parsed.topics.iter().chain(&parsed.rack_id)));
+        let before = member.map(|(member_id, member)| member_bytes(member_id) + member.subscription_bytes);
+        Growth::of_member(before, join.memory_bytes(new_member_id) + parsed_bytes)
     }
 
     /// Parses the subscription in the request's first protocol. Returns `None` if it is malformed, the client is not a
@@ -159,8 +168,7 @@ impl ConsumerGroup {
         generation: i32,
     ) -> Result<(), ErrorCode> {
         let member_id = self.classic_member(member_id, instance_id, generation)?;
-        self.maybe_bump_epoch(view, false);
-        self.maybe_compute_target(view);
+        self.update_target(view, false);
         let waits =
             self.members.get(&member_id).is_some_and(|member| self.has_unreleased_partitions(&member_id, member));
         let target_epoch = self.target_epoch;
@@ -180,7 +188,7 @@ impl ConsumerGroup {
     }
 
     /// Handles LeaveGroup and returns one result per member.
-    pub fn leave_classic(&mut self, view: &BrokerView, leaving: &[LeavingMember]) -> Vec<Result<(), ErrorCode>> {
+    pub fn leave_classic(&mut self, leaving: &[LeavingMember]) -> Vec<Result<(), ErrorCode>> {
         let mut removed = Vec::new();
         let leave = |member: &LeavingMember| {
             let member_id = match &member.instance_id {
@@ -201,7 +209,7 @@ impl ConsumerGroup {
         };
         let results = leaving.iter().map(leave).collect();
         if !removed.is_empty() {
-            self.remove(view, &removed);
+            self.remove(&removed);
         }
         results
     }
@@ -231,7 +239,7 @@ impl ConsumerGroup {
 
     /// Returns whether a partition in the member's target assignment is still owned by another member.
     fn has_unreleased_partitions(&self, member_id: &str, member: &Member) -> bool {
-        let target = self.targets.get(member_id).into_iter().flatten();
+        let target = self.targets.get(member_id).into_iter().flat_map(|target| target.iter());
         target.into_iter().any(|(topic_id, partitions)| {
             let assigned = member.assigned.get(topic_id);
             partitions.iter().any(|partition| {

@@ -78,7 +78,7 @@ impl ConsumerGroup {
             subscribed_names: member.subscribed_names.iter().cloned().collect(),
             subscribed_regex: member.subscribed_regex.clone(),
             assignment,
-            target: self.targets.get(member_id).cloned().unwrap_or_default(),
+            target: self.targets.get(member_id).map(|target| Assignment::clone(target)).unwrap_or_default(),
         }
     }
 }

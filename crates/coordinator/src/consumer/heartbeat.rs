@@ -1,11 +1,13 @@
 //! ConsumerGroupHeartbeat handling: joining a consumer group, renewing the session, receiving assignments and leaving.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
 
 use super::member::{Member, Subscription, partitions};
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, ConsumerGroupError};
+use crate::memory::{Growth, member_bytes};
 
 /// The member epoch in a request to join the group.
 pub const JOIN_EPOCH: i32 = 0;
@@ -13,6 +15,10 @@ pub const JOIN_EPOCH: i32 = 0;
 pub const LEAVE_EPOCH: i32 = -1;
 /// The member epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
+
+/// The longest heartbeat interval in milliseconds while the target assignment is being computed, so that the members
+/// receive it soon.
+const PENDING_WORK_HEARTBEAT_INTERVAL_MS: i32 = 500;
 
 /// A ConsumerGroupHeartbeat request. A field that is `None` is unchanged since the member's last heartbeat.
 #[derive(Clone, Debug, Default)]
@@ -140,7 +146,7 @@ impl ConsumerGroup {
             return Err(ConsumerGroupError::new(ErrorCode::CoordinatorNotAvailable, "the group is being deleted"));
         }
         if request.member_epoch < JOIN_EPOCH {
-            return self.leave(view, &request);
+            return self.leave(&request);
         }
         if request.member_id.is_empty() {
             request.member_id = new_member_id;
@@ -158,10 +164,9 @@ impl ConsumerGroup {
         let subscription = updated(former.clone(), &request);
         // This is the last check that can reject the heartbeat. The group is modified only after it, so a rejected
         // heartbeat changes nothing.
-        let new_pattern = match subscription.pattern() {
-            Some(pattern) => self.subscriptions.check(pattern)?,
-            None => None,
-        };
+        if let Some(pattern) = subscription.pattern() {
+            self.subscriptions.add(pattern)?;
+        }
         if let Some(former_id) = replaces {
             self.replace_static(&former_id, &request.member_id);
         }
@@ -176,19 +181,30 @@ impl ConsumerGroup {
         let subscription_changed =
             former.subscribed_names != subscription.subscribed_names || former.pattern() != subscription.pattern();
         let assignor_changed = self.subscribe(view, &member_id, subscription);
-        if let Some(pattern) = new_pattern {
-            self.subscriptions.add(&pattern, view);
-        }
         if subscription_changed {
             self.forget_unused_patterns();
         }
-        self.maybe_bump_epoch(view, subscription_changed || assignor_changed);
-        self.maybe_compute_target(view);
+        self.update_target(view, subscription_changed || assignor_changed);
 
         let previous_assignment =
             self.members.get(&member_id).map(|member| member.assigned.clone()).unwrap_or_default();
         self.reconcile(view, &member_id, subscription_changed, request.owned.as_ref());
         Ok(self.heartbeat_response(view, &member_id, &request, &previous_assignment))
+    }
+
+    /// Returns the memory that [`ConsumerGroup::heartbeat`] would add for the member, without its partitions.
+    pub fn heartbeat_growth(&self, request: &Heartbeat) -> Growth {
+        let member = self.find_member(&request.member_id, request.instance_id.as_deref());
+        if request.member_epoch < JOIN_EPOCH || (member.is_none() && !request.is_join()) {
+            return Growth::default();
+        }
+        let subscription = updated(member.map(|(_, member)| member.subscription.clone()).unwrap_or_default(), request);
+        let subscription_bytes = match member {
+            Some((_, member)) if member.subscription == subscription => member.subscription_bytes,
+            _ => subscription.memory_bytes(),
+        };
+        let before = member.map(|(member_id, member)| member_bytes(member_id) + member.subscription_bytes);
+        Growth::of_member(before, member_bytes(&request.member_id) + subscription_bytes)
     }
 
     /// Validates the member's ID, instance ID and epoch. Returns the member ID to replace if a static member is
@@ -267,18 +283,10 @@ impl ConsumerGroup {
             return false;
         }
         let assignor = self.assignor(view);
-        self.members.entry(member_id.to_owned()).or_insert_with(Member::new).subscription = subscription;
+        let member = self.members.entry(member_id.to_owned()).or_insert_with(|| Member::new(Subscription::default()));
+        (member.subscription_bytes, member.subscription) = (subscription.memory_bytes(), subscription);
         self.dirty.members.insert(member_id.to_owned());
         self.assignor(view) != assignor
-    }
-
-    pub(super) fn maybe_bump_epoch(&mut self, view: &BrokerView, subscription_changed: bool) {
-        let names = self.members.values().flat_map(|member| member.subscription.subscribed_names.iter());
-        let topics_changed = self.subscriptions.refresh(view, names, subscription_changed);
-        // Epoch 0 is reserved for joining, so a group with members needs an epoch of at least 1.
-        if topics_changed || subscription_changed || self.epoch == 0 {
-            self.bump_epoch();
-        }
     }
 
     fn heartbeat_response(
@@ -288,7 +296,10 @@ impl ConsumerGroup {
         request: &Heartbeat,
         previous_assignment: &AssignmentWithEpochs,
     ) -> HeartbeatResult {
-        let heartbeat_interval_ms = view.settings.heartbeat_interval_ms;
+        let mut heartbeat_interval_ms = view.settings.heartbeat_interval_ms;
+        if self.has_pending_work(view) || (self.target_epoch < self.epoch && self.subscriptions.has_patterns()) {
+            heartbeat_interval_ms = heartbeat_interval_ms.min(PENDING_WORK_HEARTBEAT_INTERVAL_MS);
+        }
         let Some(member) = self.members.get_mut(member_id) else {
             let (member_id, member_epoch) = (member_id.to_owned(), request.member_epoch);
             return HeartbeatResult { member_id, member_epoch, heartbeat_interval_ms, assignment: None };
@@ -311,7 +322,7 @@ fn updated(mut subscription: Subscription, request: &Heartbeat) -> Subscription 
     subscription.client_id = request.client_id;
     subscription.client_host = request.client_host;
     subscription.rebalance_timeout_ms = request.rebalance_timeout_ms.unwrap_or(subscription.rebalance_timeout_ms);
-    subscription.subscribed_names = request.subscribed_names.unwrap_or(subscription.subscribed_names);
+    subscription.subscribed_names = request.subscribed_names.map_or(subscription.subscribed_names, Arc::new);
     subscription.subscribed_regex = request.subscribed_regex.or(subscription.subscribed_regex);
     subscription.server_assignor = request.server_assignor.or(subscription.server_assignor);
     subscription.classic = None;

@@ -4,14 +4,10 @@ use chronik_protocol::error::ErrorCode;
 
 use super::heartbeat::{STATIC_LEAVE_EPOCH, unknown_member};
 use super::member::{Member, MemberState};
-use super::{BrokerView, ConsumerGroup, ConsumerGroupError, Heartbeat, HeartbeatResult};
+use super::{ConsumerGroup, ConsumerGroupError, Heartbeat, HeartbeatResult};
 
 impl ConsumerGroup {
-    pub(super) fn leave(
-        &mut self,
-        view: &BrokerView,
-        request: &Heartbeat,
-    ) -> Result<HeartbeatResult, ConsumerGroupError> {
+    pub(super) fn leave(&mut self, request: &Heartbeat) -> Result<HeartbeatResult, ConsumerGroupError> {
         let member_id = match &request.instance_id {
             None => request.member_id.clone(),
             Some(instance_id) => match self.static_members.get(instance_id) {
@@ -34,7 +30,7 @@ impl ConsumerGroup {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             self.leave_temporarily(&member_id);
         } else {
-            self.remove(view, std::slice::from_ref(&member_id));
+            self.remove(std::slice::from_ref(&member_id));
         }
         Ok(HeartbeatResult {
             member_id,
@@ -64,7 +60,7 @@ impl ConsumerGroup {
     }
 
     /// Removes members, releases their partitions and bumps the group epoch.
-    pub(super) fn remove(&mut self, view: &BrokerView, member_ids: &[String]) {
+    pub(super) fn remove(&mut self, member_ids: &[String]) {
         for member_id in member_ids {
             let Some(member) = self.members.remove(member_id) else { continue };
             if let Some(instance_id) = &member.instance_id
@@ -79,8 +75,10 @@ impl ConsumerGroup {
             }
         }
         self.forget_unused_patterns();
-        let names = self.members.values().flat_map(|member| member.subscription.subscribed_names.iter());
-        self.subscriptions.refresh(view, names, true);
+        self.subscriptions.invalidate_digest();
+        if self.members.is_empty() {
+            self.target_bytes = 0;
+        }
         self.bump_epoch();
     }
 

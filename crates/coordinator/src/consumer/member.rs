@@ -1,10 +1,12 @@
 //! The state of one member of a consumer group.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chronik_metadata::record::ClassicMembership;
 
 use super::{Assignment, AssignmentWithEpochs};
+use crate::memory::{protocol_bytes, string_bytes};
 
 /// A member's progress in reconciling with its target assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +43,8 @@ impl MemberState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub subscription: Subscription,
+    /// The cached result of [`Subscription::memory_bytes`].
+    pub subscription_bytes: usize,
     /// The member epoch: 0 before the first assignment, and -2 for a static member that has left temporarily.
     pub epoch: i32,
     /// The previous epoch, which is still accepted in case the response with the new epoch was lost.
@@ -65,7 +69,7 @@ pub(super) struct Subscription {
     pub client_id: String,
     pub client_host: String,
     pub rebalance_timeout_ms: i32,
-    pub subscribed_names: BTreeSet<String>,
+    pub subscribed_names: Arc<BTreeSet<String>>,
     pub subscribed_regex: Option<String>,
     pub server_assignor: Option<String>,
     /// The classic protocol details, or `None` for a consumer protocol member.
@@ -81,9 +85,10 @@ impl std::ops::Deref for Member {
 }
 
 impl Member {
-    pub fn new() -> Self {
+    pub fn new(subscription: Subscription) -> Self {
         Member {
-            subscription: Subscription::default(),
+            subscription_bytes: subscription.memory_bytes(),
+            subscription,
             epoch: 0,
             previous_epoch: 0,
             state: MemberState::Stable,
@@ -112,6 +117,12 @@ impl Member {
 }
 
 impl Subscription {
+    pub fn memory_bytes(&self) -> usize {
+        let optional = [&self.instance_id, &self.rack_id, &self.subscribed_regex].into_iter().flatten();
+        string_bytes(optional.chain([&self.client_id]).chain(self.subscribed_names.iter()))
+            + self.classic.as_ref().map_or(0, |classic| protocol_bytes(&classic.protocols))
+    }
+
     pub fn pattern(&self) -> Option<&str> {
         self.subscribed_regex.as_deref().filter(|pattern| !pattern.is_empty())
     }

@@ -9,6 +9,7 @@ use chronik_protocol::error::ErrorCode;
 use super::classic_members::{to_topic_ids, with_assignment_epoch};
 use super::embedded;
 use super::member::{Member, Subscription};
+use super::target::target_bytes;
 use super::{BrokerView, ConsumerGroup, ConsumerGroupError, ConsumerState};
 use crate::classic::{ClassicGroup, ClassicSettings, Effects, MigratingMember};
 
@@ -59,8 +60,9 @@ impl ConsumerGroup {
                 );
             }
         }
-        let names = group.members.values().flat_map(|member| member.subscription.subscribed_names.iter());
-        group.subscriptions.refresh(view, names, true);
+        let names = group.members.values().flat_map(|member| member.subscribed_names.iter());
+        group.subscriptions.update_digest(view, names);
+        group.target_bytes = target_bytes(&group.targets);
         group.dirty.epochs = true;
         Ok(group)
     }
@@ -68,25 +70,25 @@ impl ConsumerGroup {
     fn add_classic_member(&mut self, view: &BrokerView, epoch: i32, migrating: MigratingMember) -> Option<()> {
         let parsed = embedded::parse_subscription(&migrating.protocols.first()?.metadata)?;
         let assigned = to_topic_ids(view, &embedded::parse_assignment(&migrating.assignment)?);
+        let subscription = Subscription {
+            instance_id: migrating.instance_id,
+            rack_id: parsed.rack_id,
+            client_id: migrating.client_id,
+            client_host: migrating.client_host,
+            rebalance_timeout_ms: migrating.rebalance_timeout_ms,
+            subscribed_names: parsed.topics.into(),
+            classic: Some(ClassicMembership {
+                session_timeout_ms: migrating.session_timeout_ms,
+                protocols: migrating.protocols,
+            }),
+            ..Subscription::default()
+        };
         let member = Member {
-            subscription: Subscription {
-                instance_id: migrating.instance_id,
-                rack_id: parsed.rack_id,
-                client_id: migrating.client_id,
-                client_host: migrating.client_host,
-                rebalance_timeout_ms: migrating.rebalance_timeout_ms,
-                subscribed_names: parsed.topics,
-                classic: Some(ClassicMembership {
-                    session_timeout_ms: migrating.session_timeout_ms,
-                    protocols: migrating.protocols,
-                }),
-                ..Subscription::default()
-            },
             epoch,
             previous_epoch: epoch,
             assigned: with_assignment_epoch(epoch, &assigned),
             session_deadline_ms: view.now_ms + i64::from(migrating.session_timeout_ms),
-            ..Member::new()
+            ..Member::new(subscription)
         };
         let member_id = migrating.member_id;
         if let Some(instance_id) = &member.instance_id {
@@ -94,7 +96,7 @@ impl ConsumerGroup {
         }
         self.dirty.members.insert(member_id.clone());
         self.dirty.targets.insert(member_id.clone());
-        self.targets.insert(member_id.clone(), assigned);
+        self.targets.insert(member_id.clone(), assigned.into());
         self.members.insert(member_id.clone(), member);
         self.claim_partitions(&member_id);
         Some(())

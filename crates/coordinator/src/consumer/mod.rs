@@ -23,6 +23,7 @@ mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::{PartitionId, TopicId};
@@ -33,9 +34,12 @@ pub use describe::{ConsumerMemberSummary, ConsumerSummary};
 pub use heartbeat::{Heartbeat, HeartbeatResult, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 pub use member::MemberState;
 pub use migration::Migration;
+pub use pattern::Pattern;
+pub use target::AssignmentWork;
 pub use timers::MemberTimeout;
 pub use topics::{TopicInfo, Topics};
 
+use crate::memory::member_bytes;
 use member::Member;
 use topics::Subscriptions;
 
@@ -134,7 +138,9 @@ pub struct ConsumerGroup {
     /// The group epoch for which `targets` was computed. Invariant: `target_epoch <= epoch`.
     target_epoch: i32,
     /// The target assignment by member ID. No partition is in more than one member's target.
-    targets: BTreeMap<String, Assignment>,
+    targets: BTreeMap<String, Arc<Assignment>>,
+    /// The estimated memory for the partitions of the last computed target assignment, in bytes.
+    target_bytes: usize,
     /// When the target assignment was last computed, or `None` if not since the group was created or loaded.
     assigned_ms: Option<i64>,
     members: BTreeMap<String, Member>,
@@ -204,7 +210,22 @@ impl ConsumerGroup {
     /// Returns the topics that the members subscribe to, by name or by regex.
     pub fn subscribed_topics(&self) -> BTreeSet<String> {
         let by_name = self.members.values().flat_map(|member| member.subscribed_names.iter().map(String::as_str));
-        by_name.chain(self.subscriptions.matched()).map(str::to_owned).collect()
+        let mut distinct = BTreeSet::new();
+        distinct.extend(by_name.chain(self.subscriptions.matched()));
+        distinct.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Estimates the memory that the members and their assignments use, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let members =
+            self.members.iter().map(|(member_id, member)| member_bytes(member_id) + member.subscription_bytes);
+        members.sum::<usize>() + self.target_bytes + self.subscriptions.memory_bytes()
+    }
+
+    /// Returns the member that has this instance ID or member ID, and its member ID.
+    fn find_member(&self, member_id: &str, instance_id: Option<&str>) -> Option<(&String, &Member)> {
+        let static_id = instance_id.and_then(|instance_id| self.static_members.get(instance_id));
+        self.members.get_key_value(static_id.map_or(member_id, String::as_str))
     }
 
     fn bump_epoch(&mut self) {

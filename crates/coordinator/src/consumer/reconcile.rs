@@ -1,7 +1,7 @@
 //! Reconciles a member with its target assignment (KIP-848): the member first revokes partitions, and then receives new
 //! ones as their previous owners release them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use chronik_protocol::types::TopicId;
 
@@ -31,26 +31,18 @@ impl ConsumerGroup {
         if next == *member {
             return;
         }
-        let before = std::mem::replace(self.members.entry(member_id.to_owned()).or_insert_with(Member::new), next);
+        let Some(before) = self.members.insert(member_id.to_owned(), next) else { return };
         self.release_partitions(member_id, &before);
         self.claim_partitions(member_id);
         self.dirty.members.insert(member_id.to_owned());
     }
 
-    /// Returns the partition count, by topic ID, of each existing topic that the member subscribes to.
-    pub(super) fn subscribed_ids(&self, view: &BrokerView, member: &Member) -> BTreeMap<TopicId, i32> {
-        let matching = member.pattern().into_iter().flat_map(|pattern| self.subscriptions.matching(pattern));
-        let names = member.subscribed_names.iter().map(String::as_str).chain(matching);
-        names.filter_map(|name| view.topics.topic(name)).map(|topic| (topic.id, topic.partitions)).collect()
-    }
-
     /// Returns the member's state after its next reconciliation step.
     fn next_state(&self, view: &BrokerView, member_id: &str, member: &Member, owned: Option<&Assignment>) -> Member {
-        let subscribed = self.subscribed_ids(view, member);
         let target = self.targets.get(member_id);
         let target_of = |topic_id: &TopicId| {
             let partitions = target.and_then(|target| target.get(topic_id));
-            partitions.filter(|_| subscribed.contains_key(topic_id))
+            partitions.filter(|_| self.subscriptions.includes(view, member, *topic_id))
         };
         let mut next = member.clone();
         let (mut kept, mut revoking) = (AssignmentWithEpochs::new(), AssignmentWithEpochs::new());
@@ -94,9 +86,12 @@ impl ConsumerGroup {
 
     /// Returns the member's state after removing the topics that it no longer subscribes to.
     fn without_unsubscribed_topics(&self, view: &BrokerView, member: &Member, owned: Option<&Assignment>) -> Member {
-        let subscribed = self.subscribed_ids(view, member);
-        let unsubscribed: BTreeSet<TopicId> =
-            member.assigned.keys().filter(|topic_id| !subscribed.contains_key(topic_id)).copied().collect();
+        let unsubscribed: BTreeSet<TopicId> = member
+            .assigned
+            .keys()
+            .copied()
+            .filter(|topic_id| !self.subscriptions.includes(view, member, *topic_id))
+            .collect();
         let mut next = member.clone();
         if unsubscribed.is_empty() {
             return next;

@@ -1,12 +1,14 @@
 //! Conversion between a consumer group and its metadata records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use chronik_metadata::image;
 use chronik_metadata::record::{ConsumerGroupRecord, ConsumerMember, ConsumerTarget, OwnedPartitions, TopicPartitions};
 use chronik_metadata::request::StoreConsumerGroup;
 
 use super::member::{Member, Subscription};
+use super::target::target_bytes;
 use super::topics::Subscriptions;
 use super::{Assignment, AssignmentWithEpochs, BrokerView, ConsumerGroup, MemberState};
 
@@ -28,7 +30,7 @@ impl ConsumerGroup {
         // A member that left and rejoined has no target assignment yet. An empty one is written to overwrite its old
         // one.
         let target = |member_id: String| {
-            let topics = self.targets.get(&member_id).map(target_to_store).unwrap_or_default();
+            let topics = self.targets.get(&member_id).map(|target| target_to_store(target)).unwrap_or_default();
             let is_member = self.members.contains_key(&member_id);
             is_member.then(|| ConsumerTarget { group_id: group_id.to_owned(), member_id, topics })
         };
@@ -38,6 +40,7 @@ impl ConsumerGroup {
                 epoch: self.epoch,
                 target_epoch: self.target_epoch,
                 topics_digest: self.subscriptions.digest,
+                ..ConsumerGroupRecord::default()
             },
             members: present.into_iter().filter_map(member).collect(),
             removed,
@@ -63,12 +66,18 @@ impl ConsumerGroup {
             group.claim_partitions(&member_id);
         }
         let member_targets = stored.targets().filter(|target| group.members.contains_key(&target.member_id));
-        group.targets = member_targets.map(|target| (target.member_id.clone(), restored_target(target))).collect();
-        let assigned_topics =
-            group.targets.values().flat_map(Assignment::keys).filter_map(|id| view.topics.name(*id)).collect();
-        for pattern in group.members.values().filter_map(Member::pattern) {
-            group.subscriptions.restore(pattern, &assigned_topics);
+        group.targets =
+            member_targets.map(|target| (target.member_id.clone(), Arc::new(restored_target(target)))).collect();
+        group.target_bytes = target_bytes(&group.targets);
+        let mut assigned_topics: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for (member_id, member) in &group.members {
+            let Some(pattern) = member.pattern() else { continue };
+            let topic_ids = group.targets.get(member_id).into_iter().flat_map(|target| target.keys());
+            let names = topic_ids.filter_map(|topic_id| view.topics.name(*topic_id));
+            let matched = names.filter(|name| !member.subscribed_names.contains(*name));
+            assigned_topics.entry(pattern).or_default().extend(matched);
         }
+        assigned_topics.into_iter().for_each(|(pattern, names)| group.subscriptions.restore(pattern, names));
         group
     }
 }
@@ -99,18 +108,18 @@ fn restored(view: &BrokerView, stored: ConsumerMember) -> Member {
     let must_revoke = state == MemberState::UnrevokedPartitions && stored.classic.is_none();
     let session_timeout_ms =
         stored.classic.as_ref().map_or(view.settings.session_timeout_ms, |classic| classic.session_timeout_ms);
+    let subscription = Subscription {
+        instance_id: stored.instance_id,
+        rack_id: stored.rack_id,
+        client_id: stored.client_id,
+        client_host: stored.client_host,
+        rebalance_timeout_ms: stored.rebalance_timeout_ms,
+        subscribed_names: Arc::new(stored.subscribed_names.into_iter().collect()),
+        subscribed_regex: stored.subscribed_regex,
+        server_assignor: stored.server_assignor,
+        classic: stored.classic,
+    };
     Member {
-        subscription: Subscription {
-            instance_id: stored.instance_id,
-            rack_id: stored.rack_id,
-            client_id: stored.client_id,
-            client_host: stored.client_host,
-            rebalance_timeout_ms: stored.rebalance_timeout_ms,
-            subscribed_names: stored.subscribed_names.into_iter().collect(),
-            subscribed_regex: stored.subscribed_regex,
-            server_assignor: stored.server_assignor,
-            classic: stored.classic,
-        },
         epoch: stored.epoch,
         previous_epoch: stored.previous_epoch,
         state,
@@ -118,6 +127,7 @@ fn restored(view: &BrokerView, stored: ConsumerMember) -> Member {
         revoking: restored_owned(&stored.revoking),
         session_deadline_ms: view.now_ms + i64::from(session_timeout_ms),
         rebalance_deadline_ms: must_revoke.then(|| view.now_ms + i64::from(stored.rebalance_timeout_ms)),
+        ..Member::new(subscription)
     }
 }
 

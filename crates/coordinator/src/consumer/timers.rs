@@ -37,7 +37,7 @@ impl ConsumerGroup {
         let (member_ids, timeouts): (Vec<_>, Vec<_>) =
             self.members.iter().filter_map(|(id, member)| Some((id.clone(), timeout(member)?))).unzip();
         if !member_ids.is_empty() && !self.dead {
-            self.remove(view, &member_ids);
+            self.remove(&member_ids);
         }
         member_ids.into_iter().zip(timeouts).collect()
     }

@@ -2,11 +2,13 @@
 //! assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::TopicId;
 
-use super::pattern::Pattern;
+use super::member::Member;
+use super::pattern::{self, Matcher, Pattern};
 use super::{BrokerView, ConsumerGroupError};
 
 /// Minimum interval between regex resolutions that are triggered by topic changes. The value is the same as in Kafka.
@@ -39,20 +41,44 @@ pub trait Topics {
 
 /// A group's regex subscriptions with their matching topics, and a hash of all subscribed topics.
 ///
-/// As in Kafka, members with the same regex share one list of matching topics. The regexes are evaluated during one
+/// As in Kafka, members with the same regex share one list of matching topics. The regexes are evaluated after one
 /// member's heartbeat, so the list contains only topics that this member is authorized to describe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscriptions {
     /// The matching topics of each regex. Regexes are compiled only during resolution, because compiled ones are large
     /// and there may be many groups.
-    patterns: BTreeMap<String, MatchedTopics>,
-    /// When all regexes were last matched against the topics: the time in milliseconds, and the value of the cluster's
-    /// topic change counter.
-    resolved: Option<(i64, i64)>,
+    patterns: BTreeMap<Arc<str>, Matches>,
     /// The value of the cluster's topic change counter when `digest`, the hash of the subscribed topics, was computed.
     digested: Option<i64>,
     /// A hash of the names, IDs and partition counts of the subscribed topics.
     pub digest: u64,
+}
+
+/// The topics that match one regex.
+#[derive(Clone, Debug, Default)]
+struct Matches {
+    /// The topic names in ascending order.
+    names: Arc<[Box<str>]>,
+    /// The size of `names` in bytes.
+    bytes: usize,
+    /// When the regex was last matched against the topics: the time in milliseconds, and the value of the cluster's
+    /// topic change counter.
+    resolved: Option<(i64, i64)>,
+    /// The reason why the regex could not be resolved, in which case it matches nothing.
+    error: Option<ConsumerGroupError>,
+}
+
+impl Matches {
+    fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut names: Vec<Box<str>> = names.into_iter().map(Box::from).collect();
+        names.sort_unstable();
+        let bytes = names.iter().map(|name| size_of::<Box<str>>() + name.len()).sum();
+        Matches { names: names.into(), bytes, resolved: None, error: None }
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(|name| &**name)
+    }
 }
 
 impl Subscriptions {
@@ -60,64 +86,101 @@ impl Subscriptions {
         Subscriptions { digest, ..Subscriptions::default() }
     }
 
-    /// Compiles a regex so that it can be [added](Self::add). Returns `None` if the group already has it.
+    /// Adds a regex that a member subscribes to, unless the group already has it. It matches nothing until it is
+    /// resolved.
     ///
     /// # Errors
     ///
-    /// Returns `INVALID_REGULAR_EXPRESSION` if the regex is invalid or the group has reached [`MAX_PATTERNS`].
-    pub fn check(&self, pattern: &str) -> Result<Option<Pattern>, ConsumerGroupError> {
-        if self.patterns.contains_key(pattern) {
-            return Ok(None);
+    /// Returns `INVALID_REGULAR_EXPRESSION` if the regex is invalid, its resolution has failed, or the group has reached
+    /// [`MAX_PATTERNS`].
+    pub fn add(&mut self, pattern: &str) -> Result<(), ConsumerGroupError> {
+        if let Some(matches) = self.patterns.get(pattern) {
+            return matches.error.clone().map_or(Ok(()), Err);
         }
         if self.patterns.len() >= MAX_PATTERNS {
             let message = format!("the group has reached its limit of {MAX_PATTERNS} distinct subscription regexes");
             return Err(ConsumerGroupError::new(ErrorCode::InvalidRegularExpression, message));
         }
-        Pattern::new(pattern).map(Some)
+        Pattern::new(pattern)?;
+        self.patterns.insert(pattern.into(), Matches::default());
+        Ok(())
     }
 
-    /// Returns the topics that match one regex.
-    pub fn matching(&self, pattern: &str) -> impl Iterator<Item = &str> {
-        self.patterns.get(pattern).into_iter().flat_map(MatchedTopics::names)
-    }
-
-    /// Returns the topics that match any of the group's regexes.
-    pub fn matched(&self) -> impl Iterator<Item = &str> {
-        self.patterns.values().flat_map(MatchedTopics::names)
-    }
-
-    pub fn add(&mut self, pattern: &Pattern, view: &BrokerView) {
-        self.patterns.insert(pattern.text.clone(), MatchedTopics::resolve(pattern, view));
-    }
-
-    /// Adds a subscription regex when a group is loaded from the metadata log. If it no longer compiles, it matches
-    /// nothing. Until the next heartbeat it is matched only against `assigned_topics`, because the member's ACLs are
-    /// unknown until then.
-    pub fn restore(&mut self, pattern: &str, assigned_topics: &BTreeSet<&str>) {
-        if !self.patterns.contains_key(pattern) {
-            let valid = Pattern::new(pattern).ok();
-            let matches = |name: &&str| valid.as_ref().is_some_and(|pattern| pattern.matches(name));
-            let matching = MatchedTopics::new(assigned_topics.iter().copied().filter(matches));
-            self.patterns.insert(pattern.to_owned(), matching);
-        }
+    /// Adds a regex when a group is loaded from the metadata log, without compiling it. Until it is resolved, it is
+    /// assumed to match the topics that its subscribers were assigned.
+    pub fn restore(&mut self, pattern: &str, assigned_topics: BTreeSet<&str>) {
+        self.patterns.insert(pattern.into(), Matches::new(assigned_topics));
     }
 
     pub fn retain(&mut self, is_used: impl Fn(&str) -> bool) {
         self.patterns.retain(|pattern, _| is_used(pattern));
     }
 
-    /// Updates the hash of the group's subscribed topics, and returns whether those topics have changed. Regex
-    /// subscriptions are resolved again first if their refresh is due.
-    ///
-    /// `names` are the topics subscribed to by name. Set `changed` after a subscription change, to force the hash to be
-    /// recomputed.
-    pub fn refresh<'a>(&mut self, view: &BrokerView, names: impl Iterator<Item = &'a String>, changed: bool) -> bool {
-        let version = view.topics.version();
-        let matches_changed = self.resolve_if_due(view, version);
-        if !changed && !matches_changed && self.digested == Some(version) {
-            return false;
-        }
-        self.digested = Some(version);
+    pub fn has_patterns(&self) -> bool {
+        !self.patterns.is_empty()
+    }
+
+    /// Returns the topics that match any of the group's regexes.
+    pub fn matched(&self) -> impl Iterator<Item = &str> {
+        self.patterns.values().flat_map(Matches::names)
+    }
+
+    /// Returns the partition count, by topic ID, of each existing topic that is in `names` or matches `pattern`.
+    pub fn topic_ids(
+        &self,
+        view: &BrokerView,
+        names: &BTreeSet<String>,
+        pattern: Option<&str>,
+    ) -> BTreeMap<TopicId, i32> {
+        let matches = pattern.and_then(|pattern| self.patterns.get(pattern));
+        let names = names.iter().map(String::as_str).chain(matches.into_iter().flat_map(Matches::names));
+        names.filter_map(|name| view.topics.topic(name)).map(|topic| (topic.id, topic.partitions)).collect()
+    }
+
+    /// Returns whether the member subscribes to the topic, by name or by regex.
+    pub fn includes(&self, view: &BrokerView, member: &Member, topic_id: TopicId) -> bool {
+        let Some(name) = view.topics.name(topic_id) else { return false };
+        let matches = member.pattern().and_then(|pattern| self.patterns.get(pattern));
+        member.subscribed_names.contains(name)
+            || matches.is_some_and(|matches| matches.names.binary_search_by(|other| (**other).cmp(name)).is_ok())
+    }
+
+    /// Returns whether every regex has been resolved at least once since the group was loaded.
+    pub fn is_resolved(&self) -> bool {
+        self.patterns.values().all(|matches| matches.resolved.is_some())
+    }
+
+    /// Returns the regexes whose resolution is due. Returns none if `view` has no ACLs to resolve them with.
+    pub fn due_patterns(&self, view: &BrokerView) -> impl Iterator<Item = &Arc<str>> {
+        let is_due = |(at_ms, version): (i64, i64)| {
+            let since_ms = view.now_ms - at_ms;
+            since_ms > i64::from(view.settings.regex_refresh_interval_ms)
+                || (version != view.topics.version() && since_ms > MIN_RESOLVE_INTERVAL_MS)
+        };
+        let due = move |matches: &Matches| view.may_describe.is_some() && matches.resolved.is_none_or(is_due);
+        self.patterns.iter().filter(move |(_, matches)| due(matches)).map(|(pattern, _)| pattern)
+    }
+
+    /// Matches a regex against all topics.
+    pub fn resolve(&mut self, pattern: Arc<str>, view: &BrokerView) {
+        let matches =
+            find_matches(&pattern, view).unwrap_or_else(|error| Matches { error: Some(error), ..Matches::default() });
+        self.patterns.insert(pattern, Matches { resolved: Some((view.now_ms, view.topics.version())), ..matches });
+    }
+
+    /// Forces the hash of the subscribed topics to be recomputed, because a subscription has changed.
+    pub fn invalidate_digest(&mut self) {
+        self.digested = None;
+    }
+
+    pub fn is_digest_outdated(&self, view: &BrokerView) -> bool {
+        self.digested != Some(view.topics.version())
+    }
+
+    /// Updates the hash of the group's subscribed topics, and returns whether it has changed. `names` are the topics
+    /// subscribed to by name.
+    pub fn update_digest<'a>(&mut self, view: &BrokerView, names: impl Iterator<Item = &'a String>) -> bool {
+        self.digested = Some(view.topics.version());
         let mut all: BTreeSet<&str> = self.matched().collect();
         for name in names {
             all.insert(name);
@@ -130,63 +193,38 @@ impl Subscriptions {
                 digest = fold(digest, &topic.partitions.to_be_bytes());
             }
         }
-        std::mem::replace(&mut self.digest, digest) != digest || matches_changed
+        // A regex can start to match a topic that another member already subscribes to.
+        let digest = self.matched().fold(digest, |digest, name| fold(digest, name.as_bytes()));
+        std::mem::replace(&mut self.digest, digest) != digest
     }
 
-    /// Resolves all regexes again if that is due. Returns whether any regex matches different topics than before.
-    fn resolve_if_due(&mut self, view: &BrokerView, version: i64) -> bool {
-        if self.patterns.is_empty() || view.may_describe.is_none() {
-            return false;
+    /// Takes over the results from an updated copy. `is_current` is false if a subscription has changed since the copy
+    /// was made.
+    pub fn merge(&mut self, updated: Subscriptions, is_current: bool) {
+        for (pattern, matches) in updated.patterns {
+            self.patterns.entry(pattern).and_modify(|current| *current = matches);
         }
-        let since_ms = self.resolved.map(|(at_ms, _)| view.now_ms - at_ms);
-        let is_due = match (since_ms, self.resolved) {
-            (Some(since_ms), Some((_, resolved_version))) => {
-                let refresh_interval_ms = i64::from(view.settings.regex_refresh_interval_ms);
-                since_ms > refresh_interval_ms || (resolved_version != version && since_ms > MIN_RESOLVE_INTERVAL_MS)
-            }
-            _ => true,
-        };
-        if !is_due {
-            return false;
-        }
-        self.resolved = Some((view.now_ms, version));
-        let mut changed = false;
-        for (pattern, matching) in &mut self.patterns {
-            let current =
-                Pattern::new(pattern).map(|pattern| MatchedTopics::resolve(&pattern, view)).unwrap_or_default();
-            changed |= current != *matching;
-            *matching = current;
-        }
-        changed
+        self.digest = updated.digest;
+        self.digested = updated.digested.filter(|_| is_current);
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.patterns.values().map(|matches| matches.bytes).sum()
     }
 }
 
-/// Topic names in one newline-separated string, which uses less than half the memory of separate strings.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct MatchedTopics(Box<str>);
-
-impl MatchedTopics {
-    fn new<'a>(matching: impl Iterator<Item = &'a str>) -> Self {
-        let mut names = String::new();
-        for name in matching {
-            names.push_str(name);
-            names.push('\n');
-        }
-        MatchedTopics(names.into())
-    }
-
-    /// Returns the topics that match `pattern` and that the member whose heartbeat is being handled is authorized to
-    /// describe.
-    fn resolve(pattern: &Pattern, view: &BrokerView) -> Self {
-        let may_describe = |name: &&str| view.may_describe.is_some_and(|may_describe| may_describe(name));
+/// Returns the topics that match `text` and that the member may describe.
+fn find_matches(text: &str, view: &BrokerView) -> Result<Matches, ConsumerGroupError> {
+    let pattern = Pattern::new(text)?;
+    let (mut matcher, mut names) = (Matcher::new(&pattern), Vec::new());
+    let too_slow = || pattern::invalid(text, "matching it against the cluster's topics takes too long");
+    for name in view.topics.names() {
         // Topics are filtered by the regex first, so that only matching topics need an ACL check.
-        let matching = view.topics.names().filter(|name| pattern.matches(name));
-        MatchedTopics::new(matching.filter(may_describe))
+        if matcher.matches(name).ok_or_else(too_slow)? && view.may_describe.is_some_and(|allows| allows(name)) {
+            names.push(name);
+        }
     }
-
-    fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.lines()
-    }
+    Ok(Matches::new(names))
 }
 
 /// Adds the length and bytes of `part` to an FNV-1a hash. A `digest` of 0 represents empty input.

@@ -468,3 +468,47 @@ fn stale_timer_has_no_effect() {
     fixture.now_ms += 10 * SESSION_MS;
     assert_eq!(fixture.group.next_deadline_ms(), None);
 }
+
+/// Handles a heartbeat, but leaves the computation that it may cause to the caller.
+fn heartbeat_without_work(fixture: &mut ConsumerFixture, request: Heartbeat) -> chronik_coordinator::HeartbeatResult {
+    fixture.with(|group, view| group.heartbeat(view, request, String::new())).expect("heartbeat should succeed")
+}
+
+#[test]
+fn large_assignment_is_computed_outside_the_heartbeat_while_the_group_changes() {
+    let mut fixture = ConsumerFixture::new(&[("large", 20_000)]);
+    let [a, b] = ["a", "b"].map(|id| Client::new(id, &["large"]).with_instance_id(id));
+    let joined = heartbeat_without_work(&mut fixture, a.full_request());
+    assert_eq!((joined.member_epoch, joined.assignment), (1, Some(Default::default())));
+    let mut work = fixture.with(|group, view| group.pending_work(view)).expect("the assignment should be pending");
+
+    // During the computation, one member joins and the other restarts with a new member ID.
+    heartbeat_without_work(&mut fixture, b.full_request());
+    heartbeat_without_work(&mut fixture, Heartbeat { member_epoch: -2, ..a.full_request() });
+    heartbeat_without_work(&mut fixture, Heartbeat { member_id: "a2".into(), ..a.full_request() });
+    let target_sizes = |fixture: &mut ConsumerFixture| {
+        ["a2", "b"].map(|id| fixture.member(id).expect("member should exist").target.values().flatten().count())
+    };
+    fixture.with(|group, view| {
+        while !work.step(view) {}
+        group.complete_work(view, work);
+    });
+    assert_eq!((target_sizes(&mut fixture), fixture.state()), ([20_000, 0], "Assigning"));
+    fixture.heartbeat(b.full_request()).expect("heartbeat should succeed");
+    fixture.restart();
+    assert_eq!(target_sizes(&mut fixture), [10_000, 10_000]);
+}
+
+#[test]
+fn stored_regex_is_not_evaluated_when_the_group_is_loaded() {
+    let mut fixture = ConsumerFixture::new(&[("t", 1)]);
+    let mut a = Client { regex: Some("t".into()), ..Client::new("a", &[]) };
+    stabilize(&mut fixture, &mut [&mut a]);
+    let mut member = fixture.stored().members().next().expect("member should be stored").clone();
+    member.subscribed_regex = Some("(a{1000}){1000}".into());
+    fixture.disk.apply(fixture.disk.offset() + 1, 0, &[chronik_metadata::Record::ConsumerMember(member)]);
+    fixture.restart();
+    assert_eq!(fixture.group.subscribed_topics().into_iter().collect::<Vec<_>>(), ["t"]);
+    fixture.heartbeat(a.minimal_request()).expect("the first heartbeat should start the resolution");
+    assert_eq!(error_code(fixture.heartbeat(a.minimal_request())), ErrorCode::InvalidRegularExpression);
+}

@@ -50,7 +50,7 @@ struct History {
 
 const NAMES: [&str; 4] = ["t", "u", "tv", "w"];
 
-/// A regex for topics that start with `t`. It uses `[a-z]` because `.` is much slower to compile.
+/// A regex for topics that start with `t`.
 const PATTERN: &str = "t[a-z]*";
 
 /// The simulated time between rounds of heartbeats once the faults have stopped and the group no longer changes.
@@ -137,7 +137,7 @@ impl History {
                 let member_id = self.classic_members[index].client.member_id.clone();
                 let leaver = LeavingMember { member_id, instance_id: None };
                 // The result of the request to leave is ignored, because the simulated client exits either way.
-                let _ = self.fixture.with(|group, view| group.leave_classic(view, &[leaver]));
+                let _ = self.fixture.with(|group, _| group.leave_classic(&[leaver]));
                 self.fixture.store();
                 self.classic_members[index].is_member = false;
                 self.classic_members[index].client.owned.clear();

@@ -265,7 +265,7 @@ fn classic_member_identity_is_validated() {
         "a member ID with an unknown instance ID should be rejected"
     );
     let leave = |id: &str| LeavingMember { member_id: id.to_owned(), instance_id: None };
-    let left = fixture.with(|group, view| group.leave_classic(view, &[leave("a"), leave("x")]));
+    let left = fixture.with(|group, _| group.leave_classic(&[leave("a"), leave("x")]));
     assert_eq!(left, [Ok(()), Err(ErrorCode::UnknownMemberId)]);
 }
 
@@ -274,7 +274,7 @@ fn static_member_keeps_partitions_when_upgraded() {
     let (mut fixture, _, mut b, mut c) = mixed();
     let leaving = LeavingMember { member_id: "a".into(), instance_id: None };
     fixture
-        .with(|group, view| group.leave_classic(view, &[leaving]))
+        .with(|group, _| group.leave_classic(&[leaving]))
         .pop()
         .expect("LeaveGroup should return one result")
         .expect("member should leave");
@@ -327,7 +327,7 @@ fn downgrade_of_unstable_group_triggers_rebalance() {
     fixture.topics.put("t", 6);
     let leaving = LeavingMember { member_id: "c".into(), instance_id: None };
     fixture
-        .with(|group, view| group.leave_classic(view, &[leaving]))
+        .with(|group, _| group.leave_classic(&[leaving]))
         .pop()
         .expect("LeaveGroup should return one result")
         .expect("member should leave");

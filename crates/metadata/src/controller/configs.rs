@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use chronik_protocol::MAX_STRING_BYTES;
+
 use super::EntryBuilder;
 use crate::error::{LimitError, SetConfigsError};
 use crate::image::{RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC};
@@ -49,6 +51,10 @@ impl EntryBuilder<'_> {
         }
         if after.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > self.limits.max_config_bytes {
             return Err(LimitError::ConfigBytes(self.limits.max_config_bytes).into());
+        }
+        // Appending to a list can make a value longer than DescribeConfigs can return.
+        if request.changes.iter().any(|(_, value)| value.as_ref().is_some_and(|value| value.len() > MAX_STRING_BYTES)) {
+            return Err(LimitError::ConfigValueBytes(MAX_STRING_BYTES).into());
         }
         let unset = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key, None));
         let set =

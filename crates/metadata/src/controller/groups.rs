@@ -1,8 +1,10 @@
 //! Stores the group metadata and committed offsets that group coordinators submit.
 
+use std::collections::BTreeMap;
+
 use super::EntryBuilder;
 use crate::error::GroupError;
-use crate::image::{CommittedOffset, Group};
+use crate::image::{CommittedOffset, Group, group_bytes, offset_bytes};
 use crate::record::{
     GroupRecord, OffsetCommit, PartitionOffset, Record, RemoveConsumerMembers, RemoveGroup, RemoveOffsets, TopicOffsets,
 };
@@ -33,11 +35,16 @@ impl EntryBuilder<'_> {
         Ok(self.try_add(records)?)
     }
 
-    /// Stores committed offsets. Offsets for topics that have been deleted in the meantime are dropped.
-    pub(super) fn commit_offsets(&mut self, request: CommitOffsets) -> Result<(), GroupError> {
+    /// Stores committed offsets. Offsets for topics that have been deleted in the meantime are dropped. `budget` is
+    /// the principal that commits and its limit in bytes.
+    pub(super) fn commit_offsets(
+        &mut self,
+        request: CommitOffsets,
+        budget: Option<(String, u64)>,
+    ) -> Result<(), GroupError> {
         let CommitOffsets { group_id, topics, retention_ms } = request;
         let stored = self.image.group(&group_id);
-        let mut added = 0;
+        let (mut added, mut may_grow) = (0, false);
         let mut kept = Vec::with_capacity(topics.len());
         for (topic_id, offsets) in
             topics.into_iter().filter(|(topic_id, _)| self.image.topic_by_id(*topic_id).is_some())
@@ -51,16 +58,52 @@ impl EntryBuilder<'_> {
                 expires_ms: retention_ms.map(|retention_ms| self.now_ms.saturating_add(retention_ms)),
             });
             let partitions: Vec<_> = partitions.collect();
-            let is_new =
-                |new: &&PartitionOffset| stored.is_none_or(|group| group.offset(topic_id, new.partition).is_none());
-            added += partitions.iter().filter(is_new).count() as u64;
+            for new in &partitions {
+                let old = stored.and_then(|group| group.offset(topic_id, new.partition));
+                added += u64::from(old.is_none());
+                may_grow |= old.is_none_or(|old| offset_bytes(old.metadata()) < offset_bytes(&new.metadata));
+            }
             kept.push(TopicOffsets { topic_id: topic_id.into(), partitions });
         }
         if kept.is_empty() {
             return Ok(());
         }
         self.check_group_limits(&group_id, added)?;
-        Ok(self.try_add(vec![Record::OffsetCommit(OffsetCommit { group_id, topics: kept })])?)
+        let mut commit = OffsetCommit { group_id, topics: kept, owner: String::new() };
+        if let Some((principal, max_bytes)) = budget.filter(|_| may_grow) {
+            self.charge(&mut commit, principal, max_bytes)?;
+        }
+        Ok(self.try_add(vec![Record::OffsetCommit(commit)])?)
+    }
+
+    /// Checks a commit against the budget of `principal`, if it makes the group's offsets larger. The principal then
+    /// becomes the owner of all of the group's offsets, so that it cannot use up the budget of the previous owner.
+    fn charge(&self, commit: &mut OffsetCommit, principal: String, max_bytes: u64) -> Result<(), GroupError> {
+        let stored = self.image.group(&commit.group_id);
+        // If a commit repeats a partition, only the last offset is kept.
+        let mut sizes = BTreeMap::new();
+        for topic in &commit.topics {
+            let topic_id = topic.topic_id.uuid();
+            sizes.extend(topic.partitions.iter().map(|new| ((topic_id, new.partition), offset_bytes(&new.metadata))));
+        }
+        let replaced = sizes.keys().filter_map(|(topic_id, partition)| stored?.offset(*topic_id, *partition));
+        let replaced: u64 = replaced.map(|old| offset_bytes(old.metadata())).sum();
+        let Some(growth) = sizes.values().sum::<u64>().checked_sub(replaced).filter(|bytes| *bytes > 0) else {
+            return Ok(());
+        };
+        let taken_over = match stored.and_then(|group| group.offsets_charge(&commit.group_id)) {
+            Some((owner, _)) if owner == principal => None,
+            Some((_, bytes)) => Some(bytes),
+            None => Some(group_bytes(&commit.group_id, "")),
+        };
+        let needed = self.image.group_bytes_of(&principal) + taken_over.unwrap_or(0) + growth;
+        if needed > max_bytes {
+            return Err(GroupError::OverBudget(needed));
+        }
+        if taken_over.is_some() {
+            commit.owner = principal;
+        }
+        Ok(())
     }
 
     fn check_group_limits(&self, group_id: &str, added_offsets: u64) -> Result<(), GroupError> {
@@ -104,7 +147,9 @@ impl EntryBuilder<'_> {
         if is_emptied && committed_until_ms == i64::MAX {
             // As in Kafka, the group continues to exist until empty groups are cleaned up, so that a client can delete
             // the offsets and then the group.
-            let empty = GroupRecord { group_id: group_id.clone(), changed_ms: self.now_ms, ..GroupRecord::default() };
+            let owner = group.offsets_charge(&group_id).map(|(owner, _)| owner.to_owned()).unwrap_or_default();
+            let empty =
+                GroupRecord { group_id: group_id.clone(), changed_ms: self.now_ms, owner, ..GroupRecord::default() };
             records.push(Record::Group(empty));
         }
         records.push(Record::RemoveOffsets(RemoveOffsets { group_id, topics }));

@@ -33,7 +33,7 @@ use crate::image::Image;
 use crate::record::Record;
 use crate::request::{
     Activate, BrokerHeartbeat, ConfigResource, CoordinatorWrite, ElectedLeader, HeartbeatResponse, Limits, Request,
-    Response,
+    Response, WriteLimits,
 };
 use duties::Duties;
 use replacements::{Replacements, replacement_timeout_ms};
@@ -89,8 +89,7 @@ impl Default for ControllerConfig {
 /// The result of handling one request: the records to append to the metadata log and the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The metadata records to append as one metadata log entry, at most [`Limits::max_entry_bytes`] when encoded.
-    /// Empty if the request changes nothing.
+    /// The metadata records to append as one metadata log entry. Empty if the request changes nothing.
     pub records: Vec<Record>,
     /// The response. The caller must delay it until all entries produced so far are committed, even if `records` is
     /// empty, because it may depend on uncommitted state.
@@ -276,7 +275,7 @@ impl Controller {
     /// Handles one request and applies the resulting records to the controller's uncommitted metadata image. `now_ms`
     /// is wall-clock time in milliseconds since the Unix epoch.
     pub fn handle(&mut self, now_ms: i64, request: Request) -> Decision {
-        let request = match request {
+        let (request, write_limits) = match request {
             Request::CoordinatorWrite(write) => {
                 let CoordinatorWrite { broker_id, since_offset, .. } = write;
                 let is_coordinator =
@@ -284,9 +283,9 @@ impl Controller {
                 if !write.group_ids().into_iter().all(is_coordinator) {
                     return Decision { records: Vec::new(), response: write.not_coordinator_response() };
                 }
-                *write.request
+                (*write.request, write.limits)
             }
-            request => request,
+            request => (request, WriteLimits::default()),
         };
         if let Request::RegisterBroker(register) = &request
             && !brokers::is_stale_registration(&self.pending_image, register)
@@ -323,6 +322,7 @@ impl Controller {
             _ => false,
         };
         let mut builder = EntryBuilder::new(image, self.epoch, &self.config, &self.handing_over, now_ms);
+        builder.max_bytes = builder.max_bytes.max(write_limits.max_entry_bytes);
         if let Request::Activate(activate) = &request {
             self.activation = activate.clone();
         }
@@ -343,7 +343,7 @@ impl Controller {
             }
             Request::StoreGroup(r) => Response::StoreGroup(builder.store_group(r)),
             Request::StoreConsumerGroup(r) => Response::StoreConsumerGroup(builder.store_consumer_group(r)),
-            Request::CommitOffsets(r) => Response::CommitOffsets(builder.commit_offsets(r)),
+            Request::CommitOffsets(r) => Response::CommitOffsets(builder.commit_offsets(r, write_limits.budget)),
             Request::RemoveGroups(r) => Response::RemoveGroups(builder.remove_groups(r)),
             Request::DeleteOffsets(r) => Response::DeleteOffsets(builder.delete_offsets(r)),
             Request::AlterQuotas(r) => Response::AlterQuotas(builder.alter_quotas(r)),
@@ -396,6 +396,8 @@ struct EntryBuilder<'a> {
     now_ms: i64,
     records: Vec<Record>,
     bytes: usize,
+    /// The limit for `bytes`: [`Limits::max_entry_bytes`], unless a group coordinator has raised it for its write.
+    max_bytes: usize,
 }
 
 impl<'a> EntryBuilder<'a> {
@@ -407,15 +409,25 @@ impl<'a> EntryBuilder<'a> {
         now_ms: i64,
     ) -> Self {
         let (offset, limits) = (image.offset() + 1, &config.limits);
-        EntryBuilder { image, offset, epoch, limits, handing_over, now_ms, records: Vec::new(), bytes: 0 }
+        EntryBuilder {
+            image,
+            offset,
+            epoch,
+            limits,
+            handing_over,
+            now_ms,
+            records: Vec::new(),
+            bytes: 0,
+            max_bytes: limits.max_entry_bytes,
+        }
     }
 
     /// Adds all of `records` to the log entry being built and applies them to its image. Adds none of them if the entry
-    /// would exceed [`Limits::max_entry_bytes`].
+    /// would exceed its size limit.
     fn try_add(&mut self, records: Vec<Record>) -> Result<(), LimitError> {
         let bytes = self.bytes + records.iter().map(|record| record.encoded_len() + RECORD_OVERHEAD).sum::<usize>();
-        if bytes > self.limits.max_entry_bytes {
-            return Err(LimitError::EntryBytes(self.limits.max_entry_bytes));
+        if bytes > self.max_bytes {
+            return Err(LimitError::EntryBytes(self.max_bytes));
         }
         self.bytes = bytes;
         if records.is_empty() {

@@ -6,6 +6,7 @@ use chronik_protocol::types::{PartitionId, TopicId};
 use imbl::{OrdMap, OrdSet};
 
 use super::consumer::ConsumerGroup;
+use super::name::CompactName;
 use super::offsets::{CommittedOffset, Offsets};
 use crate::record::{
     ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupRecord, OffsetCommit, PartitionOffset, Record,
@@ -14,6 +15,11 @@ use crate::record::{
 
 /// The maximum number of committed offsets in one snapshot record.
 const OFFSETS_PER_RECORD: usize = 1000;
+
+/// Returns the bytes that a stored group is charged without its members and offsets.
+pub fn group_bytes(group_id: &str, protocol_type: &str) -> u64 {
+    (256 + 2 * group_id.len() + protocol_type.len()).max(512) as u64
+}
 
 /// The stored state of a group: its membership and committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +30,8 @@ pub struct Group {
     /// The state of a KIP-848 consumer group. At most one of this field and `generation` is set.
     pub consumer: Option<Arc<ConsumerGroup>>,
     offsets: Offsets,
+    /// The principal or IP address whose budget the offsets are charged to. Empty if it is unknown.
+    offsets_owner: Arc<str>,
 }
 
 impl Group {
@@ -35,6 +43,26 @@ impl Group {
     /// Returns the committed offset for a partition, if any.
     pub fn offset(&self, topic_id: TopicId, partition: PartitionId) -> Option<&CommittedOffset> {
         self.offsets.get(topic_id, partition)
+    }
+
+    /// Returns the principal or IP address whose budget the members are charged to, and the bytes that the group's
+    /// record is charged without them. Returns `None` if the group has only offsets.
+    pub fn membership_charge(&self, group_id: &str) -> Option<(&str, u64)> {
+        let (owner, protocol_type) = match (&self.generation, &self.consumer) {
+            (Some(generation), _) => (&generation.owner, generation.protocol_type.as_deref()),
+            (None, consumer) => (&consumer.as_ref()?.epochs().owner, None),
+        };
+        Some((owner, group_bytes(group_id, protocol_type.unwrap_or_default())))
+    }
+
+    /// Returns the owner of the offsets and the bytes that it is charged, or `None` if the group has no offsets.
+    pub(crate) fn offsets_charge(&self, group_id: &str) -> Option<(&str, u64)> {
+        (!self.offsets.is_empty())
+            .then(|| (&*self.offsets_owner, group_bytes(group_id, "") + self.offsets.charged_bytes))
+    }
+
+    fn charges(&self, group_id: &str) -> [Option<(&str, u64)>; 2] {
+        [self.membership_charge(group_id), self.offsets_charge(group_id)]
     }
 
     fn has_offsets_of(&self, topic_id: TopicId) -> bool {
@@ -53,6 +81,8 @@ pub(super) struct Groups {
     /// An index of the groups that have offsets for each topic, so that deleting a topic visits only those groups.
     by_topic: OrdSet<(TopicId, Arc<str>)>,
     offsets: u64,
+    /// The bytes that are charged to each owner. An owner without any is not in the map.
+    pub(super) by_owner: OrdMap<Arc<str>, u64>,
 }
 
 impl Groups {
@@ -114,6 +144,7 @@ impl Groups {
     pub fn remove(&mut self, group_id: &str) {
         let Some((group_id, group)) = self.by_id.remove_with_key(group_id) else { return };
         self.offsets -= group.offsets.len() as u64;
+        recharge(&mut self.by_owner, group.charges(&group_id), [None; 2]);
         for topic_id in group.offsets.topics() {
             self.by_topic.remove(&(topic_id, group_id.clone()));
         }
@@ -124,6 +155,9 @@ impl Groups {
     pub fn commit(&mut self, r: &OffsetCommit, exists: impl Fn(TopicId) -> bool) {
         let mut new_topics = Vec::new();
         self.change(&r.group_id, |group| {
+            if !r.owner.is_empty() {
+                group.offsets_owner = r.owner.as_str().into();
+            }
             for topic in r.topics.iter().filter(|topic| exists(topic.topic_id.uuid())) {
                 let topic_id = topic.topic_id.uuid();
                 if !topic.partitions.is_empty() && !group.has_offsets_of(topic_id) {
@@ -188,7 +222,14 @@ impl Groups {
         let group = self.by_id.entry(group_id.into()).or_default();
         let group = Arc::make_mut(group);
         self.offsets -= group.offsets.len() as u64;
+        let before =
+            group.charges(group_id).map(|charge| charge.map(|(owner, bytes)| (CompactName::new(owner), bytes)));
         change(group);
+        if group.offsets.is_empty() {
+            group.offsets_owner = Arc::default();
+        }
+        let before = before.each_ref().map(|charge| charge.as_ref().map(|(owner, bytes)| (owner.as_str(), *bytes)));
+        recharge(&mut self.by_owner, before, group.charges(group_id));
         self.offsets += group.offsets.len() as u64;
         if group.is_empty() {
             self.by_id.remove(group_id);
@@ -208,7 +249,11 @@ impl Groups {
             while offsets.peek().is_some() {
                 let chunk: Vec<_> = offsets.by_ref().take(OFFSETS_PER_RECORD).collect();
                 let topics = chunk.chunk_by(|a, b| a.topic_id == b.topic_id).map(topic_offsets).collect();
-                visit(&Record::OffsetCommit(OffsetCommit { group_id: group_id.to_owned(), topics }));
+                visit(&Record::OffsetCommit(OffsetCommit {
+                    group_id: group_id.to_owned(),
+                    topics,
+                    owner: group.offsets_owner.to_string(),
+                }));
             }
         }
     }
@@ -225,6 +270,23 @@ impl Groups {
         };
         // `by_topic` shares its group ID strings with `by_id`, so they are counted only once.
         self.iter().map(group_bytes).sum::<usize>() + self.by_topic.len() * size_of::<(TopicId, Arc<str>)>()
+    }
+}
+
+/// Replaces the charges `before` with the charges `after` in the totals of their owners.
+fn recharge(by_owner: &mut OrdMap<Arc<str>, u64>, before: [Option<(&str, u64)>; 2], after: [Option<(&str, u64)>; 2]) {
+    for (before, after) in before.into_iter().zip(after).filter(|(before, after)| before != after) {
+        if let Some((owner, bytes)) = after {
+            *by_owner.entry(owner.into()).or_default() += bytes;
+        }
+        if let Some((owner, bytes)) = before
+            && let Some(total) = by_owner.get_mut(owner)
+        {
+            *total -= bytes;
+            if *total == 0 {
+                by_owner.remove(owner);
+            }
+        }
     }
 }
 

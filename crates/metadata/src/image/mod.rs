@@ -33,9 +33,9 @@ use uuid::Uuid;
 pub(crate) use acls::record as acl_record;
 pub(crate) use apply::has_drain;
 pub use consumer::ConsumerGroup;
-pub use groups::Group;
+pub use groups::{Group, group_bytes};
 pub use load::BrokerLoad;
-pub use offsets::{CommittedOffset, Offsets};
+pub use offsets::{CommittedOffset, Offsets, offset_bytes};
 pub use partition::Partition;
 pub(crate) use quotas::record as quota_record;
 pub use quotas::{QuotaEntity, Quotas};
@@ -388,6 +388,16 @@ impl Image {
     /// Returns the IDs of the groups that have committed offsets for a topic, in ascending order.
     pub fn groups_of_topic(&self, topic_id: TopicId) -> impl Iterator<Item = &str> {
         self.groups.of_topic(topic_id).map(|group_id| &**group_id)
+    }
+
+    /// Returns the bytes of stored groups and committed offsets that are charged to a principal or IP address.
+    pub fn group_bytes_of(&self, owner: &str) -> u64 {
+        self.groups.by_owner.get(owner).copied().unwrap_or(0)
+    }
+
+    /// Returns the largest [`Image::group_bytes_of`] of any owner. State without an owner is not counted.
+    pub fn max_group_bytes(&self) -> u64 {
+        self.groups.by_owner.iter().filter(|(owner, _)| !owner.is_empty()).map(|(_, bytes)| *bytes).max().unwrap_or(0)
     }
 
     /// Returns the number of groups.

@@ -39,11 +39,19 @@ impl CommittedOffset {
     }
 }
 
+/// Returns the bytes that a committed offset with this metadata is charged to its owner. Short metadata is free, so that
+/// a client whose metadata varies in length can overwrite its offsets when its budget is used up.
+pub fn offset_bytes(metadata: &str) -> u64 {
+    64 + metadata.len().saturating_sub(32) as u64
+}
+
 /// The committed offsets of one group, ordered by topic ID and partition.
 #[derive(Clone, Debug, Default)]
 pub struct Offsets {
     sorted: SortedList<CommittedOffset>,
     len: usize,
+    /// The sum of [`offset_bytes`] over all offsets.
+    pub(super) charged_bytes: u64,
 }
 
 impl PartialEq for Offsets {
@@ -88,12 +96,22 @@ impl Offsets {
 
     pub(super) fn put(&mut self, offset: CommittedOffset) {
         let key = offset.key();
-        self.len += usize::from(self.sorted.put(offset, |entry| entry.key().cmp(&key)).is_none());
+        self.len += 1;
+        self.charged_bytes += offset_bytes(offset.metadata());
+        let replaced = self.sorted.put(offset, |entry| entry.key().cmp(&key));
+        self.subtract(replaced);
     }
 
     pub(super) fn remove(&mut self, topic_id: TopicId, partition: PartitionId) {
         let removed = self.sorted.remove(|entry| entry.key().cmp(&(topic_id, partition)));
-        self.len -= usize::from(removed.is_some());
+        self.subtract(removed);
+    }
+
+    fn subtract(&mut self, removed: Option<CommittedOffset>) {
+        if let Some(removed) = removed {
+            self.len -= 1;
+            self.charged_bytes -= offset_bytes(removed.metadata());
+        }
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

@@ -62,6 +62,10 @@ pub struct GroupRecord {
     /// The time at which this generation was stored, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "7")]
     pub changed_ms: i64,
+    /// The principal or IP address whose budget the members are charged to. Empty if it is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[prost(string, tag = "8")]
+    pub owner: String,
 }
 
 /// A record that deletes a group with its members and committed offsets.
@@ -116,6 +120,10 @@ pub struct OffsetCommit {
     /// The offsets, grouped by topic.
     #[prost(message, repeated, tag = "2")]
     pub topics: Vec<TopicOffsets>,
+    /// The principal or IP address whose budget the group's offsets are charged to. Empty if it is unchanged.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[prost(string, tag = "3")]
+    pub owner: String,
 }
 
 /// A set of partitions of one topic.
@@ -156,6 +164,10 @@ pub struct ConsumerGroupRecord {
     /// A hash of the subscribed topics. A change triggers a new target assignment.
     #[prost(fixed64, tag = "4")]
     pub topics_digest: u64,
+    /// The principal or IP address whose budget the members are charged to. Empty if it is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[prost(string, tag = "5")]
+    pub owner: String,
 }
 
 /// The partitions of one topic that a consumer group member owns.

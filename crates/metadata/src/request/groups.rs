@@ -5,6 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::{ConsumerGroupRecord, ConsumerMember, ConsumerTarget, GroupRecord, TopicPartitions};
 
+/// The limits for one write of a group coordinator, from the coordinator's settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteLimits {
+    /// The maximum encoded size of the write in bytes. It has no effect below the controller's own limit for an entry.
+    pub max_entry_bytes: usize,
+    /// For an offset commit, the principal or IP address that commits and its budget in bytes.
+    pub budget: Option<(String, u64)>,
+}
+
 /// A request to persist a generation of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreGroup {

@@ -294,7 +294,7 @@ fn config_errors_use_kafka_error_codes() {
     create_topic(&mut controller, new_topic("t", 1, 1));
     let changes = |resource: ConfigResource, keys: &[&str]| ResourceChanges {
         resource,
-        changes: keys.iter().map(|key| ((*key).to_owned(), Some("v".repeat(40_000)))).collect(),
+        changes: keys.iter().map(|key| ((*key).to_owned(), Some("v".repeat(30_000)))).collect(),
         replace: false,
     };
     let topic = |name: &str| ConfigResource::Topic(name.to_owned());
@@ -303,7 +303,7 @@ fn config_errors_use_kafka_error_codes() {
         changes(ConfigResource::Broker(Some(9)), &["a"]),
         changes(ConfigResource::Broker(Some(1)), &["a"]),
         changes(ConfigResource::Broker(None), &["a", "a"]),
-        changes(topic("t"), &["a", "b"]),
+        changes(topic("t"), &["a", "b", "c"]),
     ];
     let request = SetConfigs { resources, validate_only: false };
     let Response::SetConfigs(results) = controller.handle(1, Request::SetConfigs(request)).response else { panic!() };

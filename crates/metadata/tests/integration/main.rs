@@ -3,6 +3,7 @@
 mod acls;
 mod balance;
 mod broker_histories;
+mod budgets;
 mod common;
 mod decisions;
 mod delegation_tokens;

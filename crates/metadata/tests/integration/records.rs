@@ -119,12 +119,14 @@ fn pinned() -> Vec<(Record, &'static str)> {
                     assignment: "a".into(),
                 }],
                 changed_ms: 5,
+                owner: String::new(),
             }),
             "0032010a01671208636f6e73756d65721802220572616e67652a016d321b0a016d1201691a016322022f6828c8df0230e0a7123a01734201613805",
         ),
         (Record::RemoveGroup(RemoveGroup { group_id: "g".into() }), "0033010a0167"),
         (
             Record::OffsetCommit(OffsetCommit {
+                owner: String::new(),
                 group_id: "g".into(),
                 topics: vec![TopicOffsets {
                     topic_id: id(),
@@ -153,6 +155,7 @@ fn pinned() -> Vec<(Record, &'static str)> {
                 epoch: 3,
                 target_epoch: 2,
                 topics_digest: 7,
+                owner: String::new(),
             }),
             "0036010a016710031802210700000000000000",
         ),
@@ -338,4 +341,22 @@ fn malformed_input_never_panics() {
         decoded += Record::decode(&bytes).is_ok() as u32;
     }
     assert!(decoded > 1000, "only {decoded} mutated records decoded; expected more than 1,000");
+}
+
+#[test]
+fn group_owners_have_pinned_encodings() {
+    let owner = || "o".to_owned();
+    let records = [
+        (Record::Group(GroupRecord { owner: owner(), ..GroupRecord::default() }), [0, 50, 1, 0x42, 1, b'o']),
+        (Record::OffsetCommit(OffsetCommit { owner: owner(), ..OffsetCommit::default() }), [0, 52, 1, 0x1a, 1, b'o']),
+        (
+            Record::ConsumerGroup(ConsumerGroupRecord { owner: owner(), ..ConsumerGroupRecord::default() }),
+            [0, 54, 1, 0x2a, 1, b'o'],
+        ),
+    ];
+    for (record, pinned) in records {
+        let mut encoded = Vec::new();
+        record.encode_into(&mut encoded);
+        assert_eq!((&encoded[..], Record::decode(&pinned)), (&pinned[..], Ok(record)));
+    }
 }

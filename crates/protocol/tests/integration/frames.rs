@@ -86,9 +86,11 @@ fn invalid_utf8_is_decoded_with_replacement_characters() {
     assert_eq!(parse_topic_names(&[b"caf\xe9", b"tea"]).expect("the request should parse"), ["caf\u{fffd}", "tea"]);
     // The total size of strings with invalid UTF-8 is limited, because replacing each invalid byte with U+FFFD can
     // triple their size.
-    let long = [0xff; 30_000].as_slice();
-    assert!(parse_topic_names(&[long, long]).is_ok());
-    assert!(matches!(parse_topic_names(&[long, long, long]), Err(FrameError::MalformedBody { .. })));
+    let long = [0xff; 10_922].as_slice();
+    assert!(parse_topic_names(&[long; 6]).is_ok());
+    assert!(matches!(parse_topic_names(&[long; 7]), Err(FrameError::MalformedBody { .. })));
+    // One more invalid byte would make a string too long for any response.
+    assert!(matches!(parse_topic_names(&[&[0xff; 10_923]]), Err(FrameError::MalformedBody { .. })));
 }
 
 #[test]

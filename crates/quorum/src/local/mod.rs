@@ -59,9 +59,11 @@ pub struct LocalOptions {
     pub snapshot_entries: u64,
     /// The number of log bytes since the last snapshot that triggers a new snapshot.
     pub snapshot_bytes: u64,
-    /// The maximum segment size in bytes. It also limits the size of a metadata entry, to half this value on a quorum
-    /// member.
+    /// The size in bytes at which a segment is rolled.
     pub segment_bytes: u32,
+    /// The maximum size of a record batch in bytes. It also limits the size of a metadata entry, to half this value on a
+    /// quorum member.
+    pub max_batch_bytes: u32,
     /// The interval between the Raft leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// The minimum election timeout in milliseconds. A voter starts an election if it receives nothing from the leader
@@ -82,6 +84,7 @@ impl LocalOptions {
             snapshot_entries: 100_000,
             snapshot_bytes: 64 << 20,
             segment_bytes: 16 << 20,
+            max_batch_bytes: 64 << 20,
             heartbeat_ms: 100,
             election_timeout_ms: 500,
             retained_bytes: 8 << 20,

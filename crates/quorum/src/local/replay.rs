@@ -111,6 +111,7 @@ fn open_log(
 ) -> Result<(Log, RecoveryReport), OpenError> {
     let log_options = LogOptions {
         segment_bytes: options.segment_bytes,
+        oversized_batch_bytes: options.max_batch_bytes,
         segment_ms: i64::MAX,
         retention_ms: -1,
         retention_bytes: -1,

@@ -304,7 +304,7 @@ impl Driver {
             Bytes::from(value)
         });
         let values: Vec<_> = values.collect();
-        let limit = self.options.segment_bytes as usize / 2;
+        let limit = self.options.max_batch_bytes as usize / 2;
         if let Some(large) = values.iter().find(|value| value.len() > limit) {
             return drop(reply.send(Err(ProposeError::TooLarge { bytes: large.len() }.into())));
         }

@@ -89,7 +89,7 @@ fn config(value: &str) -> Record {
 fn commit(offset: i64) -> Record {
     let offset = PartitionOffset { offset, ..PartitionOffset::default() };
     let topics = vec![TopicOffsets { topic_id: id(1), partitions: vec![offset] }];
-    Record::OffsetCommit(OffsetCommit { group_id: "g".into(), topics })
+    Record::OffsetCommit(OffsetCommit { group_id: "g".into(), topics, owner: String::new() })
 }
 
 /// Returns the image after each entry of `log`.

@@ -122,6 +122,7 @@ fn requests((incarnation, since): &Incarnation, image: &Image) -> Vec<Request> {
             broker_id,
             since_offset: *since,
             responds_before_commit: false,
+            limits: Default::default(),
             request,
         })
     }));

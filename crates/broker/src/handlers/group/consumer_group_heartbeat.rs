@@ -44,7 +44,8 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ConsumerGroupHeartbeatRequ
     let needs_member_id = cx.version() >= FIRST_WITH_MEMBER_ID;
     let access = cx.access.cloned();
     let may_describe = Box::new(move |name: &str| access.as_ref().is_none_or(|access| access.can_describe_topic(name)));
-    to_response(cx.broker.groups.consumer_heartbeat(&request.group_id, heartbeat, needs_member_id, may_describe).await)
+    let (groups, owner) = (&cx.broker.groups, cx.owner());
+    to_response(groups.consumer_heartbeat(&request.group_id, &owner, heartbeat, needs_member_id, may_describe).await)
 }
 
 fn to_response(result: Result<HeartbeatResult, ConsumerGroupError>) -> ConsumerGroupHeartbeatResponse {

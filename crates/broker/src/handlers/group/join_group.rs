@@ -27,7 +27,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: JoinGroupRequest) -> JoinG
     }
     let group_id = request.group_id.to_string();
     let join = to_join(cx, request);
-    to_response(cx.broker.groups.join(&group_id, join).await, version)
+    to_response(cx.broker.groups.join(&group_id, &cx.owner(), join).await, version)
 }
 
 /// Converts the request for the coordinator. Consumes it so that a waiting member does not keep the request buffer

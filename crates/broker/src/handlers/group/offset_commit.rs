@@ -59,7 +59,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: OffsetCommitRequest) -> Of
         generation: request.generation_id_or_member_epoch,
         supports_epochs: cx.version() >= FIRST_WITH_MEMBER_EPOCH,
     };
-    let (group_error, rejected) = match cx.broker.groups.commit(committer, commit).await {
+    let (group_error, rejected) = match cx.broker.groups.commit(&cx.owner(), committer, commit).await {
         Ok(rejected) => (ErrorCode::None, rejected),
         Err(error) => (error, BTreeMap::new()),
     };

@@ -23,7 +23,7 @@ pub(crate) async fn handle(cx: &Context<'_>, request: SyncGroupRequest) -> SyncG
         return error_response(ErrorCode::InconsistentGroupProtocol);
     }
     let group_id = request.group_id.to_string();
-    match cx.broker.groups.sync(&group_id, to_sync(request)).await {
+    match cx.broker.groups.sync(&group_id, &cx.owner(), to_sync(request)).await {
         Ok(SyncResponse { protocol_type, protocol, assignment }) => SyncGroupResponse::default()
             .with_protocol_type(protocol_type.map(text))
             .with_protocol_name(protocol.map(text))

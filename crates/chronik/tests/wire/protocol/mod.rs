@@ -8,6 +8,7 @@ mod attacks;
 mod authorization;
 mod client;
 mod consume;
+mod group_limits;
 mod group_offsets;
 mod limits;
 mod offsets;

@@ -88,7 +88,7 @@ pub struct ConsumerFixture {
     pub topics: TestTopics,
     pub group: ConsumerGroup,
     pub now_ms: i64,
-    disk: Image,
+    pub disk: Image,
     /// The number of writes to storage.
     pub writes: u32,
     pub restarts: u32,
@@ -138,7 +138,12 @@ impl ConsumerFixture {
         let new_id = format!("made-{}", self.ids);
         self.with(|group, view| {
             request.check(GROUP, false, view)?;
-            group.heartbeat(view, request, new_id)
+            let response = group.heartbeat(view, request, new_id)?;
+            if let Some(mut work) = group.pending_work(view) {
+                while !work.step(view) {}
+                group.complete_work(view, work);
+            }
+            Ok(response)
         })
     }
 

@@ -92,7 +92,7 @@ pub fn env_on(disk: &SimDisk) -> Env {
 
 /// Returns log options with small segments and the default snapshot thresholds.
 pub fn options(start: LastShutdown) -> LocalOptions {
-    LocalOptions { segment_bytes: 4096, ..LocalOptions::new(start) }
+    LocalOptions { segment_bytes: 4096, max_batch_bytes: 4096, ..LocalOptions::new(start) }
 }
 
 /// The transport of a standalone node, which drops all messages.

@@ -13,6 +13,7 @@ mod disk_failures;
 mod duplicate_entries;
 mod full_disk;
 mod gray_failures;
+mod group_limits;
 mod groups;
 mod hangs;
 mod lost_files;

@@ -1,0 +1,211 @@
+//! Per-principal byte budgets for the state that clients make the broker keep (decision 0037).
+//!
+//! A budget only does the accounting, logging and counting. Its user decides what the state costs, checks the budget
+//! before the state grows, and returns the error to the client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_env::clock::Clock;
+use chronik_security::Principal;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use tracing::warn;
+
+use crate::origin::Origin;
+
+/// The period in milliseconds in which the rejections of one owner are logged only once.
+const LOG_WINDOW_MS: u64 = 10_000;
+/// Maximum number of owners whose rejections are logged in one window.
+const MAX_LOGGED_OWNERS: usize = 20;
+
+/// The number of full budgets that all owners together may use. Beyond that, each owner gets only
+/// 1/[`CONTENDED_DIVISOR`] of its budget, so that a client with many addresses cannot use a full budget for each.
+const MAX_FULL_BUDGETS: u64 = 16;
+const CONTENDED_DIVISOR: u64 = 64;
+
+/// The identity that state is charged to: a principal such as `User:alice`, or the IP address of an unauthenticated
+/// client. It is empty for stored state that does not name an owner.
+pub(crate) type Owner = Arc<str>;
+
+pub(crate) fn owner_of(origin: &Origin) -> Owner {
+    match origin.principal.name == "ANONYMOUS" && origin.principal.kind == Principal::USER {
+        true => origin.peer.ip().to_canonical().to_string().into(),
+        false => origin.principal.to_string().into(),
+    }
+}
+
+/// The use of one kind of state by each owner.
+pub(crate) struct Budget {
+    /// The name of the setting that holds the limit.
+    pub(crate) setting: &'static str,
+    pub(crate) rejections: Counter,
+    clock: Arc<dyn Clock>,
+    usage: Mutex<Usage>,
+    /// The number of the current log window, and the owners that were logged in it.
+    logged: Mutex<(u64, BTreeSet<Owner>)>,
+}
+
+#[derive(Default)]
+struct Usage {
+    /// The bytes that each owner uses. An owner without any is not in the map.
+    by_owner: BTreeMap<Owner, u64>,
+    total: u64,
+}
+
+/// The error for a request that would exceed its owner's budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this principal or IP address would use {needed_bytes} bytes, but its limit is {limit_bytes} ({setting})")]
+pub(crate) struct OverBudget {
+    setting: &'static str,
+    needed_bytes: u64,
+    limit_bytes: u64,
+}
+
+impl Budget {
+    pub(crate) fn new(setting: &'static str, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let (rejections, usage, logged) = Default::default();
+        Arc::new(Budget { setting, rejections, clock, usage, logged })
+    }
+
+    /// Returns the largest number of bytes that one owner uses.
+    pub(crate) fn max_used_bytes(&self) -> u64 {
+        self.usage.lock().by_owner.values().copied().max().unwrap_or(0)
+    }
+
+    /// Logs and counts a request for `resource` that is rejected because `owner` would use `needed_bytes`.
+    pub(crate) fn reject(&self, owner: &Owner, resource: &str, needed_bytes: u64, limit_bytes: u64) -> OverBudget {
+        self.rejections.inc();
+        let (mut logged, window) = (self.logged.lock(), self.clock.monotonic_ms() / LOG_WINDOW_MS);
+        if logged.0 != window {
+            *logged = (window, BTreeSet::new());
+        }
+        if logged.1.len() < MAX_LOGGED_OWNERS && logged.1.insert(owner.clone()) {
+            warn!(
+                owner = &**owner,
+                resource = format!("{resource:.200}"),
+                needed_bytes,
+                limit_bytes,
+                "rejected a request because its principal or IP address has used up its budget; delete the state that \
+                 it no longer needs, or raise {}",
+                self.setting
+            );
+        }
+        OverBudget { setting: self.setting, needed_bytes, limit_bytes }
+    }
+}
+
+impl Usage {
+    fn change(&mut self, owner: &Owner, before: u64, after: u64) {
+        self.total = self.total + after - before;
+        let used = self.by_owner.entry(owner.clone()).or_default();
+        *used = *used + after - before;
+        if *used == 0 {
+            self.by_owner.remove(owner);
+        }
+    }
+}
+
+/// The bytes of one object in memory that count toward its owner's budget, until the charge is dropped.
+pub(crate) struct Charge {
+    budget: Arc<Budget>,
+    owner: Owner,
+    bytes: u64,
+}
+
+impl Charge {
+    /// Creates a charge of 0 bytes.
+    pub(crate) fn new(budget: &Arc<Budget>, owner: Owner) -> Self {
+        Charge { budget: budget.clone(), owner, bytes: 0 }
+    }
+
+    pub(crate) fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Records the object's actual size. This cannot fail, because the state already exists.
+    pub(crate) fn set(&mut self, bytes: u64) {
+        if bytes != self.bytes {
+            self.budget.usage.lock().change(&self.owner, std::mem::replace(&mut self.bytes, bytes), bytes);
+        }
+    }
+
+    /// Lets `owner` add `added_bytes` to the object `resource`, unless it would then use more than `limit_bytes`. The
+    /// entire object is charged to `owner` from then on, so that one owner cannot use up the budget of another.
+    pub(crate) fn grow(
+        &mut self,
+        owner: &Owner,
+        resource: &str,
+        added_bytes: u64,
+        mut limit_bytes: u64,
+    ) -> Result<(), OverBudget> {
+        let mut usage = self.budget.usage.lock();
+        let taken_over = if *owner == self.owner { 0 } else { self.bytes };
+        let needed_bytes = usage.by_owner.get(owner).unwrap_or(&0) + taken_over + added_bytes;
+        if usage.total / MAX_FULL_BUDGETS > limit_bytes {
+            limit_bytes /= CONTENDED_DIVISOR;
+        }
+        if needed_bytes > limit_bytes {
+            drop(usage);
+            return Err(self.budget.reject(owner, resource, needed_bytes, limit_bytes));
+        }
+        usage.change(&self.owner, self.bytes, 0);
+        (self.owner, self.bytes) = (owner.clone(), self.bytes + added_bytes);
+        usage.change(&self.owner, 0, self.bytes);
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: u64 = 6_400;
+
+    struct StoppedClock;
+
+    impl Clock for StoppedClock {
+        fn wall_ms(&self) -> i64 {
+            0
+        }
+
+        fn monotonic_ms(&self) -> u64 {
+            0
+        }
+    }
+
+    fn charge(budget: &Arc<Budget>, owner: &str, bytes: u64) -> Result<Charge, OverBudget> {
+        let mut charge = Charge::new(budget, Owner::default());
+        charge.grow(&owner.into(), "object", bytes, LIMIT).map(|()| charge)
+    }
+
+    #[test]
+    fn owner_that_grows_an_object_is_charged_for_all_of_it() {
+        let budget = Budget::new("limit", Arc::new(StoppedClock));
+        let mut shared = charge(&budget, "a", LIMIT - 1).expect("the object fits");
+        assert!(charge(&budget, "a", 2).is_err());
+        assert!(shared.grow(&"b".into(), "object", 2, LIMIT).is_err());
+        assert_eq!(shared.grow(&"b".into(), "object", 1, LIMIT), Ok(()));
+        assert!(charge(&budget, "a", LIMIT).is_ok() && charge(&budget, "b", 1).is_err());
+        drop(shared);
+        assert_eq!((budget.max_used_bytes(), budget.rejections.get()), (0, 3));
+    }
+
+    #[test]
+    fn many_owners_get_smaller_budgets() {
+        let budget = Budget::new("limit", Arc::new(StoppedClock));
+        let full: Vec<_> = (0..100).filter_map(|owner| charge(&budget, &owner.to_string(), LIMIT).ok()).collect();
+        assert_eq!(full.len(), 17);
+        assert!(charge(&budget, "small", LIMIT / CONTENDED_DIVISOR).is_ok());
+    }
+}
