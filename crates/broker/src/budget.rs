@@ -3,7 +3,7 @@
 //! A budget only does the accounting, logging and counting. Its user decides what the state costs, checks the budget
 //! before the state grows, and returns the error to the client.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use chronik_env::clock::Clock;
@@ -163,6 +163,46 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+/// A budget for many small objects that expire after the same time. Their charges are combined by creation time, so the
+/// objects need no reference to them.
+pub(crate) struct ExpiringBudget {
+    pub(crate) budget: Arc<Budget>,
+    /// The start of each period in monotonic milliseconds and the charges from that period, oldest first.
+    periods: Mutex<VecDeque<(u64, BTreeMap<Owner, Charge>)>>,
+}
+
+impl ExpiringBudget {
+    /// The number of periods that the lifetime of an object is divided into.
+    const PERIODS: u64 = 24;
+
+    pub(crate) fn new(setting: &'static str, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(ExpiringBudget { budget: Budget::new(setting, clock), periods: Mutex::default() })
+    }
+
+    /// Releases the charges of the periods that started at least `lifetime_ms` ago.
+    pub(crate) fn expire(&self, lifetime_ms: u64) {
+        let now_ms = self.budget.clock.monotonic_ms();
+        self.periods.lock().retain(|(start_ms, _)| now_ms.saturating_sub(*start_ms) < lifetime_ms);
+    }
+
+    /// Charges `bytes` to `owner` for about `lifetime_ms`, unless it would then use more than `limit_bytes`.
+    pub(crate) fn charge(
+        &self,
+        owner: &Owner,
+        resource: &str,
+        bytes: u64,
+        limit_bytes: u64,
+        lifetime_ms: u64,
+    ) -> Result<(), OverBudget> {
+        self.expire(lifetime_ms);
+        let (mut periods, now_ms) = (self.periods.lock(), self.budget.clock.monotonic_ms());
+        let current = periods.pop_back_if(|(start_ms, _)| now_ms - *start_ms <= lifetime_ms / Self::PERIODS);
+        let (_, charges) = periods.push_back_mut(current.unwrap_or((now_ms, BTreeMap::new())));
+        let charge = charges.entry(owner.clone()).or_insert_with(|| Charge::new(&self.budget, owner.clone()));
+        charge.grow(owner, resource, bytes, limit_bytes)
     }
 }
 

@@ -19,6 +19,7 @@ use tracing::{error, info};
 use crate::api::Api;
 use crate::audit::Audit;
 use crate::backpressure::{RequestMemory, ResponseMemory};
+use crate::budget::ExpiringBudget;
 use crate::cluster::{
     AdvertisedEndpoints, AuditTopicWriter, BrokerLifecycle, Peers, Reconciler, Registration, ReplicaFetchers,
     ReplicaRepairer, create_initial_topics, create_initial_users, publish_min_insync_replicas,
@@ -167,6 +168,7 @@ impl Broker {
         let reconciler =
             Reconciler::new(controller.clone(), settings.clone(), partitions.clone(), groups.clone(), fetchers);
         let advertised = Arc::new(AdvertisedEndpoints::new(env.clone(), settings.clone()));
+        let producer_budget = ExpiringBudget::new("producer.state.max.bytes.per.principal", env.clock.clone());
         let api = Api {
             data: data::Services {
                 env: env.clone(),
@@ -178,6 +180,7 @@ impl Broker {
                 fetch_sessions: fetch_sessions.clone(),
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
                 producer_ids: ProducerIds::new(controller.clone(), config.node_id, broker_epoch),
+                producer_budget: producer_budget.clone(),
                 responses: responses.clone(),
                 metrics: metrics.clone(),
             },
@@ -222,6 +225,7 @@ impl Broker {
             dir: dir.clone(),
             partitions: partitions.clone(),
             groups: groups.clone(),
+            producer_budget,
             fetch_sessions,
             connections,
             requests,

@@ -174,6 +174,8 @@ pub struct BrokerConfig {
     pub log_retention_check_interval_ms: u64,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
+    /// `producer.state.max.bytes.per.principal`
+    pub producer_budget_bytes: u64,
     /// Group coordinator settings.
     pub groups: GroupsConfig,
     /// Topics to create at startup if they do not exist (`KAFKA_CREATE_TOPICS`).
@@ -309,6 +311,7 @@ impl BrokerConfig {
             log_cleaner_dedupe_buffer_bytes: get_u64(settings, "log.cleaner.dedupe.buffer.size"),
             log_flush_offset_checkpoint_interval_ms: get_u64(settings, "log.flush.offset.checkpoint.interval.ms"),
             log_retention_check_interval_ms: get_u64(settings, "log.retention.check.interval.ms"),
+            producer_budget_bytes: get_u64(settings, "producer.state.max.bytes.per.principal"),
             producer_id_expiration_ms: settings.long("producer.id.expiration.ms"),
             groups: GroupsConfig::resolve(settings)?,
             initial_topics: Vec::new(),

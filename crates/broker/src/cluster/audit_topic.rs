@@ -137,8 +137,10 @@ impl AuditTopicWriter {
         let partition = self.partitions.open(topic, 0, Partitions::get_leader).await.map_err(ErrorCode::name)?;
         let rules = produce_rules(&self.settings.config(), &partition.config(), PRODUCE_VERSION);
         let batch = validate(batch, &rules, now_ms)?;
-        let appended =
-            self.partitions.append(&partition, batch, Acks::All, now_ms, Instant::now() + WRITE_TIMEOUT).await?;
+        let appended = self
+            .partitions
+            .append(&partition, batch, Acks::All, now_ms, Instant::now() + WRITE_TIMEOUT, &|| Ok(()))
+            .await?;
         if let Some(ack) = appended.ack {
             ack.await??;
         }

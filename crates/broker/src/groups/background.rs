@@ -21,8 +21,8 @@ use crate::time_slice::TimeSlice;
 const ASSIGNMENT_RETRY_BACKOFF_MS: i64 = 10_000;
 
 impl Groups {
-    /// Spawns the task that loads groups, runs their timers and expires offsets. When the broker stops, the task unloads
-    /// all groups.
+    /// Spawns the task that loads groups, runs their timers and expires offsets. When the broker stops, the task
+    /// unloads all groups.
     pub(crate) fn start(self: &Arc<Self>, mut stop: Stop) {
         let groups = self.clone();
         self.spawn(Box::pin(async move {

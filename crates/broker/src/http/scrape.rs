@@ -211,7 +211,10 @@ fn render_chronik_metrics(broker: &MonitoredBroker, snapshot: &Snapshot) -> Stri
 
 fn register_budgets(registry: &mut Registry, broker: &MonitoredBroker) {
     let (rejections, used) = (Family::<BudgetLabel, Counter>::default(), Family::<BudgetLabel, Gauge>::default());
-    for (budget, max_used_bytes) in broker.groups.budgets() {
+    broker.producer_budget.expire(broker.settings.config().producer_id_expiration_ms as u64);
+    let producers = &*broker.producer_budget.budget;
+    for (budget, max_used_bytes) in broker.groups.budgets().into_iter().chain([(producers, producers.max_used_bytes())])
+    {
         let label = BudgetLabel { setting: budget.setting };
         rejections.get_or_create(&label).inc_by(budget.rejections.get());
         used.get_or_create(&label).set(max_used_bytes as i64);

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::partition::Appended;
 use super::{Partition, Partitions, ProduceError};
+use crate::budget::OverBudget;
 
 /// The function by which [`Partitions::open`] looks up a partition: `get_leader` or `get_replica`.
 type Lookup = fn(&Partitions, &Topic, PartitionId) -> Result<Arc<Partition>, ErrorCode>;
@@ -65,16 +66,19 @@ impl Partitions {
         acks: Acks,
         now_ms: i64,
         deadline: Instant,
+        admit_producer: &(dyn Fn() -> Result<(), OverBudget> + Sync),
     ) -> Result<Appended, ProduceError> {
         if self.files.is_exhausted() {
             self.wait_for_descriptors(deadline).await?;
         }
         if partition.appended_bytes() > 0 {
-            return partition.append(batch, acks, now_ms);
+            return partition.append(batch, acks, now_ms, admit_producer);
         }
-        // The first append waits for fsyncs, because it marks the log as unclean and may create its directory.
+        // The first append waits for fsyncs, because it marks the log as unclean and may create its directory. Its
+        // producer is not charged, which exempts about one producer ID each time that the log is opened.
         let partition = partition.clone();
-        let appended = blocking_on(&*self.env.tasks, Pool::LogIo, move || partition.append(batch, acks, now_ms));
+        let appended =
+            blocking_on(&*self.env.tasks, Pool::LogIo, move || partition.append(batch, acks, now_ms, &|| Ok(())));
         appended.await.unwrap_or(Err(ProduceError::Closed))
     }
 

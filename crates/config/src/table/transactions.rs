@@ -1,9 +1,9 @@
 //! Broker settings for idempotent and transactional producers.
 
-use crate::key::ConfigType::{Boolean, Int, Short};
+use crate::key::ConfigType::{Boolean, Int, Long, Short};
 use crate::key::Importance::{High, Low};
 use crate::key::Key;
-use crate::key::SupportStatus::{Internal, Supported};
+use crate::key::SupportStatus::{Extension, Internal, Supported};
 use crate::key::UpdateMode::{ClusterWide, ReadOnly};
 use crate::key::Validator::{Any, AtLeast};
 
@@ -22,6 +22,11 @@ pub(super) const KEYS: &[Key] = &[
         "How long a partition keeps the state of an idempotent producer after the producer's last \
          write. Once the state has expired, the broker can no longer detect duplicates of that \
          producer's earlier batches.").is(Supported),
+    broker("producer.state.max.bytes.per.principal", Long, Some("268435456"), AtLeast(0), Low, ClusterWide,
+        "Maximum state of idempotent producers that one principal can create on one broker within \
+         `producer.id.expiration.ms`. Without authentication, the limit applies to each IP address. Each producer ID \
+         counts as 256 bytes for each partition that it writes to. At the limit, a producer's first batch for a \
+         partition gets `POLICY_VIOLATION`.").is(Extension),
     broker("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"),
         AtLeast(1), Low, ReadOnly,
         "How often the coordinator checks for timed-out transactions to abort."),

@@ -480,7 +480,7 @@ fn secrets_cannot_be_set_dynamically() {
 }
 
 /// A non-default value for every supported setting whose update mode is cluster-wide.
-const NON_DEFAULT_VALUES: [(&str, &str); 38] = [
+const NON_DEFAULT_VALUES: [(&str, &str); 39] = [
     ("broker.replacement.timeout.ms", "1"),
     ("compression.gzip.level", "9"),
     ("compression.type", "zstd"),
@@ -518,6 +518,7 @@ const NON_DEFAULT_VALUES: [(&str, &str); 38] = [
     ("min.insync.replicas", "2"),
     ("offset.commit.acks", "leader"),
     ("producer.id.expiration.ms", "1"),
+    ("producer.state.max.bytes.per.principal", "1"),
     ("unclean.leader.election.enable", "true"),
 ];
 

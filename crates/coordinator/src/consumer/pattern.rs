@@ -177,8 +177,8 @@ mod tests {
 
     #[test]
     fn random_patterns_match_like_the_regex_crate() {
-        const PARTS: &str = r"a b B - . \. | | * + ? {2} {0,2} {1,} ( ( ) ) (?i) (?-i) (?i: ^ $ \b \B \w \W \d [^a] [a-c]
-            [^[:upper:]] [\w&&[^b]] \p{Ll} \P{Lu} [^\PL] 1 é";
+        const PARTS: &str = r"a b B - . \. | | * + ? {2} {0,2} {1,} ( ( ) ) (?i) (?-i) (?i: ^ $ \b \B \w \W \d
+            [^a] [a-c] [^[:upper:]] [\w&&[^b]] \p{Ll} \P{Lu} [^\PL] 1 é";
         let (parts, mut rng) = (PARTS.split_whitespace().collect::<Vec<_>>(), Rng(1));
         let mut compared = 0;
         for _ in 0..600 {

@@ -91,8 +91,8 @@ impl Subscriptions {
     ///
     /// # Errors
     ///
-    /// Returns `INVALID_REGULAR_EXPRESSION` if the regex is invalid, its resolution has failed, or the group has reached
-    /// [`MAX_PATTERNS`].
+    /// Returns `INVALID_REGULAR_EXPRESSION` if the regex is invalid, its resolution has failed, or the group has
+    /// reached [`MAX_PATTERNS`].
     pub fn add(&mut self, pattern: &str) -> Result<(), ConsumerGroupError> {
         if let Some(matches) = self.patterns.get(pattern) {
             return matches.error.clone().map_or(Ok(()), Err);

@@ -39,8 +39,8 @@ impl CommittedOffset {
     }
 }
 
-/// Returns the bytes that a committed offset with this metadata is charged to its owner. Short metadata is free, so that
-/// a client whose metadata varies in length can overwrite its offsets when its budget is used up.
+/// Returns the bytes that a committed offset with this metadata is charged to its owner. Short metadata is free, so
+/// that a client whose metadata varies in length can overwrite its offsets when its budget is used up.
 pub fn offset_bytes(metadata: &str) -> u64 {
     64 + metadata.len().saturating_sub(32) as u64
 }

@@ -61,8 +61,8 @@ pub struct LocalOptions {
     pub snapshot_bytes: u64,
     /// The size in bytes at which a segment is rolled.
     pub segment_bytes: u32,
-    /// The maximum size of a record batch in bytes. It also limits the size of a metadata entry, to half this value on a
-    /// quorum member.
+    /// The maximum size of a record batch in bytes. It also limits the size of a metadata entry, to half this value on
+    /// a quorum member.
     pub max_batch_bytes: u32,
     /// The interval between the Raft leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,

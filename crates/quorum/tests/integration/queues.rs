@@ -46,7 +46,13 @@ async fn start_with_handling_time(step_ms: u64) -> ControllerHandle {
 fn empty_commit() -> Request {
     let commit = CommitOffsets { group_id: "g".to_owned(), topics: Vec::new(), retention_ms: None };
     let request = Box::new(Request::CommitOffsets(commit));
-    Request::CoordinatorWrite(CoordinatorWrite { broker_id: 1, since_offset: 0, responds_before_commit: true, request })
+    Request::CoordinatorWrite(CoordinatorWrite {
+        broker_id: 1,
+        since_offset: 0,
+        responds_before_commit: true,
+        limits: Default::default(),
+        request,
+    })
 }
 
 #[tokio::test]

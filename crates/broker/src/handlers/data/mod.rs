@@ -20,6 +20,7 @@ pub(crate) use self::fetch_session::FetchSessions;
 pub(crate) use self::producer_ids::ProducerIds;
 use super::RequestContext;
 use crate::backpressure::ResponseMemory;
+use crate::budget::ExpiringBudget;
 use crate::cluster::{AdvertisedEndpoints, Reconciler};
 use crate::metrics::Metrics;
 use crate::partitions::{Partitions, ReplicationThrottle};
@@ -39,6 +40,7 @@ pub(crate) struct Services {
     /// The leader-side replication throttle, which limits the bytes sent to followers.
     pub(crate) throttle: ReplicationThrottle,
     pub(crate) producer_ids: ProducerIds,
+    pub(crate) producer_budget: Arc<ExpiringBudget>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) metrics: Arc<Metrics>,
 }

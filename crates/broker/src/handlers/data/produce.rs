@@ -20,6 +20,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 
 use super::leadership::confirm_leadership;
 use super::{Context, current_leader};
+use crate::budget::OverBudget;
 use crate::handlers::text;
 use crate::partitions::{Partitions, ProduceError, produce_rules};
 use crate::quotas::QuotaType;
@@ -180,6 +181,14 @@ async fn append_all(
     appended
 }
 
+/// Charges the state of one more producer ID on a partition of `topic` to the client's budget.
+fn admit_producer(cx: &Context<'_>, topic: &str) -> Result<(), OverBudget> {
+    const PRODUCER_STATE_BYTES: u64 = 256;
+    let config = cx.broker.settings.config();
+    let (limit_bytes, lifetime_ms) = (config.producer_budget_bytes, config.producer_id_expiration_ms as u64);
+    cx.broker.producer_budget.charge(&cx.owner(), topic, PRODUCER_STATE_BYTES, limit_bytes, lifetime_ms)
+}
+
 async fn append_partition(
     cx: &Context<'_>,
     found: &Result<ResolvedTopic<'_>, ErrorCode>,
@@ -219,14 +228,16 @@ async fn append_partition(
     let count = batch.header.records_count;
     let is_replicated = topic.partition(index).is_some_and(|state| state.replicas().len() > 1);
     let epoch = partition.offsets().leader_epoch;
-    let appended = cx.in_order(partitions.append(&partition, batch, acks, now_ms, deadline)).await.map_err(|e| {
-        let is_unknown_topic_id =
-            e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
-        let rejection =
-            reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
-        let needs_leader_check = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
-        ProduceRejection { leadership: needs_leader_check.then_some((partition.key, epoch)), ..rejection }
-    })?;
+    let admit = || admit_producer(cx, topic.name());
+    let appended =
+        cx.in_order(partitions.append(&partition, batch, acks, now_ms, deadline, &admit)).await.map_err(|e| {
+            let is_unknown_topic_id =
+                e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
+            let rejection =
+                reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
+            let needs_leader_check = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
+            ProduceRejection { leadership: needs_leader_check.then_some((partition.key, epoch)), ..rejection }
+        })?;
     cx.broker.metrics.record_produce(count as u64, size as u64);
     partition.traffic().record_produce(count as u64, size as u64);
     let response = PartitionProduceResponse::default()

@@ -17,6 +17,7 @@ use tracing::{debug, error};
 use super::delayed_produces::AckResult;
 use super::role::Role;
 use super::{Partition, State};
+use crate::budget::OverBudget;
 use crate::directory::Unwritable;
 use crate::fault_injection::{Fault, is_injected};
 
@@ -41,6 +42,8 @@ pub(crate) enum ProduceError {
     LargerThanSegment,
     #[error("{0}")]
     Sequence(SequenceError),
+    #[error("too many new producer IDs: {0}")]
+    TooManyProducers(OverBudget),
     #[error("{0}")]
     NotEnoughReplicas(NotEnoughReplicas),
     #[error("the records were appended, but the ISR shrank before they were acknowledged: {0}")]
@@ -59,6 +62,7 @@ impl ProduceError {
             ProduceError::LargerThanSegment => ErrorCode::RecordListTooLarge,
             ProduceError::Sequence(SequenceError::OutOfOrder { .. }) => ErrorCode::OutOfOrderSequenceNumber,
             ProduceError::Sequence(SequenceError::StaleEpoch { .. }) => ErrorCode::InvalidProducerEpoch,
+            ProduceError::TooManyProducers(_) => ErrorCode::PolicyViolation,
             ProduceError::NotEnoughReplicas(_) => ErrorCode::NotEnoughReplicas,
             ProduceError::NotEnoughReplicasAfterAppend(_) => ErrorCode::NotEnoughReplicasAfterAppend,
         }
@@ -109,12 +113,13 @@ impl State {
 
 impl Partition {
     /// Appends one validated batch without waiting for a flush or for replication. Await [`Appended::ack`] for the
-    /// acknowledgment.
+    /// acknowledgment. `admit_producer` is called if the batch would add a producer ID to the partition's state.
     pub(crate) fn append(
         self: &Arc<Self>,
         batch: ValidatedBatch,
         acks: Acks,
         now_ms: i64,
+        admit_producer: &dyn Fn() -> Result<(), OverBudget>,
     ) -> Result<Appended, ProduceError> {
         self.dir.health().check_writable()?;
         let mut state = self.state.lock();
@@ -131,6 +136,9 @@ impl Partition {
                 state.log.producers().check(&batch.header, now_ms).map_err(ProduceError::Sequence)?
         {
             return Ok(self.handle_duplicate(&mut state, base_offset, timestamp, &batch, acks));
+        }
+        if batch.header.has_producer_id() && state.log.producers().get(batch.header.producer_id).is_none() {
+            admit_producer().map_err(ProduceError::TooManyProducers)?;
         }
         self.mark_unclean(&mut state)?;
         let mut header = batch.header;

@@ -115,7 +115,7 @@ impl Fixture {
         let bytes = builder.build().expect("the batch builds");
         let header = BatchHeader::parse(&bytes).expect("the batch header parses");
         let batch = ValidatedBatch { header, body: bytes.slice(HEADER_LEN..), log_append_time_ms: -1 };
-        self.partition.append(batch, Acks::All, 0)
+        self.partition.append(batch, Acks::All, 0, &|| Ok(()))
     }
 }
 

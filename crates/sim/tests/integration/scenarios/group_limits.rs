@@ -1,4 +1,4 @@
-//! Tests of the limits on what clients can make the group coordinator keep and compute.
+//! Tests of the limits on what clients can make the group coordinator keep and compute, and on producer state.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_env::sim_disk::{CrashMode, SimDisk};
 use chronik_protocol::StrBytes;
+use chronik_protocol::builder::BatchBuilder;
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
@@ -13,7 +14,7 @@ use chronik_protocol::messages::{
 };
 use chronik_sim::standalone::simulate;
 
-use crate::scenarios::client::Client;
+use crate::scenarios::client::{Client, produce_request};
 use crate::scenarios::consumer::Consumer;
 use crate::scenarios::member::{MEMBER_ID_REQUIRED, Member};
 use crate::scenarios::three_nodes::{run_from_startup, until};
@@ -84,6 +85,27 @@ fn offsets_budget_survives_restart_and_allows_overwriting_and_deleting() {
         assert_eq!(a.committed("t").await.0, 2);
         assert_eq!(a.delete_group().await, 0);
         assert_eq!(c.commit("t", 1, "").await, 0);
+    });
+}
+
+#[test]
+fn producer_budget_rejects_only_new_producer_ids_until_older_ones_expire() {
+    let settings = [("producer.state.max.bytes.per.principal", "512"), ("producer.id.expiration.ms", "60000")];
+    simulate(&SimDisk::new(1), &settings, async |broker| {
+        let mut client = Client::connect(&broker).await;
+        client.create("t", &[]).await;
+        assert_eq!(client.produce("t", -1, "first").await.0, 0);
+        let mut produce = async |producer_id, sequence| {
+            let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);
+            batch.push(0, None, Some(b"value"), &[]);
+            let mut request = produce_request("t", -1, "");
+            request.topic_data[0].partition_data[0].records = batch.build().ok();
+            client.call(&request, 9).await.responses[0].partition_responses[0].error_code
+        };
+        assert_eq!([produce(1, 0).await, produce(2, 0).await, produce(3, 0).await], [0, 0, POLICY_VIOLATION]);
+        assert_eq!([produce(1, 1).await, produce(-1, -1).await], [0, 0]);
+        tokio::time::sleep(Duration::from_secs(61)).await;
+        assert_eq!(produce(3, 0).await, 0);
     });
 }
 

@@ -32,6 +32,7 @@ pub fn log_dir() -> PathBuf {
 /// Returns options with small segments, so that rolls and retention happen often.
 pub fn options(seed: u64) -> LogOptions {
     LogOptions {
+        oversized_batch_bytes: 0,
         max_leader_epoch: i32::MAX,
         segment_bytes: [4000, 5000, 8000, 40_000][(seed % 4) as usize],
         segment_ms: 500,
