@@ -96,7 +96,7 @@ impl Partitions {
     async fn wait_for_descriptors(self: &Arc<Self>, deadline: Instant) -> Result<(), ProduceError> {
         let mut interval = INITIAL_POLL_INTERVAL;
         while self.files.is_exhausted() {
-            self.dir.check_writable()?;
+            self.dir.health().check_writable()?;
             if Instant::now() >= deadline {
                 return Err(ProduceError::FlushBacklog);
             }
