@@ -1,7 +1,7 @@
 //! The audit log of administrative changes, denied operations and failed authentications.
 //!
 //! Each event is written to the broker log immediately. If the audit topic is enabled, the event is also queued here
-//! until `cluster/audit_topic.rs` appends it to `__audit`.
+//! until `audit_topic.rs` appends it to `__audit`.
 //!
 //! A client can trigger any number of rejections, so they are rate-limited: identical events are logged once per
 //! 10-second window, and no single principal and address can use up a window's budget.

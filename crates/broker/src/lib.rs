@@ -54,7 +54,15 @@ mod api;
 
 mod handlers;
 
-mod cluster;
+mod audit_topic;
+
+mod lifecycle;
+
+mod reconciler;
+
+mod replication;
+
+mod peers;
 
 mod groups;
 

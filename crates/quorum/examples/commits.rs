@@ -17,7 +17,7 @@ use chronik_metadata::request::{
 };
 use chronik_metadata::{Request, Response};
 use chronik_protocol::types::TopicId;
-use chronik_quorum::raft::{OutgoingMessage, Peers};
+use chronik_quorum::log::raft::{OutgoingMessage, Peers};
 use chronik_quorum::{ControllerHandle, ControllerOptions, LocalOptions, OpenedLog, SubmitError};
 use chronik_storage::LastShutdown;
 use uuid::Uuid;

@@ -8,14 +8,14 @@
 //!
 //! - [`OpenedLog`] recovers the log from disk and starts it as a [`LocalLog`], which implements [`MetadataLog`].
 //! - [`run_controller`] and [`start`] start the controller task and return a [`ControllerHandle`].
-//! - [`formation`] decides whether a starting node bootstraps a cluster or joins one.
+//! - [`membership`] decides whether a starting node bootstraps a cluster or joins one.
 //!
 //! # Examples
 //!
 //! A node without metadata joins the cluster that a peer belongs to, and waits if the peer does not respond:
 //!
 //! ```
-//! use chronik_quorum::formation::{DiscoveryInfo, FormationAction, decide};
+//! use chronik_quorum::membership::{DiscoveryInfo, FormationAction, decide};
 //! use uuid::Uuid;
 //!
 //! let node = |id: u8, cluster_id: Option<&str>| DiscoveryInfo {
@@ -34,23 +34,13 @@
 //! assert!(matches!(action(None), FormationAction::Wait(_)));
 //! ```
 
-mod brokers;
-mod controller_loop;
-pub mod formation;
-mod forward;
-mod handle;
-mod inbox;
-pub mod local;
-mod log;
+mod controller;
+pub mod log;
+pub mod membership;
 mod metrics;
-mod published;
-pub mod raft;
-mod term;
 
-pub use controller_loop::run_controller;
-pub use forward::{Forward, Lane};
-pub use handle::{ControllerHandle, ControllerOptions, MemberState, SubmitError};
-pub use local::{LocalLog, LocalOptions, OpenError, OpenedLog};
+pub use controller::{ControllerHandle, ControllerOptions, Forward, Lane, MemberState, SubmitError, run_controller};
+pub use log::local::{LocalLog, LocalOptions, OpenError, OpenedLog};
 pub use log::{
     BarrierError, LeaderInfo, MemberProgress, MetadataLog, NotCommitted, Proposal, ProposeError, TransferError,
 };

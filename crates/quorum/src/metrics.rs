@@ -9,8 +9,8 @@ use chronik_protocol::types::LeaderEpoch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::forward::Lane;
-use crate::handle::SubmitError;
+use crate::controller::Lane;
+use crate::controller::SubmitError;
 use crate::log::LeaderInfo;
 
 /// The length of one [`Latency`] sample window, which matches Kafka's default.

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use chronik_protocol::peer::{self, Chunk, PeerRequest, PeerRequestType};
-use chronik_quorum::formation::{self, DiscoveryInfo, QuorumView};
+use chronik_quorum::membership::{self, DiscoveryInfo, QuorumView};
 
 use super::split_control;
 use crate::budget;
@@ -18,7 +18,7 @@ pub(super) fn run(input: &[u8]) {
         1 => responses(rest),
         2 => discovery(rest),
         3 => drop(Chunk::decode(Bytes::copy_from_slice(rest))),
-        _ => drop(formation::decode_join_response(rest)),
+        _ => drop(membership::decode_join_response(rest)),
     });
 }
 

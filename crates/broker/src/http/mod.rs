@@ -26,13 +26,13 @@ use self::exposition::Format;
 use self::snapshot::AppendTimes;
 use crate::backpressure::{RequestMemory, ResponseMemory};
 use crate::budget::ExpiringBudget;
-use crate::cluster::Reconciler;
 use crate::directory::DataDir;
 use crate::groups::Groups;
 use crate::handlers::data::FetchSessions;
 use crate::metrics::Metrics;
 use crate::network::{Connections, Network};
 use crate::partitions::Partitions;
+use crate::reconciler::Reconciler;
 use crate::settings::LiveSettings;
 use crate::state::SharedState;
 

@@ -33,9 +33,9 @@ use super::pipeline::{PendingResponse, Pipeline, scheduling_of};
 use super::placement::Thread;
 use crate::api::{self, Reply};
 use crate::authorization::is_node;
-use crate::cluster::NODE_CLIENT_ID;
 use crate::offload::offload;
 use crate::origin::Origin;
+use crate::peers::NODE_CLIENT_ID;
 use crate::state::{Session, SharedState};
 use crate::time_slice::{TimeSlice, defer_wake};
 

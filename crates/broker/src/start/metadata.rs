@@ -11,15 +11,16 @@ use chronik_metadata::request::Activate;
 use chronik_protocol::Uuid;
 use chronik_protocol::types::Offset;
 use chronik_quorum::{
-    ControllerHandle, ControllerOptions, Forward, LocalOptions, OpenedLog, formation, run_controller,
+    ControllerHandle, ControllerOptions, Forward, LocalOptions, OpenedLog, membership, run_controller,
 };
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use crate::authorization::locked_out_principal;
-use crate::cluster::{JoiningNode, Membership, Peers, quorum_address, resolve_membership};
 use crate::directory::{Checkpoints, DataDir, LogDirs};
 use crate::error::StartError;
+use crate::lifecycle::{JoiningNode, Membership, quorum_address, resolve_membership};
+use crate::peers::Peers;
 use crate::settings::metadata_limits;
 use crate::topics::META;
 
@@ -107,7 +108,7 @@ async fn wait_for_stable_controller(cluster_id: &str, peers: &Peers, seeds: &[Ho
         let mut since = Instant::now();
         while since.elapsed() < STABLE_CONTROLLER_PERIOD {
             sleep(DISCOVERY_INTERVAL).await;
-            if !formation::has_controller(cluster_id, &peers.discover(seeds).await) {
+            if !membership::has_controller(cluster_id, &peers.discover(seeds).await) {
                 since = Instant::now();
             }
         }

@@ -8,13 +8,13 @@ use chronik_env::Env;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::types::{BrokerId, PartitionId};
-use chronik_quorum::formation::{DiscoveryInfo, QuorumView};
-use chronik_quorum::raft::{LogPosition, SurvivingLog};
+use chronik_quorum::log::raft::{LogPosition, SurvivingLog};
+use chronik_quorum::membership::{DiscoveryInfo, QuorumView};
 use chronik_quorum::{LocalOptions, OpenError, OpenedLog};
 
-use crate::cluster::Peers;
 use crate::directory::{Checkpoints, DataDir, DataDirError};
 use crate::error::StartError;
+use crate::peers::Peers;
 use crate::topics::META;
 
 /// The reason why forced quorum recovery was refused or failed. Each message is a single line for the operator.

@@ -14,7 +14,7 @@ use chronik_metadata::Record;
 use chronik_metadata::entry::EntryError;
 use chronik_metadata::record::{FeatureLevel, QuorumMember, RecordError};
 use chronik_protocol::batch::{BatchHeader, HEADER_LEN, crc_of};
-use chronik_quorum::local::BatchError;
+use chronik_quorum::log::local::BatchError;
 use chronik_quorum::{LocalOptions, MetadataLog, OpenError, OpenedLog, ProposeError, TransferError};
 use chronik_storage::LastShutdown;
 

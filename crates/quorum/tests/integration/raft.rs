@@ -19,7 +19,7 @@ use chronik_metadata::Record;
 use chronik_metadata::record::{GroupMember, GroupRecord, QuorumMember};
 use chronik_metadata::request::{Activate, JoinQuorum, JoinedQuorum, StoreGroup};
 use chronik_protocol::types::BrokerId;
-use chronik_quorum::raft::{LogPosition, Peers, SurvivingLog};
+use chronik_quorum::log::raft::{LogPosition, Peers, SurvivingLog};
 use chronik_quorum::{
     ControllerHandle, ControllerOptions, ElectionCounts, Forward, Lane, LocalLog, LocalOptions, MetadataLog, OpenedLog,
     SubmitError, run_controller,

@@ -16,11 +16,11 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::Context;
-use crate::cluster::Stage;
 use crate::handlers::admin::{
     broker_loggers,
     resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
 };
+use crate::reconciler::Stage;
 
 /// The error code and message for a resource whose config changes were rejected.
 pub(super) type AlterConfigError = (ErrorCode, String);

@@ -7,8 +7,8 @@ use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use chronik_quorum::SubmitError;
 
 use super::Context;
-use crate::cluster::Stage;
 use crate::handlers::{QUOTA_EXCEEDED, TIMEOUT_NOT_POSITIVE, text, wire_name};
+use crate::reconciler::Stage;
 
 /// The first version that supports `THROTTLING_QUOTA_EXCEEDED` (KIP-599).
 const FIRST_WITH_STRICT_QUOTA: i16 = 5;

@@ -30,9 +30,10 @@ use chronik_quorum::ControllerHandle;
 use tokio::sync::Mutex;
 
 use super::RequestContext;
-use crate::cluster::{Peers, Reconciler};
 use crate::directory::DataDir;
 use crate::partitions::Partitions;
+use crate::peers::Peers;
+use crate::reconciler::Reconciler;
 use crate::settings::{LiveSettings, Loggers};
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;

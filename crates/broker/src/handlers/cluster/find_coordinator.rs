@@ -6,8 +6,8 @@ use chronik_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinat
 use tracing::warn;
 
 use super::Context;
-use crate::cluster::NodeEndpoint;
 use crate::handlers::text;
+use crate::lifecycle::NodeEndpoint;
 
 /// The first version that looks up multiple keys in one request (KIP-699).
 const FIRST_BATCHED: i16 = 4;

@@ -20,8 +20,8 @@ use chronik_quorum::ControllerHandle;
 
 pub(crate) use self::all_topics::AllTopicsCache;
 use super::RequestContext;
-use crate::cluster::AdvertisedEndpoints;
 use crate::directory::Identity;
+use crate::lifecycle::AdvertisedEndpoints;
 use crate::partitions::Partitions;
 use crate::settings::LiveSettings;
 

@@ -11,8 +11,8 @@ use chronik_protocol::messages::{BrokerId, ProduceResponse, fetch_response, prod
 use chronik_protocol::types::{LeaderEpoch, PartitionId, TopicId};
 
 use super::Context;
-use crate::cluster::NodeEndpoint;
 use crate::handlers::text;
+use crate::lifecycle::NodeEndpoint;
 
 /// The first Produce version whose error responses can name the current leader (KIP-951).
 const FIRST_PRODUCE_WITH_HINTS: i16 = 10;

@@ -14,8 +14,8 @@ use tracing::warn;
 
 use super::Context;
 use super::leadership::{Leadership, confirm_leadership};
-use crate::cluster::Stage;
 use crate::partitions::{Partition, Partitions};
+use crate::reconciler::Stage;
 use crate::topics::{self, ResolvedTopic};
 
 /// The special offset that deletes all records below the high watermark.

@@ -21,9 +21,10 @@ pub(crate) use self::producer_ids::ProducerIds;
 use super::RequestContext;
 use crate::backpressure::ResponseMemory;
 use crate::budget::ExpiringBudget;
-use crate::cluster::{AdvertisedEndpoints, Reconciler};
+use crate::lifecycle::AdvertisedEndpoints;
 use crate::metrics::Metrics;
 use crate::partitions::{Partitions, ReplicationThrottle};
+use crate::reconciler::Reconciler;
 use crate::settings::LiveSettings;
 
 pub(crate) type Context<'a> = RequestContext<'a, Services>;

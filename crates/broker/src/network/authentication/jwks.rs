@@ -19,8 +19,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::cluster::connect_to_host;
 use crate::error::StartError;
+use crate::peers::connect_to_host;
 use crate::stop::Stop;
 
 /// The minimum interval between JWKS loads, no matter how many tokens reference unknown keys.

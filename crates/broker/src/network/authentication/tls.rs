@@ -13,10 +13,10 @@ use chronik_tls::{AcceptedClient, ClientChain, HandshakeError, TlsServer};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::cluster::Peers;
 use crate::error::StartError;
 use crate::network::Network;
 use crate::origin::Origin;
+use crate::peers::Peers;
 
 /// The time limit for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use chronik_metadata::Image;
 use chronik_metadata::record::{Id, PartitionRecord, QuorumMember, Record, TopicRecord};
 use chronik_metadata::request::{Activate, CreateTopicResult, CreateTopics, NewTopic, RegisterBroker, TopicDefaults};
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
-use chronik_quorum::raft::{OutgoingMessage, Peers};
+use chronik_quorum::log::raft::{OutgoingMessage, Peers};
 use chronik_quorum::{
     ControllerHandle, ControllerOptions, LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal,
     StartError,

@@ -14,7 +14,7 @@ use chronik_metadata::{Image, Request};
 use chronik_protocol::Uuid;
 use chronik_protocol::peer::{Chunk, PeerRequest, PeerRequestType};
 use chronik_protocol::rng::Rng;
-use chronik_quorum::formation::DiscoveryInfo;
+use chronik_quorum::membership::DiscoveryInfo;
 use chronik_sim::cluster::PORT;
 use chronik_sim::script::Brokers;
 use serde::{Deserialize, Serialize};

@@ -1,0 +1,250 @@
+//! Replica fetchers, which copy records from partition leaders to this broker's follower replicas.
+//!
+//! There is one fetcher per leader broker. Each uses one connection and one in-flight Fetch request for all of its
+//! partitions, in an incremental fetch session (KIP-227).
+
+mod session;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_env::Env;
+use chronik_env::task::{Pool, blocking_on};
+use chronik_metadata::{Image, Partition};
+use chronik_protocol::messages::{FetchRequest, FetchResponse};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, PartitionKey};
+use chronik_quorum::ControllerHandle;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide};
+use crate::peers::Peers;
+use crate::peers::{Connection, FETCH_VERSION};
+use crate::settings::LiveSettings;
+use session::{PARTITION_BACKOFF, ReplicaFetchSession};
+
+/// Backoff after a failed fetch.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Initial fetch timeout, in addition to the request's maximum wait time. After a network fault, the timeout is the
+/// only way to detect a lost response. It doubles after each timeout, up to `MAX_FETCH_TIMEOUT`, so that a slow leader
+/// can still respond.
+const INITIAL_FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_FETCH_TIMEOUT: Duration = Duration::from_secs(16);
+
+/// The state of one of this broker's follower replicas, according to the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FollowerAssignment {
+    epoch: LeaderEpoch,
+    /// Whether this broker is in the partition's ISR.
+    in_sync: bool,
+    /// Whether this broker is in the ISR or the ELR, and so can be elected leader with its current log.
+    is_complete: bool,
+}
+
+/// The partitions to fetch from one leader.
+type FollowedPartitions = Arc<BTreeMap<PartitionKey, FollowerAssignment>>;
+
+/// Manager of the replica fetchers, one per leader broker.
+pub(crate) struct ReplicaFetchers {
+    env: Env,
+    settings: Arc<LiveSettings>,
+    controller: ControllerHandle,
+    partitions: Arc<Partitions>,
+    peers: Arc<Peers>,
+    throttle: Arc<ReplicationThrottle>,
+    by_leader: Mutex<BTreeMap<BrokerId, watch::Sender<FollowedPartitions>>>,
+}
+
+impl ReplicaFetchers {
+    pub(crate) fn new(
+        env: Env,
+        settings: Arc<LiveSettings>,
+        controller: ControllerHandle,
+        partitions: Arc<Partitions>,
+        peers: Arc<Peers>,
+    ) -> Self {
+        let throttle = Arc::new(ReplicationThrottle::new(ThrottleSide::Follower, settings.clone()));
+        ReplicaFetchers { env, settings, controller, partitions, peers, throttle, by_leader: Mutex::default() }
+    }
+
+    /// Starts, updates and stops fetchers for the partitions that differ between two images, so that each of this
+    /// broker's follower replicas fetches from its leader in `new_image`.
+    pub(crate) fn apply_changes(&self, old_image: &Image, new_image: &Image) {
+        let node_id = self.settings.node_id();
+        let is_followed =
+            |state: &&Partition| state.leader >= 0 && state.leader != node_id && state.has_replica_on(node_id);
+        let mut changes = BTreeMap::<BrokerId, BTreeMap<PartitionKey, Option<FollowerAssignment>>>::new();
+        for delta in new_image.changed_partitions(old_image) {
+            if let Some(old) = delta.old.filter(is_followed) {
+                changes.entry(old.leader).or_default().insert(delta.key, None);
+            }
+            if let Some(new) = delta.new.filter(is_followed) {
+                let (in_sync, is_complete) = (new.isr().contains(&node_id), new.is_in_isr_or_elr(node_id));
+                let assignment = FollowerAssignment { epoch: new.leader_epoch, in_sync, is_complete };
+                changes.entry(new.leader).or_default().insert(delta.key, Some(assignment));
+            }
+        }
+        let mut by_leader = self.by_leader.lock();
+        for (leader, changes) in changes {
+            let sender = by_leader.remove(&leader).unwrap_or_default();
+            // The in-flight fetch is interrupted only if the set of partitions or a leader epoch changes. The fetcher
+            // picks up ISR changes at its next fetch.
+            sender.send_if_modified(|followed| {
+                let followed = Arc::make_mut(followed);
+                changes.into_iter().fold(false, |has_changed, (key, new)| {
+                    let old = match new {
+                        Some(new) => followed.insert(key, new),
+                        None => followed.remove(&key),
+                    };
+                    has_changed || old.map(|old| old.epoch) != new.map(|new| new.epoch)
+                })
+            });
+            // Dropping the sender closes the channel to the leader's replica fetcher, which stops the fetcher.
+            if sender.borrow().is_empty() {
+                continue;
+            }
+            let followed = sender.is_closed().then(|| sender.subscribe());
+            by_leader.insert(leader, sender);
+            let Some(followed) = followed else { continue };
+            let fetcher = Fetcher {
+                env: self.env.clone(),
+                settings: self.settings.clone(),
+                controller: self.controller.clone(),
+                partitions: self.partitions.clone(),
+                peers: self.peers.clone(),
+                throttle: self.throttle.clone(),
+                leader,
+                followed,
+            };
+            self.env.tasks.spawn_on(leader as usize, Box::pin(fetcher.run()));
+        }
+    }
+
+    /// Stops all fetchers.
+    pub(crate) fn stop(&self) {
+        self.by_leader.lock().clear();
+    }
+}
+
+struct Fetcher {
+    env: Env,
+    settings: Arc<LiveSettings>,
+    controller: ControllerHandle,
+    partitions: Arc<Partitions>,
+    peers: Arc<Peers>,
+    throttle: Arc<ReplicationThrottle>,
+    leader: BrokerId,
+    followed: watch::Receiver<FollowedPartitions>,
+}
+
+impl Fetcher {
+    async fn run(mut self) {
+        let (mut session, mut connection) = (ReplicaFetchSession::default(), None);
+        let (mut is_disconnected, mut fetch_timeout) = (false, INITIAL_FETCH_TIMEOUT);
+        while self.followed.has_changed().is_ok() {
+            let followed = self.followed.borrow_and_update().clone();
+            session.set_assignment(&followed);
+            session = self.open_logs(session).await;
+            let mut assignments = self.followed.clone();
+            let fetched = tokio::select! {
+                biased;
+                // The wait ends only if the channel closes, which stops the fetcher.
+                _ = assignments.wait_for(|_| false) => return,
+                fetched = self.fetch(&mut connection, &mut session, fetch_timeout) => fetched,
+            };
+            match fetched {
+                Ok(response) => {
+                    fetch_timeout = INITIAL_FETCH_TIMEOUT;
+                    if std::mem::take(&mut is_disconnected) {
+                        info!(leader = self.leader, "resumed fetching from the leader");
+                    }
+                    session = self.process_response(session, response).await;
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut is_disconnected, true) {
+                        warn!(leader = self.leader, %error, "cannot fetch from the leader; retrying");
+                    }
+                    if error.kind() == io::ErrorKind::TimedOut {
+                        fetch_timeout = MAX_FETCH_TIMEOUT.min(2 * fetch_timeout);
+                    }
+                    connection = None;
+                    session.reset();
+                    sleep(RETRY_BACKOFF).await;
+                }
+            }
+        }
+    }
+
+    /// Opens the logs of the partitions that are due to be fetched and are not open yet.
+    async fn open_logs(&self, mut session: ReplicaFetchSession) -> ReplicaFetchSession {
+        if session.has_unopened_logs() {
+            let partitions = self.partitions.clone();
+            let open = move || {
+                session.open_logs(|key| partitions.get_follower(key));
+                session
+            };
+            return blocking_on(&*self.env.tasks, Pool::Replication, open).await.unwrap_or_default();
+        }
+        session
+    }
+
+    async fn fetch(
+        &self,
+        connection: &mut Option<Connection>,
+        session: &mut ReplicaFetchSession,
+        fetch_timeout: Duration,
+    ) -> io::Result<FetchResponse> {
+        let config = self.settings.config();
+        let node_id = self.settings.node_id();
+        let broker_epoch = self.controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
+        let request = session.build_request((node_id, broker_epoch), &config, &self.throttle);
+        if session.is_empty() {
+            sleep(PARTITION_BACKOFF).await;
+        }
+        let fetch_timeout = fetch_timeout + Duration::from_millis(request.max_wait_ms.max(0) as u64);
+        if connection.is_none() {
+            *connection = Some(self.peers.connect(self.leader).await?);
+        }
+        let Some(connection) = connection else { return Err(io::ErrorKind::NotConnected.into()) };
+        let fetch_id = connection.write_request(&request, FETCH_VERSION, fetch_timeout).await?;
+        let mut changes = self.followed.clone();
+        tokio::select! {
+            biased;
+            response = connection.read_response::<FetchRequest>(fetch_id, FETCH_VERSION, fetch_timeout) => return response,
+            _ = changes.changed() => {}
+        }
+        // The set of partitions has changed while the leader waits for records. A leader ends that wait as soon as the
+        // follower sends another request, so an empty fetch outside the session interrupts it.
+        let empty = FetchRequest::default().with_replica_state(request.replica_state).with_session_epoch(-1);
+        let empty_id = connection.write_request(&empty, FETCH_VERSION, INITIAL_FETCH_TIMEOUT).await?;
+        let response = connection.read_response::<FetchRequest>(fetch_id, FETCH_VERSION, INITIAL_FETCH_TIMEOUT).await?;
+        connection.read_response::<FetchRequest>(empty_id, FETCH_VERSION, INITIAL_FETCH_TIMEOUT).await?;
+        Ok(response)
+    }
+
+    /// Appends the fetched records and waits until they are flushed as `flush.mode` requires, because the next fetch
+    /// offset acknowledges them to the leader.
+    async fn process_response(&self, mut session: ReplicaFetchSession, response: FetchResponse) -> ReplicaFetchSession {
+        let (clock, topic_count) = (self.env.clock.clone(), response.responses.len());
+        let throttle = self.throttle.clone();
+        let apply = move || {
+            session.handle_response(response, clock.wall_ms(), &throttle);
+            session
+        };
+        match blocking_on(&*self.env.tasks, Pool::Replication, apply).await {
+            Some(session) => session,
+            None => {
+                warn!(
+                    leader = self.leader,
+                    topics = topic_count,
+                    "the task that appends fetched records panicked or was shut down; resetting the fetch session"
+                );
+                ReplicaFetchSession::default()
+            }
+        }
+    }
+}

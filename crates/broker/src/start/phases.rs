@@ -1,0 +1,307 @@
+//! The phases of startup, in the order in which [`super::Broker::start`] runs them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_config::{BrokerConfig, InitialTopic, Settings};
+use chronik_env::Env;
+use chronik_env::block::BlockPool;
+use chronik_env::task::blocking;
+use chronik_metadata::Image;
+use chronik_quorum::ControllerHandle;
+
+use super::metadata::{self, StartedMetadata};
+use crate::api::Api;
+use crate::audit::Audit;
+use crate::audit_topic::AuditTopicWriter;
+use crate::backpressure::{RequestMemory, ResponseMemory};
+use crate::budget::ExpiringBudget;
+use crate::directory::{Checkpoints, DataDir};
+use crate::error::StartError;
+use crate::groups::Groups;
+use crate::handlers::data::{FetchSessions, ProducerIds};
+use crate::handlers::{admin, cluster, data, group};
+use crate::http::{self, MonitoredBroker};
+use crate::lifecycle::{self, AdvertisedEndpoints, BrokerLifecycle, JoiningNode, Registration};
+use crate::maintenance::{self, MaintenanceContext};
+use crate::metrics::Metrics;
+use crate::network::{self, Connections, IdentityProviders, Network, NodeAccounts, StartupGate, TlsListeners};
+use crate::partitions::{self, Partitions, ReplicationThrottle, ThrottleSide};
+use crate::peers::Peers;
+use crate::quotas::ClientQuotas;
+use crate::reconciler::Reconciler;
+use crate::replication::{ReplicaFetchers, ReplicaRepairer};
+use crate::settings::{LiveSettings, Loggers};
+use crate::state::{Event, Phase, SharedState};
+use crate::stop::Stop;
+
+/// A node that owns its ports and its data directory, and answers other nodes, but has no metadata yet.
+pub(super) struct Node {
+    pub(super) network: Arc<Network>,
+    pub(super) dir: Arc<DataDir>,
+    checkpoints: Arc<Checkpoints>,
+    /// The bound addresses, in the order of the configured listeners.
+    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) http_address: Option<SocketAddr>,
+    http_state: http::HttpState,
+}
+
+/// The components of a registered broker.
+pub(super) struct Components {
+    pub(super) controller: ControllerHandle,
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) lifecycle: Arc<BrokerLifecycle>,
+    pub(super) api: Arc<Api>,
+    maintenance: Arc<MaintenanceContext>,
+    /// The metadata image whose settings were in effect when the components were created.
+    image: Arc<Image>,
+}
+
+/// Binds the listeners, locks the data directory and starts to accept connections.
+pub(super) async fn listen(
+    env: Env,
+    settings: Settings,
+    config: &BrokerConfig,
+    stop: Stop,
+) -> Result<Node, StartError> {
+    let tls = TlsListeners::load(&env, config)?;
+    let identity_providers = IdentityProviders::start(&env, config, &stop).await?;
+    let peers = Peers::new(&env, config)?;
+    let listeners = network::bind_all(&env, config).await?;
+    let http = network::bind_http(&env, config).await?;
+    let node_id = (config.node_id, config.is_node_id_set);
+    let dir = Arc::new(DataDir::open(env.clone(), &config.data_dir, node_id, config.cluster_id.as_deref())?);
+    let checkpoints = Arc::new(Checkpoints::open(dir.clone())?);
+    let settings = Arc::new(LiveSettings::new(settings, config.clone(), env.disk.clone()));
+    let network = Arc::new(Network {
+        tls,
+        state: SharedState::default(),
+        node_accounts: NodeAccounts::new(config, &env.random),
+        identity_providers,
+        audit: Arc::new(Audit::new(env.clock.clone(), settings.clone())),
+        api: StartupGate::default(),
+        peers,
+        quotas: Arc::new(ClientQuotas::new(config)),
+        requests: Arc::new(RequestMemory::new(config.queued_max_request_bytes)),
+        responses: Arc::new(ResponseMemory::default()),
+        connections: Arc::new(Connections::new(env.tasks.open_file_limit(), config)),
+        stop,
+        settings,
+        env,
+    });
+    let addresses = listeners.iter().map(|listener| listener.address).collect();
+    for listener in listeners {
+        network::accept(&network, listener);
+    }
+    network::spawn_certificate_reloader(&network);
+    let (http_address, http_state) = (http.as_ref().map(|(address, _)| *address), http::HttpState::default());
+    if let Some((_, listener)) = http {
+        http::serve(&network, &http_state, listener);
+    }
+    Ok(Node { network, dir, checkpoints, addresses, http_address, http_state })
+}
+
+impl Node {
+    /// Opens the metadata log, joins or forms a cluster, and registers with the controller. Also returns the broker
+    /// epoch.
+    pub(super) async fn join_cluster(&self, config: &BrokerConfig) -> Result<(StartedMetadata, i64), StartError> {
+        let Node { network, dir, checkpoints, addresses, .. } = self;
+        let registration = Registration::new(&network.env, config, dir.identity().directory_id, addresses);
+        let incarnation_id = registration.incarnation_id();
+        let started =
+            metadata::open(&network.env, config, dir, checkpoints, &network.peers, addresses, incarnation_id).await?;
+        network.settings.set_node_id(started.node.node_id);
+        let timeout = Duration::from_millis(config.initial_broker_registration_timeout_ms);
+        let broker_epoch = registration.register(started.node.node_id, &started.controller, timeout).await?;
+        Ok((started, broker_epoch))
+    }
+
+    /// Creates the broker's components and connects them to each other. It starts no tasks.
+    pub(super) fn assemble(
+        &self,
+        controller: ControllerHandle,
+        node: JoiningNode,
+        broker_epoch: i64,
+        loggers: Arc<dyn Loggers>,
+    ) -> Components {
+        let Node { network, dir, checkpoints, .. } = self;
+        let Network { env, settings, state, audit, peers, quotas, requests, responses, connections, stop, .. } =
+            &**network;
+        let image = controller.image();
+        settings.refresh(&image);
+        let config = settings.config();
+        dir.check_space(config.min_free_bytes);
+        let (checkpoints, pool) = (checkpoints.clone(), BlockPool::default());
+        let metrics = Arc::new(Metrics::default());
+        let fetch_sessions = Arc::new(FetchSessions::new(config.max_fetch_sessions, env.random.clone()));
+        // This lock is held while a blocking thread scans all logs for a request, so that such scans run one at a time.
+        let log_scan_lock = Arc::new(tokio::sync::Mutex::new(()));
+        let partitions =
+            Partitions::new(env.clone(), dir.clone(), checkpoints, settings.clone(), controller.clone(), pool);
+        let partitions = Arc::new(partitions);
+        let groups = Arc::new(Groups::new(env.clone(), controller.clone(), settings.clone()));
+        let fetchers =
+            ReplicaFetchers::new(env.clone(), settings.clone(), controller.clone(), partitions.clone(), peers.clone());
+        let reconciler =
+            Reconciler::new(controller.clone(), settings.clone(), partitions.clone(), groups.clone(), fetchers);
+        let advertised = Arc::new(AdvertisedEndpoints::new(env.clone(), settings.clone()));
+        let producer_budget = ExpiringBudget::new("producer.state.max.bytes.per.principal", env.clock.clone());
+        let api = Arc::new(Api {
+            data: data::Services {
+                env: env.clone(),
+                settings: settings.clone(),
+                controller: controller.clone(),
+                advertised: advertised.clone(),
+                reconciler: reconciler.clone(),
+                partitions: partitions.clone(),
+                fetch_sessions: fetch_sessions.clone(),
+                throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
+                producer_ids: ProducerIds::new(controller.clone(), config.node_id, broker_epoch),
+                producer_budget: producer_budget.clone(),
+                responses: responses.clone(),
+                metrics: metrics.clone(),
+            },
+            group: group::Services {
+                settings: settings.clone(),
+                controller: controller.clone(),
+                groups: groups.clone(),
+            },
+            cluster: cluster::Services {
+                env: env.clone(),
+                settings: settings.clone(),
+                controller: controller.clone(),
+                identity: dir.identity(),
+                advertised: advertised.clone(),
+                partitions: partitions.clone(),
+                all_topics: cluster::AllTopicsCache::default(),
+            },
+            admin: admin::Services {
+                env: env.clone(),
+                loggers,
+                peers: peers.clone(),
+                settings: settings.clone(),
+                controller: controller.clone(),
+                reconciler: reconciler.clone(),
+                dir: dir.clone(),
+                partitions: partitions.clone(),
+                config_lock: Arc::default(),
+                token_derivation_lock: Arc::default(),
+                log_dir_scan_lock: log_scan_lock.clone(),
+            },
+            audit: audit.clone(),
+            clock: env.clock.clone(),
+            controller: controller.clone(),
+            quotas: quotas.clone(),
+            metrics: metrics.clone(),
+        });
+        let monitored = Arc::new(MonitoredBroker {
+            env: env.clone(),
+            settings: settings.clone(),
+            controller: controller.clone(),
+            reconciler: reconciler.clone(),
+            dir: dir.clone(),
+            partitions: partitions.clone(),
+            groups: groups.clone(),
+            producer_budget: producer_budget.clone(),
+            fetch_sessions: fetch_sessions.clone(),
+            connections: connections.clone(),
+            requests: requests.clone(),
+            responses: responses.clone(),
+            metrics: metrics.clone(),
+            log_scan_lock: log_scan_lock.clone(),
+            state: state.clone(),
+            append_times: Default::default(),
+        });
+        // Nothing else sets the state of the HTTP server, so the call cannot fail.
+        let _ = self.http_state.set(monitored);
+        let maintenance = Arc::new(MaintenanceContext {
+            env: env.clone(),
+            settings: settings.clone(),
+            controller: controller.clone(),
+            dir: dir.clone(),
+            partitions: partitions.clone(),
+            audit: audit.clone(),
+            metrics,
+            stop: stop.clone(),
+        });
+        let lifecycle = Arc::new(BrokerLifecycle {
+            env: env.clone(),
+            controller: controller.clone(),
+            reconciler,
+            peers: peers.clone(),
+            node,
+            broker_epoch,
+            heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
+            dir: dir.clone(),
+            state: state.clone(),
+        });
+        Components { controller, partitions, lifecycle, api, maintenance, image }
+    }
+}
+
+impl Components {
+    /// Recovers the partition logs that were not closed cleanly. `is_behind` is [`StartedMetadata::is_behind`].
+    pub(super) async fn recover_logs(&self, env: &Env, is_behind: bool) -> Result<(), StartError> {
+        partitions::recover(env, &self.partitions, &self.controller, is_behind).await?;
+        if is_behind {
+            // The operator chose to start despite lost metadata log records. The log now ends before its saved recovery
+            // point, so a new recovery point is saved. Otherwise the next start would report the same loss again.
+            let partitions = self.partitions.clone();
+            blocking(&*env.tasks, move || partitions.checkpoint_metadata()).await;
+        }
+        Ok(())
+    }
+
+    /// Starts to apply metadata changes, to replicate and to send heartbeats, which gets the broker unfenced.
+    pub(super) fn start_tasks(&self, Network { env, settings, peers, stop, .. }: &Network) {
+        self.lifecycle.reconciler.start(&env.tasks, self.image.clone(), stop.clone());
+        self.api.group.groups.start(stop.clone());
+        let repairer = ReplicaRepairer {
+            env: env.clone(),
+            settings: settings.clone(),
+            controller: self.controller.clone(),
+            partitions: self.partitions.clone(),
+            peers: peers.clone(),
+        };
+        repairer.start(stop.clone());
+        maintenance::start_disk_check(&self.maintenance);
+        self.lifecycle.start(stop.clone());
+    }
+
+    /// Waits for the other nodes, and then stores the cluster's initial settings, users and topics.
+    /// `min_insync_replicas` is this node's `min.insync.replicas`, if it is set.
+    pub(super) async fn initialize_cluster(
+        &self,
+        Network { env, settings, .. }: &Network,
+        initial_topics: &[InitialTopic],
+        min_insync_replicas: Option<usize>,
+    ) -> Result<(), StartError> {
+        self.lifecycle.wait_for_cluster_formation().await;
+        let (controller, config) = (&self.controller, settings.config());
+        // In a cluster, creating the initial users and topics may have to wait for nodes that are still starting.
+        let is_standalone = controller.image().quorum().next().is_none();
+        let timeout =
+            Duration::from_millis(if is_standalone { 0 } else { config.initial_broker_registration_timeout_ms });
+        let sasl = config.listeners.iter().filter_map(|listener| listener.sasl.as_ref());
+        lifecycle::publish_min_insync_replicas(controller, config.node_id, min_insync_replicas).await;
+        lifecycle::create_initial_users(controller, sasl, &env.random, timeout).await?;
+        lifecycle::create_initial_topics(controller, initial_topics, settings, timeout).await
+    }
+
+    /// Serves the waiting client requests, starts the periodic tasks and reports readiness.
+    pub(super) fn serve_clients(&self, Network { env, settings, state, audit, api, peers, stop, .. }: &Network) {
+        api.open(self.api.clone());
+        let audit_topic = AuditTopicWriter {
+            env: env.clone(),
+            settings: settings.clone(),
+            controller: self.controller.clone(),
+            partitions: self.partitions.clone(),
+            peers: peers.clone(),
+            audit: audit.clone(),
+        };
+        audit_topic.start(stop.clone());
+        maintenance::start(&self.maintenance);
+        state.apply(Event::Enter(Phase::Running));
+    }
+}

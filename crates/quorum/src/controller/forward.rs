@@ -1,0 +1,233 @@
+//! Forwards requests, in order, to the active controller on another node.
+//!
+//! Requests and responses are encoded as MessagePack with field names, so that nodes running adjacent versions are
+//! compatible.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_env::net::BoxFuture;
+use chronik_metadata::error::HeartbeatError;
+use chronik_metadata::request::{BrokerHeartbeat, HeartbeatResponse, Request, Response};
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::handle::{ControllerHandle, RequestOrigin, SubmitError};
+use crate::log::{LeaderInfo, MetadataLog};
+
+/// The maximum time to wait for the controller's response, and then again for the local metadata image to catch up with
+/// it.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A class of requests to the controller. Each class has its own queue and its own connection for forwarding, so
+/// requests keep their order within a class and never wait behind those of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// The requests that brokers make for themselves, such as registrations and ISR changes.
+    Cluster,
+    /// Offset commits and changes of group state.
+    Groups,
+    /// The administrative requests of clients.
+    Admin,
+    /// Broker heartbeats and quorum status queries, which do not wait for a metadata commit.
+    Heartbeats,
+}
+
+impl Lane {
+    /// Returns the lane of a request that can change metadata, which is never [`Lane::Heartbeats`].
+    pub(crate) fn of(request: &Request) -> Lane {
+        match request {
+            Request::CoordinatorWrite(_) => Lane::Groups,
+            Request::ElectLeaders(_) | Request::ChangeLogStart(_) => Lane::Admin,
+            request if request.is_administrative() => Lane::Admin,
+            _ => Lane::Cluster,
+        }
+    }
+}
+
+/// The transport for sending requests to the controller on another node.
+pub trait Forward: Send + Sync + 'static {
+    /// Sends a request to node `to` at the time of the call, not when the future is first polled. Requests to the same
+    /// node on the same `lane` (an ordered channel) arrive in order, or are lost together.
+    ///
+    /// The future resolves to the encoded response. It fails with [`SubmitError::NotController`] if the request was
+    /// definitely not sent, and otherwise with [`SubmitError::OutcomeUnknown`].
+    fn forward(&self, to: BrokerId, lane: Lane, request: Bytes) -> BoxFuture<'static, Result<Bytes, SubmitError>>;
+}
+
+/// A request from another node to the active controller.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum ForwardedRequest {
+    Submit {
+        /// The epoch of the controller that the request is intended for. `None` if the sender is a joining node, which
+        /// does not know the epoch.
+        epoch: Option<LeaderEpoch>,
+        request: Request,
+    },
+    Heartbeat(BrokerHeartbeat),
+    /// A query for the quorum members' progress. See [`ControllerHandle::members`].
+    Members,
+}
+
+/// The controller's response to a forwarded request.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ForwardedResponse<T> {
+    /// The offset of the controller's metadata image at the time of the response, or -1 if it is irrelevant. The
+    /// forwarding node waits for its own image to reach this offset before it responds.
+    offset: Offset,
+    #[serde(rename = "outcome")]
+    pub result: Result<T, SubmitError>,
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec_named(value).expect("forwarded types are always serializable").into()
+}
+
+/// Returns the size of `request` when it is forwarded, or `None` if that exceeds `max_bytes`.
+pub(crate) fn encoded_len(request: &Request, max_bytes: usize) -> Option<usize> {
+    /// A writer that discards its input and fails after the given number of bytes.
+    struct Remaining(usize);
+
+    impl io::Write for Remaining {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 = self.0.checked_sub(bytes.len()).ok_or(io::ErrorKind::WriteZero)?;
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    let mut remaining = Remaining(max_bytes);
+    rmp_serde::encode::write_named(&mut remaining, request).ok().map(|()| max_bytes - remaining.0)
+}
+
+/// The maximum nesting depth of a message from another node, which prevents stack overflow during decoding. Valid
+/// requests use about a third of it.
+const MAX_DEPTH: usize = 64;
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+    decoder.set_max_depth(MAX_DEPTH);
+    T::deserialize(&mut decoder)
+}
+
+/// Waits for the response to a forwarded request, and then for the local metadata image to reflect it.
+///
+/// Returns [`SubmitError::OutcomeUnknown`] if either wait times out, or if the leader epoch changes from that of
+/// `target` before the response arrives.
+pub(crate) async fn await_response<T: DeserializeOwned>(
+    response: BoxFuture<'static, Result<Bytes, SubmitError>>,
+    target: LeaderInfo,
+    log: Arc<dyn MetadataLog>,
+) -> Result<T, SubmitError> {
+    let mut leader = log.subscribe_leader();
+    let response = tokio::select! {
+        biased;
+        response = response => response?,
+        _ = leader.wait_for(|leader| leader.epoch != target.epoch) => return Err(SubmitError::OutcomeUnknown),
+        () = sleep(FORWARD_TIMEOUT) => return Err(SubmitError::OutcomeUnknown),
+    };
+    let ForwardedResponse { offset, result } = decode(&response).map_err(|error| {
+        tracing::warn!(%error, "cannot decode the controller's response to a forwarded request; the outcome of the request is unknown");
+        SubmitError::OutcomeUnknown
+    })?;
+    // An error from `wait_for` is ignored. It means that the log has been dropped, so its metadata image is no longer
+    // read.
+    match timeout(FORWARD_TIMEOUT, log.subscribe().wait_for(|image| image.offset() >= offset)).await {
+        Ok(_) => result,
+        Err(_) => Err(SubmitError::OutcomeUnknown),
+    }
+}
+
+impl ForwardedRequest {
+    pub fn encode(&self) -> Bytes {
+        encode(self)
+    }
+
+    pub fn lane(&self) -> Lane {
+        match self {
+            ForwardedRequest::Submit { request, .. } => Lane::of(request),
+            ForwardedRequest::Heartbeat(_) | ForwardedRequest::Members => Lane::Heartbeats,
+        }
+    }
+}
+
+impl ControllerHandle {
+    /// Handles a request forwarded by another node. A request that changes metadata is queued during this call, so the
+    /// controller receives such requests in arrival order.
+    ///
+    /// The future resolves to the encoded response, which [`Forward::forward`] returns on the sending node. Returns
+    /// `None` if the request is malformed or is not allowed from another node.
+    pub fn serve(&self, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
+        let decoded = decode(request).inspect_err(|error| {
+            tracing::warn!(%error, "cannot decode a request forwarded by another node; rejecting it");
+        });
+        let log = Arc::clone(self.log());
+        match decoded.ok()? {
+            // Only winning an election makes a node the controller, so an `Activate` request from another node is
+            // rejected.
+            ForwardedRequest::Submit { request: Request::Activate(_), .. } => None,
+            ForwardedRequest::Submit { epoch, request } => {
+                let queued = self.send(request, RequestOrigin::Remote { epoch }, None);
+                Some(Box::pin(async move {
+                    let result: Result<Response, SubmitError> = queued.await.map_err(|error| match error {
+                        // This node's own metadata log has failed, so the sender must retry with the next
+                        // controller.
+                        SubmitError::Failed { .. } if log.has_failed() => SubmitError::NotController,
+                        error => error,
+                    });
+                    encode(&ForwardedResponse { offset: log.image().offset(), result })
+                }))
+            }
+            ForwardedRequest::Members => {
+                let controller = self.clone();
+                Some(Box::pin(async move {
+                    encode(&ForwardedResponse { offset: -1, result: controller.members_forwarded().await })
+                }))
+            }
+            ForwardedRequest::Heartbeat(heartbeat) => {
+                let controller = self.clone();
+                Some(Box::pin(async move {
+                    let result: Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError> =
+                        controller.heartbeat_forwarded(heartbeat).await;
+                    encode(&ForwardedResponse { offset: -1, result })
+                }))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::request::{CoordinatorWrite, RemoveGroups};
+
+    use super::*;
+
+    fn nested(depth: usize) -> Bytes {
+        let innermost = RemoveGroups { group_ids: vec!["g".to_owned()], only_without_offsets: false };
+        let wrap = |request, _| {
+            let request = Box::new(request);
+            Request::CoordinatorWrite(CoordinatorWrite {
+                broker_id: 1,
+                since_offset: 0,
+                responds_before_commit: false,
+                limits: Default::default(),
+                request,
+            })
+        };
+        let request = (0..depth).fold(Request::RemoveGroups(innermost), wrap);
+        ForwardedRequest::Submit { epoch: Some(1), request }.encode()
+    }
+
+    #[test]
+    fn deeply_nested_request_is_rejected_without_stack_overflow() {
+        assert!(decode::<ForwardedRequest>(&nested(1)).is_ok());
+        assert!(decode::<ForwardedRequest>(&nested(100)).is_err());
+    }
+}

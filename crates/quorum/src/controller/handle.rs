@@ -1,0 +1,434 @@
+//! The client side of the controller task: submits requests, returns their responses and exposes the metadata image.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_metadata::Image;
+use chronik_metadata::controller::ControllerConfig;
+use chronik_metadata::error::{
+    AclError, AllocateProducerIdsError, AlterPartitionError, AlterQuotasError, AlterScramError, ChangeLogStartError,
+    DelegationTokenError, GroupError, HeartbeatError, JoinQuorumError, LimitError, ReassignmentError,
+    RegisterBrokerError, UnregisterBrokerError, UpdateFeaturesError,
+};
+use chronik_metadata::image::Fingerprint;
+use chronik_metadata::record::{AclRecord, DelegationTokenRecord};
+use chronik_metadata::request::{
+    AllocateProducerIds, AlterPartition, AlterPartitionReassignments, AlterQuotas, AlterScramCredentials,
+    BrokerHeartbeat, ChangeDelegationToken, ChangeLogStart, CommitOffsets, CreateAcls, CreateDelegationToken,
+    CreatePartitions, CreatePartitionsResult, CreateTopicResult, CreateTopics, DeleteAcls, DeleteOffsets,
+    DeleteTopicResult, DeleteTopics, ElectLeaders, ElectedLeader, HeartbeatResponse, JoinQuorum, JoinedQuorum,
+    ProducerIdBlock, RaiseLeaderEpochs, RegisterBroker, RegisteredBroker, RemoveGroups, Request, Response, SetConfigs,
+    SetConfigsResult, StoreConsumerGroup, StoreGroup, UnregisterBroker, UpdateFeatures,
+};
+use chronik_protocol::error::ErrorCode;
+use chronik_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use chronik_storage::LogReader;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::forward::{self, Lane};
+use super::inbox::{Queues, Submission};
+use crate::log::{BarrierError, MetadataLog, ProposeError};
+
+/// The maximum time that an administrative request waits for an active controller. It is several times the duration of
+/// an election.
+const CONTROLLER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between attempts to reach the controller. Polling is needed because a failed controller is not reported
+/// until it times out.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The maximum time that a linearizable read waits for a majority of voters to confirm the commit offset and for the
+/// local metadata image to reach it.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum encoded size in bytes of one administrative request, and of all that a node has outstanding together.
+const MAX_ADMIN_BYTES: usize = 8 << 20;
+/// The size that a small administrative request counts as, which limits a node to 64 outstanding requests.
+const MIN_ADMIN_BYTES: usize = MAX_ADMIN_BYTES / 64;
+/// The maximum number of quorum status queries that a node has outstanding. They share a queue with the heartbeats.
+const MAX_STATUS_QUERIES: usize = 16;
+
+/// The configuration of the controller task.
+#[derive(Clone, Debug)]
+pub struct ControllerOptions {
+    /// The capacity of each of the controller's queues. Requests that do not fit fail with [`SubmitError::Busy`]. The
+    /// same limit applies separately to requests that have been processed and are waiting for a commit.
+    pub queue_limit: usize,
+    /// The limits and timeouts that the controller applies.
+    pub rules: ControllerConfig,
+}
+
+impl Default for ControllerOptions {
+    fn default() -> Self {
+        ControllerOptions { queue_limit: 4096, rules: ControllerConfig::default() }
+    }
+}
+
+/// The reason that a request to the controller produced no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum SubmitError {
+    /// The request was not processed because a queue is full. It can be retried.
+    #[error("the controller's request queue is full")]
+    Busy,
+    /// The request was not committed. It can be retried on the active controller.
+    #[error("this node is not the active controller")]
+    NotController,
+    /// The request may or may not have been committed. It can be retried.
+    #[error("the outcome of the request is unknown: it may or may not have been committed")]
+    OutcomeUnknown,
+    /// The request was not committed because disk space or file descriptors ran out. It can be retried once they are
+    /// available.
+    #[error("the metadata log is out of disk space or file descriptors: {reason}")]
+    #[serde(rename = "NoRoom")]
+    OutOfResources {
+        /// The underlying error message.
+        reason: String,
+    },
+    /// The request was not committed, either because the metadata log has failed permanently or because the entry is
+    /// too large.
+    #[error("cannot write to the metadata log: {reason}")]
+    Failed {
+        /// A description of the failure.
+        reason: String,
+    },
+    /// The request was not committed because the node is shutting down.
+    #[error("the controller is shutting down")]
+    Stopping,
+    /// The request was not processed because it would occupy the controller for too long.
+    #[error("the request is too large for the controller to process at once; split it into smaller requests")]
+    TooLarge,
+}
+
+impl SubmitError {
+    /// Returns the error for a request that this node cannot commit because it is not the active controller. If the
+    /// local log has failed, the error is not retriable, since this node can no longer follow any controller.
+    pub(crate) fn not_active(log: &dyn MetadataLog) -> Self {
+        if log.has_failed() {
+            SubmitError::Failed {
+                reason: "the metadata log has failed and accepts no more writes; see this node's earlier log messages \
+                     for the cause"
+                    .to_owned(),
+            }
+        } else {
+            SubmitError::NotController
+        }
+    }
+
+    /// Returns whether an immediate retry may succeed, on this node or on another controller.
+    pub fn is_retriable(&self) -> bool {
+        !matches!(self, SubmitError::Failed { .. } | SubmitError::OutOfResources { .. } | SubmitError::TooLarge)
+    }
+
+    /// Returns the corresponding Kafka error code. Clients treat all but `POLICY_VIOLATION` as retriable.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            SubmitError::Busy | SubmitError::OutcomeUnknown => ErrorCode::RequestTimedOut,
+            SubmitError::NotController | SubmitError::Stopping => ErrorCode::NotController,
+            SubmitError::OutOfResources { .. } | SubmitError::Failed { .. } => ErrorCode::KafkaStorageError,
+            SubmitError::TooLarge => ErrorCode::PolicyViolation,
+        }
+    }
+}
+
+impl From<ProposeError> for SubmitError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotController { .. } | ProposeError::Stale { .. } => SubmitError::NotController,
+            ProposeError::Busy => SubmitError::Busy,
+            ProposeError::OutcomeUnknown => SubmitError::OutcomeUnknown,
+            ProposeError::Closed => SubmitError::Stopping,
+            ProposeError::OutOfResources { reason } => SubmitError::OutOfResources { reason },
+            ProposeError::Failed { reason } => SubmitError::Failed { reason },
+            ProposeError::TooLarge { .. } => SubmitError::Failed { reason: error.to_string() },
+        }
+    }
+}
+
+/// The replication status of a quorum member, as seen by the active controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberState {
+    /// The member's ID in the quorum.
+    pub member_id: u64,
+    /// The member's broker ID.
+    pub node_id: BrokerId,
+    /// The log end offset that the member is known to have flushed.
+    pub log_end: Offset,
+    /// The time at which the member was last caught up, in milliseconds since the Unix epoch, or -1 if unknown. See
+    /// [`crate::MemberProgress::caught_up_ms`].
+    pub caught_up_ms: i64,
+    /// The metadata offset that the member's broker reported as applied in its last heartbeat. `None` if this
+    /// controller has received no heartbeat from it.
+    pub applied: Option<Offset>,
+    /// The offset and hash of the metadata image that the broker reported in its last heartbeat, if any.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+pub(crate) type Reply = oneshot::Sender<Result<Response, SubmitError>>;
+type HeartbeatResult = Result<Result<HeartbeatResponse, HeartbeatError>, SubmitError>;
+pub(crate) type HeartbeatReply = oneshot::Sender<HeartbeatResult>;
+
+/// The node that a request came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestOrigin {
+    /// The request came from this node. The controller of any epoch may process it.
+    Local,
+    /// The request came from another node and is addressed to the controller of `epoch`. A later controller must not
+    /// process it, because the sender has abandoned it by then and may have sent newer requests.
+    Remote { epoch: Option<LeaderEpoch> },
+}
+
+impl RequestOrigin {
+    /// Returns whether the controller of `epoch` may process the request.
+    pub fn accepts_epoch(self, epoch: LeaderEpoch) -> bool {
+        match self {
+            RequestOrigin::Local | RequestOrigin::Remote { epoch: None } => true,
+            RequestOrigin::Remote { epoch: Some(target_epoch) } => target_epoch == epoch,
+        }
+    }
+}
+
+/// A message that the controller task handles ahead of all queued requests, without waiting for the log.
+/// `is_forwarded` is true if the message came from another node.
+pub(crate) enum UrgentMessage {
+    Heartbeat { heartbeat: BrokerHeartbeat, reply: HeartbeatReply, is_forwarded: bool },
+    Members { reply: oneshot::Sender<Result<Vec<MemberState>, SubmitError>>, is_forwarded: bool },
+    Shutdown,
+}
+
+/// A handle for submitting requests to the controller and reading the metadata image. It is cheap to clone.
+#[derive(Clone)]
+pub struct ControllerHandle {
+    queues: Arc<Queues>,
+    urgent: mpsc::Sender<UrgentMessage>,
+    /// The bytes of administrative requests that this node may still submit before it has to wait.
+    admin_bytes: Arc<Semaphore>,
+    status_queries: Arc<Semaphore>,
+    log: Arc<dyn MetadataLog>,
+}
+
+impl ControllerHandle {
+    pub(crate) fn new(queues: Queues, urgent: mpsc::Sender<UrgentMessage>, log: Arc<dyn MetadataLog>) -> Self {
+        let [admin_bytes, status_queries] = [MAX_ADMIN_BYTES, MAX_STATUS_QUERIES].map(Semaphore::new).map(Arc::new);
+        ControllerHandle { queues: Arc::new(queues), urgent, admin_bytes, status_queries, log }
+    }
+
+    /// Returns the replication status of each quorum member from the active controller. The list is empty on a
+    /// standalone node.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds.
+    pub async fn members(&self) -> Result<Vec<MemberState>, SubmitError> {
+        let _permit = self.status_queries.acquire().await;
+        self.request_members(false).await
+    }
+
+    /// Handles a [`ControllerHandle::members`] request from another node, without forwarding it again.
+    pub(crate) async fn members_forwarded(&self) -> Result<Vec<MemberState>, SubmitError> {
+        self.request_members(true).await
+    }
+
+    async fn request_members(&self, is_forwarded: bool) -> Result<Vec<MemberState>, SubmitError> {
+        let (reply, response) = oneshot::channel();
+        self.urgent.try_send(UrgentMessage::Members { reply, is_forwarded }).map_err(queue_error)?;
+        response.await.unwrap_or(Err(SubmitError::Stopping))
+    }
+
+    /// Enqueues a request at the time of the call, behind all earlier requests of its [`Lane`]. The future resolves
+    /// when the request's records are committed and published. Dropping the future does not cancel the request.
+    pub fn queue(&self, request: Request) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
+        self.send(request, RequestOrigin::Local, None)
+    }
+
+    pub(crate) fn send(
+        &self,
+        request: Request,
+        origin: RequestOrigin,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> impl Future<Output = Result<Response, SubmitError>> + Send + use<> {
+        let (reply, response) = oneshot::channel();
+        let submission = Submission { request, reply, origin, queued_at: Instant::now(), permit };
+        let queued = self.queues.of(&submission.request).try_send(submission).map_err(queue_error);
+        async move {
+            queued?;
+            response.await.unwrap_or(Err(SubmitError::OutcomeUnknown))
+        }
+    }
+
+    /// Submits a request and waits until its records are committed and published. Dropping the future does not cancel
+    /// a request that has been queued.
+    ///
+    /// If there is no active controller, an [administrative](Request::is_administrative) request is retried for up to 5
+    /// seconds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the request was not committed or its outcome is unknown.
+    pub async fn submit(&self, request: Request) -> Result<Response, SubmitError> {
+        if Lane::of(&request) != Lane::Admin {
+            return self.queue(request).await;
+        }
+        let bytes = forward::encoded_len(&request, MAX_ADMIN_BYTES).filter(|_| !request.has_too_many_changes());
+        let bytes = bytes.ok_or(SubmitError::TooLarge)?.max(MIN_ADMIN_BYTES) as u32;
+        let timeout = if request.is_administrative() { CONTROLLER_WAIT_TIMEOUT } else { Duration::ZERO };
+        let deadline = Instant::now() + timeout;
+        loop {
+            let permit = Arc::clone(&self.admin_bytes).acquire_many_owned(bytes).await.ok();
+            match self.send(request.clone(), RequestOrigin::Local, permit).await {
+                // Retrying is safe because the request was definitely not committed.
+                Err(SubmitError::NotController) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+                response => return response,
+            }
+        }
+    }
+
+    /// Sends a [`BrokerHeartbeat`] to the active controller. The response does not wait for a commit, except while the
+    /// controller is activating or resigning.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SubmitError`] if the queue is full, the node is shutting down, or no active controller responds. The
+    /// inner error means that the controller rejected the heartbeat.
+    pub async fn heartbeat(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
+        self.send_heartbeat(heartbeat, false).await
+    }
+
+    /// Handles a broker heartbeat that another node forwarded to this one. It is never forwarded a second time.
+    pub(crate) async fn heartbeat_forwarded(&self, heartbeat: BrokerHeartbeat) -> HeartbeatResult {
+        self.send_heartbeat(heartbeat, true).await
+    }
+
+    async fn send_heartbeat(&self, heartbeat: BrokerHeartbeat, is_forwarded: bool) -> HeartbeatResult {
+        let (reply, response) = oneshot::channel();
+        self.urgent.try_send(UrgentMessage::Heartbeat { heartbeat, reply, is_forwarded }).map_err(queue_error)?;
+        response.await.unwrap_or(Err(SubmitError::Stopping))
+    }
+
+    /// Returns the latest committed metadata image without locking or waiting.
+    pub fn image(&self) -> Arc<Image> {
+        self.log.image()
+    }
+
+    /// Returns a receiver that is updated whenever a new metadata image is published.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Image>> {
+        self.log.subscribe()
+    }
+
+    /// Returns the node ID of the active controller, or `None` if this node knows of none.
+    pub fn controller(&self) -> Option<BrokerId> {
+        self.log.leader().controller
+    }
+
+    /// Waits until the local metadata image contains every change that was acknowledged on any node before this call.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BarrierError::NoController`] if no controller is known, and [`BarrierError::TimedOut`] after 5
+    /// seconds.
+    pub async fn catch_up(&self) -> Result<(), BarrierError> {
+        timeout(READ_BARRIER_TIMEOUT, self.log.read_barrier()).await.unwrap_or(Err(BarrierError::TimedOut)).map(drop)
+    }
+
+    /// Returns the metadata log.
+    pub fn log(&self) -> &Arc<dyn MetadataLog> {
+        &self.log
+    }
+
+    /// Returns a reader that serves the metadata log as the read-only topic `__meta`. Only offsets below
+    /// [`ControllerHandle::end_offset`] may be read.
+    pub fn reader(&self) -> LogReader {
+        self.log.reader()
+    }
+
+    /// Returns the high watermark of the metadata log, which is the last committed offset plus one. All entries below
+    /// it are durable.
+    pub fn end_offset(&self) -> Offset {
+        self.log.image().offset() + 1
+    }
+
+    /// Completes the pending requests, closes the metadata log and waits for the controller task to stop.
+    pub async fn shutdown(&self) {
+        // An error is ignored because it means that the controller task has already stopped.
+        let _ = self.urgent.send(UrgentMessage::Shutdown).await;
+        self.urgent.closed().await;
+    }
+}
+
+fn queue_error<T>(error: mpsc::error::TrySendError<T>) -> SubmitError {
+    match error {
+        mpsc::error::TrySendError::Full(_) => SubmitError::Busy,
+        mpsc::error::TrySendError::Closed(_) => SubmitError::Stopping,
+    }
+}
+
+/// Generates one method per request type, which submits the request and returns the matching response type.
+macro_rules! typed {
+    ($($(#[$doc:meta])* $method:ident($kind:ident) -> $response:ty;)*) => {
+        impl ControllerHandle {
+            $($(#[$doc])*
+            ///
+            /// # Errors
+            ///
+            /// Returns [`SubmitError`] if the request was not committed or its outcome is unknown.
+            pub async fn $method(&self, request: $kind) -> Result<$response, SubmitError> {
+                match self.submit(Request::$kind(request)).await? {
+                    Response::$kind(response) => Ok(response),
+                    other => unreachable!("the response type does not match the request: {other:?}"),
+                }
+            })*
+        }
+    };
+}
+
+typed! {
+    /// Creates topics; see [`CreateTopics`].
+    create_topics(CreateTopics) -> Vec<CreateTopicResult>;
+    /// Deletes topics and their associated metadata; see [`DeleteTopics`].
+    delete_topics(DeleteTopics) -> Vec<DeleteTopicResult>;
+    /// Adds partitions; see [`CreatePartitions`].
+    create_partitions(CreatePartitions) -> Vec<CreatePartitionsResult>;
+    /// Sets or deletes dynamic configs; see [`SetConfigs`].
+    set_configs(SetConfigs) -> Vec<SetConfigsResult>;
+    /// Registers a broker; see [`RegisterBroker`].
+    register_broker(RegisterBroker) -> Result<RegisteredBroker, RegisterBrokerError>;
+    /// Unregisters a broker; see [`UnregisterBroker`].
+    unregister_broker(UnregisterBroker) -> Result<(), UnregisterBrokerError>;
+    /// Allocates a block of producer IDs; see [`AllocateProducerIds`].
+    allocate_producer_ids(AllocateProducerIds) -> Result<ProducerIdBlock, AllocateProducerIdsError>;
+    /// Advances a partition's log start offset; see [`ChangeLogStart`].
+    change_log_start(ChangeLogStart) -> Result<Offset, ChangeLogStartError>;
+    /// Bumps partition leader epochs after a crash; see [`RaiseLeaderEpochs`].
+    raise_leader_epochs(RaiseLeaderEpochs) -> Result<u32, LimitError>;
+    /// Persists a generation of a classic group; see [`StoreGroup`].
+    store_group(StoreGroup) -> Result<(), GroupError>;
+    /// Persists changes to a consumer group (KIP-848); see [`StoreConsumerGroup`].
+    store_consumer_group(StoreConsumerGroup) -> Result<(), GroupError>;
+    /// Commits a group's offsets; see [`CommitOffsets`].
+    commit_offsets(CommitOffsets) -> Result<(), GroupError>;
+    /// Deletes groups and their committed offsets; see [`RemoveGroups`].
+    remove_groups(RemoveGroups) -> Result<(), GroupError>;
+    /// Deletes committed offsets from a group; see [`DeleteOffsets`].
+    delete_offsets(DeleteOffsets) -> Result<(), GroupError>;
+    /// Sets or removes client quotas; see [`AlterQuotas`].
+    alter_quotas(AlterQuotas) -> Vec<Result<(), AlterQuotasError>>;
+    /// Sets or deletes SCRAM credentials; see [`AlterScramCredentials`].
+    alter_scram_credentials(AlterScramCredentials) -> BTreeMap<String, Result<(), AlterScramError>>;
+    /// Creates a delegation token; see [`CreateDelegationToken`].
+    create_delegation_token(CreateDelegationToken) -> Result<DelegationTokenRecord, DelegationTokenError>;
+    /// Renews or expires a delegation token; see [`ChangeDelegationToken`].
+    change_delegation_token(ChangeDelegationToken) -> Result<i64, DelegationTokenError>;
+    /// Creates ACLs; see [`CreateAcls`].
+    create_acls(CreateAcls) -> Vec<Result<(), AclError>>;
+    /// Deletes ACLs; see [`DeleteAcls`].
+    delete_acls(DeleteAcls) -> Vec<Result<Vec<AclRecord>, AclError>>;
+    /// Updates feature levels; see [`UpdateFeatures`].
+    update_features(UpdateFeatures) -> Result<(), UpdateFeaturesError>;
+    /// Adds a node to the metadata quorum or updates its membership; see [`JoinQuorum`].
+    join_quorum(JoinQuorum) -> Result<JoinedQuorum, JoinQuorumError>;
+    /// Elects partition leaders; see [`ElectLeaders`].
+    elect_leaders(ElectLeaders) -> Vec<ElectedLeader>;
+    /// Starts or cancels partition reassignments; see [`AlterPartitionReassignments`].
+    alter_partition_reassignments(AlterPartitionReassignments) -> Vec<Result<(), ReassignmentError>>;
+    /// Changes the ISR of a partition; see [`AlterPartition`].
+    alter_partition(AlterPartition) -> Result<(), AlterPartitionError>;
+}

@@ -1,0 +1,14 @@
+//! The controller task, which runs the controller's state machine on the leader of the metadata log, and the handle
+//! through which any node sends requests to it.
+
+mod brokers;
+mod forward;
+mod handle;
+mod inbox;
+mod task;
+mod term;
+
+pub use forward::{Forward, Lane};
+pub(crate) use forward::{ForwardedRequest, ForwardedResponse, decode, encode};
+pub use handle::{ControllerHandle, ControllerOptions, MemberState, SubmitError};
+pub use task::run_controller;

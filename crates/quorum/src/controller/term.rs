@@ -1,0 +1,287 @@
+//! The active controller for one epoch. It batches its metadata changes into proposals to the metadata log and keeps
+//! one proposal in flight while the next accumulates. It responds to each request when the entries that the request
+//! depends on have committed.
+//!
+//! The controller applies its changes to a private metadata image and attaches that image to each proposal. When the
+//! proposal commits, the image is published to the rest of the node, so no record is applied twice and uncommitted
+//! state is never visible.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_env::Env;
+use chronik_env::net::BoxFuture;
+use chronik_metadata::controller::{Controller, Decision, TickResult};
+use chronik_metadata::record::QuorumMember;
+use chronik_metadata::request::{Activate, BrokerHeartbeat};
+use chronik_metadata::{Image, Record, Request, Response, entry};
+use chronik_protocol::types::LeaderEpoch;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::brokers;
+use super::forward::Lane;
+use super::handle::{ControllerOptions, HeartbeatReply, MemberState, Reply, SubmitError};
+use crate::StartError;
+use crate::log::{MetadataLog, NotCommitted, Proposal};
+
+/// The approximate maximum size of the entries in one proposal, in bytes.
+const MAX_PROPOSAL_BYTES: usize = 8 << 20;
+/// The delay before the controller retries its own writes after a failed proposal. On an active controller, a request
+/// or heartbeat can end the delay early.
+pub(crate) const PROPOSAL_RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The time in milliseconds without a Raft message from a node after which the controller considers its broker down. It
+/// is much shorter than the broker session timeout. Raft heartbeats are sent every 100 ms by default.
+const UNRESPONSIVE_TIMEOUT_MS: u64 = 1_500;
+
+type CommitResult = Result<(), NotCommitted>;
+
+/// A response that is delayed until the request's own entry, if any, and all earlier entries have committed.
+struct PendingResponse {
+    /// The number of the proposal's entries, counted from the first, that must commit before the response is sent.
+    required_entries: usize,
+    response: Response,
+    reply: Reply,
+}
+
+/// The proposal that the log is currently committing.
+struct InFlightProposal {
+    result: BoxFuture<'static, CommitResult>,
+    proposed_at: Instant,
+    entries: usize,
+    responses: Vec<PendingResponse>,
+}
+
+/// The state of this node's controller during one leader epoch.
+pub(crate) struct ActiveController {
+    env: Env,
+    log: Arc<dyn MetadataLog>,
+    epoch: LeaderEpoch,
+    controller: Controller,
+    in_flight: Option<InFlightProposal>,
+    /// The metadata log entries collected for the next write to the log.
+    entries: Vec<Vec<Record>>,
+    /// The responses that cannot be sent until the entries of the next proposal have committed.
+    responses: Vec<PendingResponse>,
+    bytes: usize,
+    /// The maximum number of pending responses.
+    limit: usize,
+    /// The monotonic time in milliseconds at which the controller's timer-driven work, such as fencing brokers, is next
+    /// due.
+    next_tick_ms: Option<u64>,
+    /// Whether the next proposal already contains an entry from the controller's timer-driven work, such as fencing a
+    /// broker. Only one is allowed, so that client requests do not queue behind many of them.
+    has_tick_entry: bool,
+    /// Whether the next proposal contains a quorum membership change. The log accepts one change at a time, so no
+    /// further requests are processed until this one has been proposed.
+    has_membership_change: bool,
+}
+
+impl ActiveController {
+    /// Creates a controller from the log's current image. The image is complete, because the log reports leadership
+    /// only after applying all earlier entries.
+    pub fn new(env: Env, log: Arc<dyn MetadataLog>, epoch: LeaderEpoch, options: &ControllerOptions) -> Self {
+        let image = Image::clone(&log.image());
+        ActiveController {
+            controller: Controller::new(env.random.next_u64(), epoch, image, options.rules.clone()),
+            next_tick_ms: Some(env.clock.monotonic_ms()),
+            env,
+            log,
+            epoch,
+            in_flight: None,
+            entries: Vec::new(),
+            responses: Vec::new(),
+            bytes: 0,
+            limit: options.queue_limit.max(1),
+            has_tick_entry: false,
+            has_membership_change: false,
+        }
+    }
+
+    /// Commits the first metadata log entry of this controller's epoch, which durably records the epoch. On failure the
+    /// controller must not process requests.
+    pub async fn activate(&mut self, activate: Activate) -> Result<(), StartError> {
+        let (reply, pending) = oneshot::channel();
+        self.handle_request(Request::Activate(activate), reply);
+        self.finish().await;
+        match pending.await.unwrap_or(Err(SubmitError::OutcomeUnknown))? {
+            Response::Activate(activated) => Ok(activated?),
+            other => unreachable!("the response type does not match the request: {other:?}"),
+        }
+    }
+
+    /// Returns whether another request of `lane` can be processed without first waiting for a commit. Clients cannot
+    /// use up the capacity for ISR changes, because [`Lane::Cluster`] has twice the limits.
+    pub fn has_capacity(&self, lane: Lane) -> bool {
+        let factor = if lane == Lane::Cluster { 2 } else { 1 };
+        let pending = self.responses.len() + self.in_flight.as_ref().map_or(0, |in_flight| in_flight.responses.len());
+        pending < self.limit * factor && self.bytes < MAX_PROPOSAL_BYTES * factor && !self.has_membership_change
+    }
+
+    pub fn handle_request(&mut self, request: Request, reply: Reply) {
+        let responds_before_commit = request.responds_before_commit();
+        let is_unclean = matches!(&request, Request::ElectLeaders(election) if election.unclean);
+        let Decision { records, response } = self.controller.handle(self.env.clock.wall_ms(), request);
+        if let (true, Response::ElectLeaders(elected)) = (is_unclean, &response) {
+            brokers::report_unclean_elections(elected, self.controller.pending_image(), self.log.metrics());
+        }
+        if self.controller.has_pending_work() {
+            self.next_tick_ms = Some(self.env.clock.monotonic_ms());
+        }
+        self.push(records);
+        if responds_before_commit {
+            return drop(reply.send(Ok(response)));
+        }
+        match &mut self.in_flight {
+            _ if !self.entries.is_empty() => {
+                self.responses.push(PendingResponse { required_entries: self.entries.len(), response, reply });
+            }
+            Some(in_flight) => {
+                in_flight.responses.push(PendingResponse { required_entries: in_flight.entries, response, reply })
+            }
+            None => drop(reply.send(Ok(response))),
+        }
+    }
+
+    fn push(&mut self, records: Vec<Record>) {
+        if !records.is_empty() {
+            self.has_membership_change |= matches!(records[0], Record::QuorumMember(_));
+            self.bytes += entry::encoded_len(&records);
+            self.entries.push(records);
+        }
+    }
+
+    /// Handles a broker heartbeat without waiting for the log. Heartbeats are queued instead while the controller is
+    /// activating or resigning.
+    pub fn heartbeat(&mut self, heartbeat: BrokerHeartbeat, reply: HeartbeatReply) {
+        let now_ms = self.env.clock.monotonic_ms();
+        let _ = reply.send(Ok(self.controller.heartbeat(now_ms, &self.log.image(), heartbeat)));
+        self.next_tick_ms = Some(now_ms);
+    }
+
+    /// Returns the replication status of each quorum member.
+    pub fn members(&self) -> Vec<MemberState> {
+        let (image, progress) = (self.log.image(), self.log.progress());
+        let state = |member: &QuorumMember| {
+            let QuorumMember { member_id, node_id, .. } = *member;
+            let heartbeat = self.controller.last_heartbeat(node_id);
+            let progress = progress.iter().find(|status| status.member_id == member_id);
+            let applied = heartbeat.map(|heartbeat| heartbeat.metadata_offset);
+            MemberState {
+                member_id,
+                node_id,
+                log_end: progress.map_or(0, |status| status.log_end),
+                caught_up_ms: progress.map_or(-1, |status| status.caught_up_ms),
+                applied,
+                fingerprint: heartbeat.and_then(|heartbeat| heartbeat.fingerprint),
+            }
+        };
+        image.quorum().map(state).collect()
+    }
+
+    /// Returns the time until the controller's timer-driven work is next due. Returns `None` if none is scheduled, or
+    /// if it must wait until the accumulated log entries have been proposed.
+    pub fn next_tick_in(&self) -> Option<Duration> {
+        let next_ms = self.next_tick_ms.filter(|_| !self.has_tick_entry && !self.has_membership_change)?;
+        Some(Duration::from_millis(next_ms.saturating_sub(self.env.clock.monotonic_ms())))
+    }
+
+    pub fn tick(&mut self) {
+        let now_ms = self.env.clock.monotonic_ms();
+        let (image, progress) = (self.log.image(), self.log.progress());
+        let unresponsive = progress
+            .iter()
+            .filter(|status| status.is_down || status.silent_ms >= UNRESPONSIVE_TIMEOUT_MS)
+            .map(|status| status.member_id);
+        let unresponsive: BTreeSet<_> = unresponsive.collect();
+        let members = image.quorum().filter(|member| unresponsive.contains(&member.member_id));
+        self.controller.set_unreachable_brokers(members.map(|member| member.node_id).collect());
+        self.controller.set_wall_clock(self.env.clock.wall_ms());
+        let TickResult { records, next_ms, unclean_elections } = self.controller.tick(now_ms);
+        brokers::report_unclean_elections(&unclean_elections, self.controller.pending_image(), self.log.metrics());
+        let silence_ms = |broker| self.controller.silence_ms(broker, now_ms);
+        brokers::report_changes(&records, &image, silence_ms, self.log.metrics());
+        self.has_tick_entry = !records.is_empty();
+        self.next_tick_ms = next_ms;
+        self.push(records);
+    }
+
+    /// Submits the collected metadata entries to the log as one proposal, unless an earlier proposal is still in
+    /// flight.
+    pub fn propose(&mut self) {
+        if self.in_flight.is_some() || self.entries.is_empty() {
+            return;
+        }
+        let image = Arc::new(Image::clone(self.controller.pending_image()));
+        let entries = std::mem::take(&mut self.entries);
+        self.bytes = 0;
+        (self.has_tick_entry, self.has_membership_change) = (false, false);
+        self.in_flight = Some(InFlightProposal {
+            proposed_at: Instant::now(),
+            entries: entries.len(),
+            responses: std::mem::take(&mut self.responses),
+            result: self.log.propose(Proposal { epoch: self.epoch, entries, image }),
+        });
+    }
+
+    /// Waits for the result of the in-flight proposal. Returns `None` immediately if there is none. This method is
+    /// cancel safe.
+    pub async fn wait_for_commit(&mut self) -> Option<CommitResult> {
+        Some((&mut self.in_flight.as_mut()?.result).await)
+    }
+
+    /// Sends the responses that waited for the in-flight proposal. If any of its entries failed, the entries collected
+    /// for the next proposal are discarded too, because they depend on the failed ones.
+    pub fn complete_proposal(&mut self, result: CommitResult) {
+        let Some(InFlightProposal { proposed_at, entries, responses, .. }) = self.in_flight.take() else { return };
+        let (committed, error) = match result {
+            Ok(()) => {
+                self.log.metrics().commit_latency.observe(proposed_at.elapsed());
+                (entries, None)
+            }
+            Err(NotCommitted { committed, error }) => (committed, Some(error)),
+        };
+        for PendingResponse { required_entries, response, reply } in responses {
+            let failed = error.as_ref().filter(|_| required_entries > committed);
+            // A send error is ignored because the caller may have stopped waiting.
+            let _ = reply.send(failed.map_or(Ok(response), |error| Err(error.clone().into())));
+        }
+        if let Some(error) = error {
+            tracing::warn!(%error, entries = entries - committed, "metadata entries were not confirmed as committed; failing the requests that depend on them");
+            self.reject_unproposed();
+            self.controller.reset(Image::clone(&self.log.image()));
+            self.next_tick_ms = Some(self.env.clock.monotonic_ms() + PROPOSAL_RETRY_BACKOFF.as_millis() as u64);
+        }
+    }
+
+    /// Discards the metadata changes that have not yet been proposed to the metadata log, and fails the requests that
+    /// made them. These changes are certain not to be committed.
+    fn reject_unproposed(&mut self) {
+        self.entries.clear();
+        self.bytes = 0;
+        (self.has_tick_entry, self.has_membership_change) = (false, false);
+        for pending in self.responses.drain(..) {
+            let _ = pending.reply.send(Err(SubmitError::not_active(&*self.log)));
+        }
+    }
+
+    /// Proposes all remaining entries and waits until every pending response has been sent.
+    pub async fn finish(&mut self) {
+        self.propose();
+        while let Some(result) = self.wait_for_commit().await {
+            self.complete_proposal(result);
+            self.propose();
+        }
+    }
+
+    /// Ends this controller after it has lost leadership. Requests that were not proposed are rejected, and the
+    /// in-flight proposal completes with the result that the log reports.
+    pub async fn resign(&mut self) {
+        self.reject_unproposed();
+        if let Some(result) = self.wait_for_commit().await {
+            self.complete_proposal(result);
+        }
+    }
+}

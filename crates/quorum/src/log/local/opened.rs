@@ -1,0 +1,214 @@
+//! Opens the metadata log and starts it in standalone or quorum mode.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use chronik_consensus::{MemberId, RestoredState};
+use chronik_env::Env;
+use chronik_env::fs::{Disk, OpenMode};
+use chronik_env::task::blocking;
+use chronik_metadata::Image;
+use chronik_metadata::record::QuorumMember;
+use chronik_protocol::types::{BrokerId, LeaderEpoch};
+use chronik_storage::{Log, RecoveryReport};
+use tokio::sync::mpsc;
+
+use super::standalone::{QuorumHandoff, StandaloneWriter};
+use super::{DIRECTORY, LocalLog, LocalOptions, LogLocation, MAX_QUEUED_INPUTS, OpenError, SinceSnapshot, replay};
+use crate::log::LeaderInfo;
+use crate::log::published::PublishedState;
+use crate::log::raft::{Driver, LogStorage, Membership, Peers, QuorumStateError, disk, quorum_state};
+
+/// The metadata log and its state after recovery.
+pub(crate) struct RecoveredLog {
+    pub log: Log,
+    /// The metadata image of all entries that are known to be committed.
+    pub image: Image,
+    pub since_snapshot: SinceSnapshot,
+    pub recovery: RecoveryReport,
+    /// The initial Raft state. `None` if the node was standalone, in which case every entry is committed.
+    pub restored: Option<RestoredState>,
+}
+
+/// A metadata log that has been opened and recovered but is not running yet.
+pub struct OpenedLog {
+    pub(crate) env: Env,
+    pub(crate) location: LogLocation,
+    options: LocalOptions,
+    pub(crate) recovered: RecoveredLog,
+}
+
+/// The maximum valid controller epoch. Each start or election uses one epoch, so a higher value indicates corruption.
+/// Accepting it could also exhaust the epochs available to future leaders.
+const MAX_EPOCH: LeaderEpoch = 1 << 30;
+
+/// Recovers the log and validates its epoch. Blocks on disk I/O.
+fn open(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
+    let recovered = recover(location, options, now_ms)?;
+    let epoch = recovered.image.epoch().max(recovered.log.latest_epoch());
+    if epoch > MAX_EPOCH {
+        return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch });
+    }
+    Ok(recovered)
+}
+
+fn recover(location: &LogLocation, options: &LocalOptions, now_ms: i64) -> Result<RecoveredLog, OpenError> {
+    let Some(vote) = quorum_state::read(&*location.disk, &location.dir)? else {
+        let recovered = replay::open(location, options, now_ms)?;
+        // A member of a multi-node quorum may have voted. Without its `quorum-state` file it could vote twice in the
+        // same epoch.
+        return match recovered.image.quorum().count() {
+            0 | 1 => Ok(recovered),
+            _ => Err(QuorumStateError::Missing(location.dir.clone()).into()),
+        };
+    };
+    disk::open(location, options, vote, now_ms)
+}
+
+impl OpenedLog {
+    /// Returns whether the data directory has neither a metadata snapshot nor a non-empty metadata log segment. Blocks
+    /// on disk I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Io`] if the directory or a segment cannot be read.
+    pub fn is_missing(disk: &dyn Disk, data_dir: &Path) -> Result<bool, OpenError> {
+        let dir = data_dir.join(DIRECTORY);
+        let is_missing = || {
+            let names = if disk.exists(&dir)? { disk.names(&dir)? } else { Vec::new() };
+            for name in names.iter().filter(|name| name.ends_with(".log")) {
+                if !disk.open(&dir.join(name), OpenMode::Read)?.is_empty()? {
+                    return Ok(false);
+                }
+            }
+            Ok(!names.iter().any(|name| name.contains(".checkpoint")))
+        };
+        is_missing().map_err(OpenError::io(&dir))
+    }
+
+    /// Makes the metadata log and its quarantined copy, which contain credentials, inaccessible to other users. Earlier
+    /// versions of Chronik and restored backups can leave them readable. A failure is logged.
+    pub fn make_private(disk: &dyn Disk, data_dir: &Path) {
+        for dir in [data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged"))] {
+            if let Err(error) = disk.make_private(&dir)
+                && error.kind() != std::io::ErrorKind::NotFound
+            {
+                tracing::warn!(dir = %dir.display(), %error,
+                    "cannot restrict the permissions of the metadata log, so other users may be able to read its \
+                     credentials; make this process's user the owner of the directory and its files");
+            }
+        }
+    }
+
+    /// Renames a corrupt metadata log directory to `__meta-0.damaged` and returns the new path. Any existing directory
+    /// with that name is deleted first. Blocks on disk I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Io`] if a file system operation fails.
+    pub fn quarantine(disk: &dyn Disk, data_dir: &Path) -> Result<PathBuf, OpenError> {
+        let (dir, quarantine_dir) = (data_dir.join(DIRECTORY), data_dir.join(format!("{DIRECTORY}.damaged")));
+        let move_dir = || {
+            if disk.exists(&quarantine_dir)? {
+                disk.remove_dir_all(&quarantine_dir)?;
+            }
+            disk.rename(&dir, &quarantine_dir)?;
+            disk.sync_dir(data_dir)
+        };
+        move_dir().map_err(OpenError::io(&dir))?;
+        Ok(quarantine_dir)
+    }
+
+    /// Opens and recovers the metadata log in `data_dir` on an I/O thread.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError`] if the log, its latest snapshot or the `quorum-state` file is unreadable, corrupt,
+    /// incomplete or in an unsupported format.
+    pub async fn open(env: &Env, data_dir: PathBuf, options: LocalOptions) -> Result<Self, OpenError> {
+        let location = LogLocation { disk: Arc::clone(&env.disk), dir: data_dir.join(DIRECTORY) };
+        let (job_location, job_options, now_ms) = (location.clone(), options.clone(), env.clock.wall_ms());
+        let recovered = blocking(&*env.tasks, move || open(&job_location, &job_options, now_ms)).await;
+        Ok(OpenedLog { env: env.clone(), location, options, recovered: recovered.ok_or(OpenError::Stopped)?? })
+    }
+
+    /// Returns the metadata image of all entries that are known to be committed.
+    pub fn image(&self) -> &Image {
+        &self.recovered.image
+    }
+
+    /// Returns the report of the log recovery, such as the number of bytes truncated.
+    pub fn recovery(&self) -> &RecoveryReport {
+        &self.recovered.recovery
+    }
+
+    /// Returns whether this node has ever been a quorum member, even if the metadata image does not list it as one.
+    pub fn had_quorum(&self) -> bool {
+        self.recovered.restored.is_some() || self.recovered.image.quorum().next().is_some()
+    }
+
+    /// Creates the `quorum-state` file unless it existed when the log was opened. The file durably marks this node as a
+    /// quorum member, so that it never bootstraps a new cluster from this log.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`OpenError::Io`] if the file cannot be written, and [`OpenError::Stopped`] if the I/O thread does not
+    /// complete the write.
+    pub async fn persist_quorum_state(&self) -> Result<(), OpenError> {
+        if self.recovered.restored.is_some() {
+            return Ok(());
+        }
+        let vote = disk::fully_committed_state(&self.recovered.image, self.recovered.log.latest_epoch()).vote;
+        let location = self.location.clone();
+        let written = blocking(&*self.env.tasks, move || disk::write_vote(&location, &vote)).await;
+        written.ok_or(OpenError::Stopped)?.map_err(OpenError::io(&self.location.dir))
+    }
+
+    /// Starts the log in standalone mode, with this node as the leader of a new epoch. The log switches to Raft, using
+    /// `peers` as its transport, once it records a quorum.
+    pub fn run_standalone(self, node_id: BrokerId, peers: Arc<dyn Peers>) -> Arc<LocalLog> {
+        let OpenedLog { env, location, options, recovered: RecoveredLog { mut log, image, since_snapshot, .. } } = self;
+        let epoch = image.epoch().max(log.latest_epoch()).max(0).saturating_add(1);
+        log.assign_epoch(epoch);
+        let leader = LeaderInfo { controller: Some(node_id), epoch, is_active_leader: true };
+        let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
+        let on_disk = LogStorage { location, log: Box::new(log), since_snapshot, snapshot: None };
+        let (commands, mut inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
+        let writer =
+            StandaloneWriter::new(env.clone(), on_disk, options.clone(), Arc::clone(&published), node_id, epoch);
+        let (tasks, task_published) = (Arc::clone(&env.tasks), Arc::clone(&published));
+        tasks.spawn_control(Box::pin(async move {
+            let Some(QuorumHandoff { member_id, on_disk, restored }) = writer.run(&mut inbox).await else { return };
+            let membership = Membership { member_id, known_members: Vec::new(), peers };
+            Driver::new(env, on_disk, options, membership, task_published, restored).run(inbox).await;
+        }));
+        Arc::new(LocalLog { published, commands })
+    }
+
+    /// Starts the log as the quorum member `member`. `known_members` lists members that may not appear in the local log
+    /// yet.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of [`OpenedLog::persist_quorum_state`] if the `quorum-state` file cannot be created.
+    pub async fn run(
+        self,
+        member: MemberId,
+        known_members: Vec<QuorumMember>,
+        peers: Arc<dyn Peers>,
+    ) -> Result<Arc<LocalLog>, OpenError> {
+        // Without the `quorum-state` file, a restart would treat uncommitted entries from the leader as committed.
+        self.persist_quorum_state().await?;
+        let OpenedLog { env, location, options, recovered: RecoveredLog { log, image, since_snapshot, restored, .. } } =
+            self;
+        let restored = restored.unwrap_or_else(|| disk::fully_committed_state(&image, log.latest_epoch()));
+        let leader = LeaderInfo { controller: None, epoch: restored.vote.epoch, is_active_leader: false };
+        let published = Arc::new(PublishedState::new(leader, Arc::new(image), log.reader()));
+        let (commands, inbox) = mpsc::channel(MAX_QUEUED_INPUTS);
+        let on_disk = LogStorage { location, log: Box::new(log), since_snapshot, snapshot: None };
+        let membership = Membership { member_id: member, known_members, peers };
+        let driver = Driver::new(env.clone(), on_disk, options, membership, Arc::clone(&published), restored);
+        env.tasks.spawn_control(Box::pin(driver.run(inbox)));
+        Ok(Arc::new(LocalLog { published, commands }))
+    }
+}

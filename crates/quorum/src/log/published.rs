@@ -1,0 +1,138 @@
+//! The state that the metadata log task publishes to its readers, in both standalone and quorum mode.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use chronik_metadata::Image;
+use chronik_metadata::image::Fingerprint;
+use chronik_storage::LogReader;
+use tokio::sync::watch;
+
+use crate::log::local::LogLocation;
+use crate::log::{LeaderInfo, MemberProgress};
+use crate::metrics::QuorumMetrics;
+
+/// The maximum time in milliseconds since a member's last message for it to count as responsive. It is longer than the
+/// heartbeat interval.
+const RESPONSIVE_WINDOW_MS: u64 = 500;
+
+pub(crate) struct PublishedState {
+    leader: watch::Sender<LeaderInfo>,
+    image: ArcSwap<Image>,
+    images: watch::Sender<Arc<Image>>,
+    /// The replication progress of each quorum member; see [`crate::MetadataLog::progress`].
+    progress: ArcSwap<Vec<MemberProgress>>,
+    /// The offset and hash of a recent metadata image; see [`crate::MetadataLog::fingerprint`].
+    fingerprint: ArcSwapOption<Fingerprint>,
+    failed: AtomicBool,
+    /// The lowest number of free bytes seen when a write failed on a full disk, or `u64::MAX` if no write has.
+    disk_full_free_bytes: AtomicU64,
+    reader: LogReader,
+    metrics: QuorumMetrics,
+}
+
+impl PublishedState {
+    pub fn new(leader: LeaderInfo, image: Arc<Image>, reader: LogReader) -> Self {
+        let metrics = QuorumMetrics::default();
+        metrics.record_leader(leader);
+        PublishedState {
+            leader: watch::Sender::new(leader),
+            image: ArcSwap::new(Arc::clone(&image)),
+            images: watch::Sender::new(image),
+            progress: ArcSwap::default(),
+            fingerprint: ArcSwapOption::empty(),
+            failed: AtomicBool::new(false),
+            disk_full_free_bytes: AtomicU64::new(u64::MAX),
+            reader,
+            metrics,
+        }
+    }
+
+    pub fn image(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Image>> {
+        self.images.subscribe()
+    }
+
+    pub fn subscribe_leader(&self) -> watch::Receiver<LeaderInfo> {
+        self.leader.subscribe()
+    }
+
+    pub fn reader(&self) -> LogReader {
+        self.reader.clone()
+    }
+
+    /// Makes `image` the latest committed metadata image and notifies subscribers.
+    pub fn publish(&self, image: Arc<Image>) {
+        self.image.store(Arc::clone(&image));
+        self.images.send_replace(image);
+    }
+
+    /// Publishes the current leader and returns the previous one.
+    pub fn set_leader(&self, leader: LeaderInfo) -> LeaderInfo {
+        let mut previous = leader;
+        self.leader.send_if_modified(|current| {
+            previous = std::mem::replace(current, leader);
+            previous != leader
+        });
+        if previous != leader {
+            self.metrics.record_leader(leader);
+        }
+        previous
+    }
+
+    /// Marks the log as failed and clears the leader, because a failed log can neither lead nor follow.
+    pub fn fail(&self) {
+        self.failed.store(true, Ordering::Release);
+        self.leader.send_modify(|leader| *leader = LeaderInfo { controller: None, is_active_leader: false, ..*leader });
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
+    pub fn metrics(&self) -> &QuorumMetrics {
+        &self.metrics
+    }
+
+    /// Publishes each quorum member's replication progress. A member counts as caught up if it is responsive and has
+    /// reached the highest log end offset that any member had at the previous call.
+    pub fn set_progress(&self, now_ms: i64, members: impl Iterator<Item = MemberProgress>) {
+        let last = self.progress.load();
+        let target_offset = last.iter().map(|member| member.log_end).max().unwrap_or(0);
+        let progress = members.map(|member| {
+            let is_caught_up = member.silent_ms <= RESPONSIVE_WINDOW_MS && member.log_end >= target_offset;
+            let previous =
+                last.iter().find(|previous| previous.member_id == member.member_id).filter(|_| !is_caught_up);
+            MemberProgress { caught_up_ms: previous.map_or(now_ms, |previous| previous.caught_up_ms), ..member }
+        });
+        self.progress.store(Arc::new(progress.collect()));
+    }
+
+    pub fn progress(&self) -> Vec<MemberProgress> {
+        self.progress.load().to_vec()
+    }
+
+    pub fn set_fingerprint(&self, fingerprint: Fingerprint) {
+        self.fingerprint.store(Some(Arc::new(fingerprint)));
+    }
+
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
+        self.fingerprint.load().as_deref().copied()
+    }
+
+    /// Records the free disk space immediately after a write failed on a full disk. Blocks on disk I/O.
+    pub fn record_disk_full(&self, location: &LogLocation) {
+        let free_bytes = location.disk.space(&location.dir).map_or(0, |space| space.free_bytes);
+        self.disk_full_free_bytes.fetch_min(free_bytes, Ordering::Relaxed);
+    }
+
+    /// Returns and resets the lowest free disk space seen when a write failed on a full disk; see
+    /// [`crate::MetadataLog::take_disk_full_free_bytes`].
+    pub fn take_disk_full_free_bytes(&self) -> Option<u64> {
+        Some(self.disk_full_free_bytes.swap(u64::MAX, Ordering::Relaxed)).filter(|free_bytes| *free_bytes != u64::MAX)
+    }
+}

@@ -1,0 +1,386 @@
+//! The on-disk log of a quorum member. Each entry is stored as its own batch so that the log can be truncated at any
+//! offset.
+
+use std::io;
+
+use bytes::Bytes;
+use chronik_consensus::{LogEntry, MemberChange, MemberId, RestoredState, Role, Snapshot, Vote, WriteBatch};
+use chronik_env::fs::{is_disk_full, is_resource_exhausted};
+use chronik_metadata::record::QuorumMember;
+use chronik_metadata::{Image, Record, entry};
+use chronik_protocol::batch::{BatchHeader, HEADER_LEN};
+use chronik_protocol::types::LeaderEpoch;
+use chronik_storage::{AppendError, ChangeError, Log};
+
+use super::{QuorumStateError, quorum_state};
+use crate::log::local::snapshots::{self, SnapshotId};
+use crate::log::local::{LocalOptions, LogLocation, OpenError, RecoveredLog, SinceSnapshot, batch, replay};
+
+/// The maximum size of one log read, in bytes.
+const READ_BYTES: usize = 1 << 20;
+
+/// The reason that writes could not be made durable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    /// Disk space (`is_full`) or file descriptors ran out. The same writes can be retried.
+    #[error("out of disk space or file descriptors")]
+    OutOfResources { is_full: bool },
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<io::Error> for StoreError {
+    fn from(error: io::Error) -> Self {
+        match is_resource_exhausted(&error) {
+            true => StoreError::OutOfResources { is_full: is_disk_full(&error) },
+            false => StoreError::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<ChangeError> for StoreError {
+    fn from(error: ChangeError) -> Self {
+        match error {
+            ChangeError::Io(error) => error.into(),
+            error => StoreError::Failed(error.to_string()),
+        }
+    }
+}
+
+/// Returns the quorum membership change in an entry, or `None` for an ordinary entry.
+pub(super) fn parse_change(value: &[u8]) -> Option<MemberChange> {
+    let records = is_membership_change(value).then(|| entry::decode(value).ok())??;
+    let Some(Record::QuorumMember(member)) = records.first() else { return None };
+    let role = match member.role {
+        QuorumMember::REMOVED => None,
+        QuorumMember::OBSERVER => Some(Role::Observer),
+        _ => Some(Role::Voter),
+    };
+    Some(MemberChange { member: member.member_id, role })
+}
+
+/// Returns whether the entry's first record is a `QuorumMember`. Only the record type is read, so that ordinary entries
+/// need not be decoded.
+fn is_membership_change(value: &[u8]) -> bool {
+    const LENGTH_PREFIX_BYTES: usize = 4;
+    let kind = value.get(1 + LENGTH_PREFIX_BYTES..1 + LENGTH_PREFIX_BYTES + 2);
+    value.first() == Some(&entry::FORMAT) && kind.is_some_and(|kind| kind == Record::QUORUM_MEMBER.to_be_bytes())
+}
+
+/// Returns the quorum members in `image` and their roles.
+pub(super) fn members(image: &Image) -> Vec<(MemberId, Role)> {
+    let role = |role| if role == QuorumMember::OBSERVER { Role::Observer } else { Role::Voter };
+    image.quorum().map(|member| (member.member_id, role(member.role))).collect()
+}
+
+/// Returns the initial Raft state for a log whose entries are all committed and applied to `image`.
+pub(crate) fn fully_committed_state(image: &Image, epoch: LeaderEpoch) -> RestoredState {
+    let offset = image.offset();
+    RestoredState {
+        vote: Vote { epoch, voted_for: None, commit_end: offset + 1 },
+        applied: offset,
+        members: members(image),
+        log_start: offset + 1,
+        prev_epoch: image.epoch(),
+        entries: Vec::new(),
+    }
+}
+
+/// Opens and recovers the log of a quorum member, and applies the entries that `vote` records as committed. Blocks on
+/// disk I/O.
+pub(crate) fn open(
+    location: &LogLocation,
+    options: &LocalOptions,
+    vote: Vote,
+    now_ms: i64,
+) -> Result<RecoveredLog, OpenError> {
+    let mut image = snapshots::load_latest(location)?.unwrap_or_default();
+    let (log_start, prev_epoch) = (image.offset() + 1, image.epoch());
+    let (log, recovery) = replay::open_checked(location, options, log_start, now_ms)?;
+    let end = log.log_end_offset();
+    let (mut entries, mut since_snapshot) = (Vec::new(), SinceSnapshot::default());
+    let mut next = log_start;
+    while next < end {
+        let mut bytes =
+            log.reader().read(next, READ_BYTES, true, end).map_err(|e| replay::read_error(location, next, e))?;
+        while !bytes.is_empty() {
+            let batch = batch::parse_first(&bytes).map_err(|e| replay::batch_error(location, next, e))?;
+            let epoch = batch.header.partition_leader_epoch;
+            let values = batch.values().map_err(|e| replay::batch_error(location, next, e))?;
+            entries.extend(values.into_iter().map(|(offset, value)| LogEntry {
+                offset,
+                epoch,
+                value: to_engine_value(value),
+            }));
+            next = batch.header.next_offset();
+            since_snapshot.bytes += batch.bytes.len() as u64;
+            bytes = bytes.slice(batch.bytes.len()..);
+        }
+    }
+    if vote.commit_end > end {
+        return Err(OpenError::BehindRecoveryPoint {
+            dir: location.dir.clone(),
+            log_end_offset: end,
+            recovery_point: vote.commit_end,
+        });
+    }
+    // A metadata log entry is corrupt if its leader epoch is higher than the epoch in the `quorum-state` file. Such an
+    // entry would let this node wrongly win elections. The batch checksum cannot detect this, because it does not cover
+    // the leader epoch.
+    if let Some(entry) = entries.iter().find(|entry| entry.epoch > vote.epoch) {
+        return Err(OpenError::InvalidEpoch { dir: location.dir.clone(), epoch: entry.epoch });
+    }
+    apply(location, &mut image, entries.iter().take_while(|entry| entry.offset < vote.commit_end))?;
+    since_snapshot.entries = (image.offset() + 1 - log_start) as u64;
+    let (applied, members) = (image.offset(), members(&image));
+    let restored = Some(RestoredState { vote, applied, members, log_start, prev_epoch, entries });
+    Ok(RecoveredLog { log, image, since_snapshot, recovery, restored })
+}
+
+/// Applies metadata log entries to `image`. They must start at the offset after the last one that `image` contains.
+pub(super) fn apply<'a>(
+    location: &LogLocation,
+    image: &mut Image,
+    entries: impl Iterator<Item = &'a LogEntry>,
+) -> Result<(), OpenError> {
+    for entry in entries {
+        let records = decode_entry(&entry.value).map_err(|error| {
+            replay::batch_error(location, entry.offset, batch::BatchError::Entry { offset: entry.offset, error })
+        })?;
+        image.apply(entry.offset, entry.epoch, &records);
+    }
+    Ok(())
+}
+
+/// Durably writes `vote` to the `quorum-state` file, creating the log directory if needed. Blocks on disk I/O.
+pub(crate) fn write_vote(location: &LogLocation, vote: &Vote) -> io::Result<()> {
+    location.disk.create_dir_all(&location.dir)?;
+    quorum_state::write(&*location.disk, &location.dir, vote)
+}
+
+/// Converts a stored log entry to the Raft engine's representation. The two differ only for an entry without records,
+/// such as a new leader's no-op, which the engine represents as empty bytes.
+fn to_engine_value(value: Bytes) -> Bytes {
+    if value[..] == [entry::FORMAT] { Bytes::new() } else { value }
+}
+
+/// Decodes the metadata records of an entry. An empty value has no records.
+pub(super) fn decode_entry(value: &[u8]) -> Result<Vec<Record>, entry::EntryError> {
+    if value.is_empty() { Ok(Vec::new()) } else { entry::decode(value) }
+}
+
+/// Writes the batches in order and flushes them. Blocks on disk I/O.
+pub(super) fn store(
+    location: &LogLocation,
+    log: &mut Log,
+    writes: &[WriteBatch],
+    now_ms: i64,
+) -> Result<(), StoreError> {
+    let vote = writes.iter().rev().find_map(|write| write.vote);
+    if let Some(vote) = vote.filter(|_| writes.iter().any(|write| !write.entries.is_empty())) {
+        persist_epoch(location, vote)?;
+    }
+    for write in writes {
+        if let Some(snapshot) = &write.snapshot {
+            install_snapshot(location, log, snapshot, now_ms)?;
+        }
+        append(log, &write.entries, now_ms)?;
+    }
+    log.checkpoint_epochs();
+    if let Some(ticket) = log.sync_ticket() {
+        ticket.run()?;
+        log.complete_sync(&ticket);
+    }
+    match vote {
+        Some(vote) => Ok(quorum_state::write(&*location.disk, &location.dir, &vote)?),
+        None => Ok(()),
+    }
+}
+
+/// Writes a new leader epoch to the `quorum-state` file before any log entry of that epoch, so that recovery can treat
+/// an entry with a higher epoch as corrupt. The file's commit offset is left unchanged, because the new entries are not
+/// durable yet.
+fn persist_epoch(location: &LogLocation, vote: Vote) -> Result<(), StoreError> {
+    let persisted = quorum_state::read(&*location.disk, &location.dir).map_err(|error| match error {
+        QuorumStateError::Io { error, .. } => error.into(),
+        error => StoreError::Failed(error.to_string()),
+    })?;
+    if persisted.is_none_or(|persisted| persisted.epoch < vote.epoch) {
+        let commit_end = persisted.unwrap_or_default().commit_end;
+        quorum_state::write(&*location.disk, &location.dir, &Vote { commit_end, ..vote })?;
+    }
+    Ok(())
+}
+
+fn append(log: &mut Log, entries: &[LogEntry], now_ms: i64) -> Result<(), StoreError> {
+    let Some(first) = entries.first() else { return Ok(()) };
+    if first.offset < log.log_end_offset() {
+        log.truncate_to(first.offset)?;
+    }
+    for LogEntry { offset, epoch, value } in entries {
+        let value = if value.is_empty() { &[entry::FORMAT][..] } else { &value[..] };
+        let bytes = batch::encode_values([value], *offset, *epoch, log.synced_offset(), now_ms).map_err(|e| {
+            StoreError::Failed(format!("a metadata entry of {} bytes is too large for a record batch", e.bytes))
+        })?;
+        let header = BatchHeader::parse(&bytes).expect("an encoded batch has a complete header");
+        log.append(&header, &bytes[HEADER_LEN..], now_ms).map_err(|error| match error {
+            AppendError::ResourceExhausted(error) => StoreError::OutOfResources { is_full: is_disk_full(&error) },
+            error => StoreError::Failed(error.to_string()),
+        })?;
+    }
+    Ok(())
+}
+
+/// Replaces the entire local log and all older snapshots with `snapshot`.
+fn install_snapshot(location: &LogLocation, log: &mut Log, snapshot: &Snapshot, now_ms: i64) -> Result<(), StoreError> {
+    let id = SnapshotId { end_offset: snapshot.offset + 1, epoch: snapshot.epoch };
+    snapshots::stage_received(location, id, &snapshot.bytes)?;
+    log.truncate_fully_and_start_at(id.end_offset, now_ms)?;
+    snapshots::promote_received(location, id)?;
+    Ok(snapshots::remove_older(location, id)?)
+}
+
+/// Closes the log and persists `vote`, which includes the commit offset. Blocks on disk I/O.
+pub(super) fn close(location: &LogLocation, log: &mut Log, vote: &Vote) -> Result<(), StoreError> {
+    log.close()?;
+    Ok(quorum_state::write(&*location.disk, &location.dir, vote)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Path, PathBuf};
+    use std::sync::Arc;
+
+    use chronik_env::fs::Disk;
+    use chronik_env::sim_disk::SimDisk;
+    use chronik_metadata::record::ProducerIds;
+    use chronik_metadata::snapshot;
+    use chronik_protocol::types::{LeaderEpoch, Offset};
+    use chronik_storage::LastShutdown;
+
+    use super::*;
+    use crate::log::local::LocalOptions;
+
+    const DIR: &str = "/data/__meta-0";
+
+    fn new_disk() -> SimDisk {
+        let disk = SimDisk::new(1);
+        disk.create_dir_all(Path::new(DIR)).expect("no disk fault is injected");
+        ["/", "/data"].iter().for_each(|dir| disk.sync_dir(Path::new(dir)).expect("no disk fault is injected"));
+        disk
+    }
+
+    fn location_on(disk: &SimDisk) -> LogLocation {
+        LogLocation { disk: Arc::new(disk.clone()), dir: PathBuf::from(DIR) }
+    }
+
+    fn reopen(disk: &SimDisk) -> RecoveredLog {
+        let options = LocalOptions { segment_bytes: 4096, ..LocalOptions::new(LastShutdown::Unclean) };
+        let location = location_on(disk);
+        let vote = quorum_state::read(&*location.disk, &location.dir)
+            .expect("the quorum-state file is valid")
+            .unwrap_or_default();
+        open(&location, &options, vote, 0).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    fn records(offset: Offset) -> Vec<Record> {
+        vec![Record::ProducerIds(ProducerIds { broker_id: 1, next_producer_id: offset + 1 })]
+    }
+
+    fn entries(offsets: std::ops::Range<Offset>, epoch: LeaderEpoch) -> Vec<LogEntry> {
+        let value = |offset| {
+            let mut value = Vec::new();
+            entry::encode_into(&records(offset), &mut value);
+            value.into()
+        };
+        offsets.map(|offset| LogEntry { offset, epoch, value: value(offset) }).collect()
+    }
+
+    fn write(entries: Vec<LogEntry>) -> WriteBatch {
+        let end = entries.last().map_or(0, |entry| entry.offset + 1);
+        let epoch = entries.last().map_or(0, |entry| entry.epoch);
+        WriteBatch { entries, vote: Some(Vote { epoch, voted_for: None, commit_end: end }), ..WriteBatch::default() }
+    }
+
+    #[test]
+    fn new_leader_overwrites_uncommitted_entries() {
+        let disk = new_disk();
+        let mut log = reopen(&disk).log;
+        let writes = [write(entries(0..10, 0)), write(entries(4..6, 1)), write(entries(6..7, 2))];
+        store(&location_on(&disk), &mut log, &writes, 0).expect("no disk fault is injected");
+        drop(log);
+        let RecoveredLog { image, restored, .. } = reopen(&disk);
+        let restored = restored.expect("a quorum member has Raft state");
+        let expected = [entries(0..4, 0), entries(4..6, 1), entries(6..7, 2)].concat();
+        assert_eq!(restored.entries, expected);
+        assert_eq!((restored.vote.epoch, image.offset(), image.next_producer_id()), (2, 6, 7));
+    }
+
+    /// A corrupt, too high epoch in the last log entry would let a node win elections. Recovery must check it even if
+    /// the entry is not known to be committed, as is usual after a crash.
+    #[test]
+    fn epoch_above_vote_is_corruption_and_never_caused_by_crash() {
+        let disk = new_disk();
+        let mut log = reopen(&disk).log;
+        store(&location_on(&disk), &mut log, &[write(entries(0..3, 0))], 0).expect("no disk fault is injected");
+        disk.record();
+        let vote = Vote { epoch: 4, voted_for: None, commit_end: 3 };
+        let next = WriteBatch { vote: Some(vote), ..write(entries(3..5, 4)) };
+        store(&location_on(&disk), &mut log, &[next], 0).expect("no disk fault is injected");
+        let history = disk.history();
+        let mut replay = history.replay();
+        while replay.step().is_some() {
+            replay.images(1, 6).for_each(|(_, crashed_disk)| drop(reopen(&crashed_disk)));
+        }
+
+        let corrupt = WriteBatch { vote: None, ..write(entries(5..6, 4 | 256)) };
+        store(&location_on(&disk), &mut log, &[corrupt], 0).expect("no disk fault is injected");
+        drop(log);
+        let opened = open(&location_on(&disk), &LocalOptions::new(LastShutdown::Unclean), vote, 0);
+        assert!(matches!(opened, Err(OpenError::InvalidEpoch { epoch: 260, .. })));
+    }
+
+    #[test]
+    fn crash_during_snapshot_install_leaves_old_or_new_log() {
+        let disk = new_disk();
+        let mut log = reopen(&disk).log;
+        store(&location_on(&disk), &mut log, &[write(entries(0..10, 0))], 0).expect("no disk fault is injected");
+
+        let mut image = Image::default();
+        (0..=50).for_each(|offset| image.apply(offset, 2, &records(offset)));
+        let member = QuorumMember { member_id: 7, role: 2, ..QuorumMember::default() };
+        image.apply(51, 2, &[Record::QuorumMember(member)]);
+        let bytes = snapshot::encode(&image).into();
+        let snapshot = Snapshot { offset: 51, epoch: 2, members: members(&image), bytes };
+        disk.record();
+        let writes = [WriteBatch { snapshot: Some(snapshot), ..write(Vec::new()) }, write(entries(52..55, 2))];
+        store(&location_on(&disk), &mut log, &writes, 0).expect("no disk fault is injected");
+        drop(log);
+
+        let history = disk.history();
+        let mut replay = history.replay();
+        let (mut old, mut new) = (0, 0);
+        loop {
+            for (crash_mode, crashed_disk) in replay.images(1, 6) {
+                let RecoveredLog { image, restored, .. } = reopen(&crashed_disk);
+                let restored = restored.expect("a quorum member has Raft state");
+                match restored.log_start {
+                    0 => {
+                        assert_eq!(restored.entries, entries(0..10, 0), "{crash_mode:?} at {}", replay.boundary());
+                        old += 1;
+                    }
+                    52 => {
+                        assert_eq!(image.quorum().count(), 1);
+                        assert!(entries(52..55, 2).starts_with(&restored.entries));
+                        new += 1;
+                    }
+                    other => panic!("{crash_mode:?} at {}: unexpected log start offset {other}", replay.boundary()),
+                }
+            }
+            if replay.step().is_none() {
+                break;
+            }
+        }
+        assert!(old > 10 && new > 10, "too few crash states: {old} with the old log, {new} with the new log");
+    }
+}

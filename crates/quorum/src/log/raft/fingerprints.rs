@@ -1,0 +1,94 @@
+//! Chooses the metadata images whose fingerprints (hashes) nodes compare to detect divergence.
+//!
+//! Nodes publish images at different offsets, so they need a common rule. A fingerprint is computed at every multiple
+//! of an interval, which grows with the size of the image to bound the cost, and for the latest image when the log is
+//! idle.
+
+use std::sync::Arc;
+
+use chronik_env::task::Tasks;
+use chronik_metadata::{Image, Record};
+use chronik_protocol::types::{LeaderEpoch, Offset};
+
+use crate::log::published::PublishedState;
+
+/// The minimum number of log entries between two periodic hashes of the metadata image.
+const MIN_INTERVAL: u64 = 1024;
+/// Scales how often the metadata image is hashed. The number of log entries between two hashes is about this value
+/// times the total number of partitions, consumer groups and committed offsets. Larger images are hashed less often
+/// because hashing reads the whole image.
+const ENTRIES_PER_ITEM: u64 = 4;
+/// The number of Raft ticks without a new log entry after which the latest metadata image is hashed.
+const IDLE_TICKS: u64 = 20;
+
+pub(super) struct Fingerprints {
+    /// The number of log entries between two hashes of the metadata image. It is a power of two, so that nodes with
+    /// different intervals still hash at some of the same offsets.
+    interval: u64,
+    /// The offset of the latest metadata image, and the Raft tick at which that offset was first seen. Used to detect
+    /// that the log is idle.
+    last_change: (Offset, u64),
+}
+
+impl Fingerprints {
+    pub fn new(image: &Image) -> Self {
+        Fingerprints { interval: interval(image), last_change: (image.offset(), 0) }
+    }
+
+    /// Returns the first log offset greater than `after` at which the metadata image is due to be hashed.
+    fn next_offset(&self, after: Offset) -> Offset {
+        let interval = self.interval as Offset;
+        (after / interval + 1) * interval
+    }
+
+    /// Hashes `image` for comparison with other nodes, if a hash is due at the offset of the log entry that was just
+    /// applied.
+    pub fn on_entry_applied(&mut self, image: &Image, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
+        if image.offset() == self.next_offset(image.offset() - 1) {
+            self.compute(image.clone(), tasks, published);
+        }
+    }
+
+    /// Handles the commit of `entries`, which this node proposed. If one of their offsets is due for a periodic hash,
+    /// hashes the metadata image at that offset. Nodes compare these hashes to detect divergence. `before` is the image
+    /// that precedes `entries`.
+    pub fn on_proposal_committed(
+        &mut self,
+        before: &Image,
+        epoch: LeaderEpoch,
+        entries: &[Vec<Record>],
+        tasks: &dyn Tasks,
+        published: &Arc<PublishedState>,
+    ) {
+        let (base, next) = (before.offset() + 1, self.next_offset(before.offset()));
+        if next >= base + entries.len() as Offset {
+            return;
+        }
+        let mut image = before.clone();
+        for (offset, records) in (base..=next).zip(entries) {
+            image.apply(offset, epoch, records);
+        }
+        self.compute(image, tasks, published);
+    }
+
+    /// Hashes the latest metadata image for comparison with other nodes, once it has been unchanged for `IDLE_TICKS`.
+    pub fn tick(&mut self, tick: u64, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
+        let image = published.image();
+        if image.offset() != self.last_change.0 {
+            self.last_change = (image.offset(), tick);
+        } else if tick - self.last_change.1 == IDLE_TICKS {
+            self.compute(Image::clone(&image), tasks, published);
+        }
+    }
+
+    fn compute(&mut self, image: Image, tasks: &dyn Tasks, published: &Arc<PublishedState>) {
+        self.interval = interval(&image);
+        let published = Arc::clone(published);
+        tasks.run_blocking(Box::new(move || published.set_fingerprint(image.fingerprint())));
+    }
+}
+
+fn interval(image: &Image) -> u64 {
+    let items = image.partition_count() + image.group_count() + image.committed_offset_count();
+    (items * ENTRIES_PER_ITEM).max(MIN_INTERVAL).next_power_of_two()
+}
