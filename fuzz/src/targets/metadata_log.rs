@@ -17,7 +17,7 @@ use chronik_env::task::{Job, Tasks};
 use chronik_metadata::record::{FeatureLevel, ProducerIds, QuorumMember};
 use chronik_metadata::{Image, Record, snapshot};
 use chronik_quorum::log::raft::{OutgoingMessage, Peers};
-use chronik_quorum::{LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal, local};
+use chronik_quorum::{LocalLog, LocalOptions, MetadataLog, OpenError, OpenedLog, Proposal, log::local};
 use chronik_storage::LastShutdown;
 use tokio::runtime::{Builder, Runtime};
 

@@ -16,7 +16,7 @@ const MEMBER_ID_REQUIRED: i16 = 79;
 fn join(group_id: &str) -> JoinGroupRequest {
     let protocol = join_group_request::JoinGroupRequestProtocol::default().with_name(text("range"));
     let request = JoinGroupRequest::default().with_group_id(GroupId(text(group_id))).with_protocols(vec![protocol]);
-    request.with_session_timeout_ms(600_000).with_protocol_type(text("consumer"))
+    request.with_session_timeout_ms(600_000).with_rebalance_timeout_ms(600_000).with_protocol_type(text("consumer"))
 }
 
 fn commit(group_id: &str, metadata_bytes: usize) -> OffsetCommitRequest {
