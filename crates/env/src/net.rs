@@ -46,6 +46,9 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
 /// An in-memory connection within one process.
 impl Stream for DuplexStream {}
 
+/// A function that closes a connection from any thread, even if the thread that serves the connection is blocked.
+pub type Closer = Box<dyn Fn() + Send>;
+
 /// An accepted connection. The thread that will serve it converts it into a [`Stream`].
 pub trait Incoming: Send {
     /// Returns the address of the remote peer.
@@ -56,6 +59,11 @@ pub trait Incoming: Send {
     /// connection is closed or the implementation cannot peek.
     fn peek<'a>(&'a mut self, _buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
         Box::pin(async { Ok(0) })
+    }
+    /// Returns a function that closes this connection and the stream that it becomes. By default, the function does
+    /// nothing, which suits an implementation whose threads never block.
+    fn closer(&self) -> Closer {
+        Box::new(|| {})
     }
     /// Registers the connection with the calling thread's runtime and returns it as a stream.
     ///

@@ -625,6 +625,7 @@ impl Connection {
             return PendingResponse::Ready(Reply::Close(reason).into());
         }
         self.is_node = true;
+        self.guard.remove_closer();
         let request = match request {
             Ok(request) => request,
             Err(e) => return PendingResponse::Ready(Reply::Close(e.to_string()).into()),

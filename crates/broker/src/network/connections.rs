@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_config::BrokerConfig;
+use chronik_env::net::Closer;
 use parking_lot::Mutex;
 
 use super::AuthRateLimiter;
@@ -27,6 +28,8 @@ const MAX_UNAUTHENTICATED: usize = 16_384;
 /// The connection counts of a broker, shared by all its listeners.
 pub(crate) struct Connections {
     counts: Mutex<ConnectionCounts>,
+    /// The functions that close the connections that are not known to be from nodes, by connection ID.
+    closers: Mutex<BTreeMap<u64, Closer>>,
     /// The last connection ID assigned. IDs start at 1.
     last_id: AtomicU64,
     /// The maximum number of connections that the file descriptor limit allows after descriptors are set aside for
@@ -71,6 +74,8 @@ pub(super) struct ConnectionAttempt {
 /// A guard that counts one connection against the limits until it is dropped.
 pub(super) struct ConnectionGuard {
     connections: Arc<Connections>,
+    /// The connection's key in [`Connections::closers`], if it has an entry there.
+    closer_id: Option<u64>,
     ip: IpAddr,
     listener: usize,
     is_inter_node: bool,
@@ -81,7 +86,7 @@ impl Connections {
     /// Creates the broker's connection counters, all at zero. `open_files` is the process's file descriptor limit.
     pub(crate) fn new(open_files: u64, config: &BrokerConfig) -> Self {
         let fd_budget = usize::try_from(connection_budget(open_files, config)).unwrap_or(usize::MAX);
-        Connections { counts: Mutex::default(), last_id: AtomicU64::new(0), fd_budget }
+        Connections { counts: Mutex::default(), closers: Mutex::default(), last_id: AtomicU64::new(0), fd_budget }
     }
 
     pub(crate) fn total(&self) -> usize {
@@ -147,7 +152,19 @@ impl Connections {
         *counts.by_ip.entry(ip).or_default() += 1;
         *counts.by_listener.entry(listener).or_default() += 1;
         counts.total += 1;
-        Ok(ConnectionGuard { connections: self.clone(), ip, listener, is_inter_node, is_unauthenticated })
+        Ok(ConnectionGuard {
+            connections: self.clone(),
+            closer_id: None,
+            ip,
+            listener,
+            is_inter_node,
+            is_unauthenticated,
+        })
+    }
+
+    /// Closes all client connections, without involving the threads that serve them.
+    pub(super) fn close_clients(&self) {
+        self.closers.lock().values().for_each(|close| close());
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -156,6 +173,19 @@ impl Connections {
 }
 
 impl ConnectionGuard {
+    /// Includes this connection in [`Connections::close_clients`].
+    pub(super) fn set_closer(&mut self, connection_id: u64, closer: Closer) {
+        self.connections.closers.lock().insert(connection_id, closer);
+        self.closer_id = Some(connection_id);
+    }
+
+    /// Excludes this connection from [`Connections::close_clients`].
+    pub(super) fn remove_closer(&mut self) {
+        if let Some(id) = self.closer_id.take() {
+            self.connections.closers.lock().remove(&id);
+        }
+    }
+
     pub(super) fn is_unauthenticated(&self) -> bool {
         self.is_unauthenticated
     }
@@ -172,6 +202,7 @@ impl ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
+        self.remove_closer();
         if self.is_unauthenticated {
             self.connections.counts.lock().rate_limiters[usize::from(self.is_inter_node)].charge(self.ip);
         }

@@ -24,11 +24,13 @@ use crate::origin::Origin;
 use crate::peers::Peers;
 use crate::quotas::ClientQuotas;
 use crate::settings::LiveSettings;
-use crate::state::SharedState;
+use crate::state::{Session, SharedState};
 use crate::stop::Stop;
 
 /// The delay before accepting again after an error such as "too many open files".
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The interval at which a broker that is fenced for its disk closes the client connections that are still open.
+const FORCED_CLOSE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A listener socket that is bound but not yet accepting connections.
 pub(crate) struct BoundListener {
@@ -124,6 +126,26 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
     }));
 }
 
+/// Spawns a task that closes client connections while the broker is fenced for its disk. A connection normally closes
+/// itself, but its worker may be blocked on the stalled disk or on a lock that another blocked thread holds.
+pub(crate) fn spawn_forced_closer(network: &Arc<Network>) {
+    let (shared, mut stop) = (network.clone(), network.stop.clone());
+    let close_while_fenced = async move {
+        loop {
+            shared.state.wait_for(|state| state.session == Session::FencedForDisk).await;
+            shared.connections.close_clients();
+            tokio::time::sleep(FORCED_CLOSE_INTERVAL).await;
+        }
+    };
+    network.env.tasks.spawn_control(Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = stop.wait() => {}
+            () = close_while_fenced => {}
+        }
+    }));
+}
+
 /// Records a new connection against the broker, listener and per-IP creation rate quotas (KIP-612). Returns the
 /// throttle time in milliseconds, or 0 if the connection is within all of them.
 fn throttle_ms(network: &Network, config: &BrokerConfig, attempt: ConnectionAttempt) -> i64 {
@@ -205,6 +227,7 @@ fn serve_on(
     mut guard: ConnectionGuard,
 ) {
     let (tasks, connection_id) = (network.env.tasks.clone(), origin.connection_id);
+    guard.set_closer(connection_id, incoming.closer());
     let served = async move {
         let stream = match incoming.into_stream() {
             Ok(stream) => stream,

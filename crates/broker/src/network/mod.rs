@@ -17,4 +17,4 @@ pub(crate) use authentication::{
 };
 pub(crate) use connections::Connections;
 pub(crate) use gate::StartupGate;
-pub(crate) use listener::{Network, accept, bind_all, bind_http};
+pub(crate) use listener::{Network, accept, bind_all, bind_http, spawn_forced_closer};

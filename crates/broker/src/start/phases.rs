@@ -95,6 +95,7 @@ pub(super) async fn listen(
         network::accept(&network, listener);
     }
     network::spawn_certificate_reloader(&network);
+    network::spawn_forced_closer(&network);
     let (http_address, http_state) = (http.as_ref().map(|(address, _)| *address), http::HttpState::default());
     if let Some((_, listener)) = http {
         http::serve(&network, &http_state, listener);

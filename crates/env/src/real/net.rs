@@ -1,21 +1,23 @@
 //! The [`Net`] implementation for TCP.
 
 use std::io;
-use std::net::SocketAddr;
-#[cfg(target_os = "linux")]
+use std::net::{Shutdown, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 #[cfg(target_os = "linux")]
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 #[cfg(target_os = "linux")]
 use tokio::io::Interest;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-#[cfg(target_os = "linux")]
 use crate::fs::FileSlice;
-use crate::net::{BoxFuture, Incoming, ListenOptions, Listener, Net, Stream};
+use crate::net::{BoxFuture, Closer, Incoming, ListenOptions, Listener, Net, Stream};
 
 /// The default maximum number of connections waiting to be accepted.
 const DEFAULT_BACKLOG: u32 = 1024;
@@ -150,7 +152,7 @@ impl Listener for RealListener {
             loop {
                 match self.0.accept().await {
                     Ok((stream, peer)) => {
-                        if let Ok(incoming) = RealIncoming::new(stream, peer) {
+                        if let Ok(incoming) = AcceptedStream::new(stream, peer) {
                             return Ok(Box::new(incoming) as Box<dyn Incoming>);
                         }
                     }
@@ -162,21 +164,28 @@ impl Listener for RealListener {
     }
 }
 
-struct RealIncoming {
-    stream: TcpStream,
+/// An accepted connection, both before and after it is handed to a thread. The lock is contended only by its
+/// [`Closer`].
+struct AcceptedStream {
+    /// `None` only after the socket could not be registered with a runtime.
+    socket: Arc<Mutex<Option<TcpStream>>>,
     peer: SocketAddr,
     local: SocketAddr,
 }
 
-impl RealIncoming {
+impl AcceptedStream {
     fn new(stream: TcpStream, peer: SocketAddr) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let local = stream.local_addr()?;
-        Ok(RealIncoming { stream, peer, local })
+        Ok(AcceptedStream { socket: Arc::new(Mutex::new(Some(stream))), peer, local })
+    }
+
+    fn poll<T>(&self, poll: impl FnOnce(Pin<&mut TcpStream>) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        poll(Pin::new(self.socket.lock().as_mut().ok_or(io::ErrorKind::NotConnected)?))
     }
 }
 
-impl Incoming for RealIncoming {
+impl Incoming for AcceptedStream {
     fn peer(&self) -> SocketAddr {
         self.peer
     }
@@ -186,11 +195,73 @@ impl Incoming for RealIncoming {
     }
 
     fn peek<'a>(&'a mut self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<usize>> {
-        Box::pin(self.stream.peek(buffer))
+        Box::pin(std::future::poll_fn(move |cx| self.poll(|socket| socket.poll_peek(cx, &mut ReadBuf::new(buffer)))))
+    }
+
+    fn closer(&self) -> Closer {
+        let socket = Arc::downgrade(&self.socket);
+        Box::new(move || {
+            // The lock can be held for long by a `sendfile` call that waits for the disk.
+            if let Some(socket) = socket.upgrade()
+                && let Some(socket) = socket.try_lock().as_deref().and_then(Option::as_ref)
+            {
+                // An error means that the connection is already closed.
+                let _ = socket2::SockRef::from(socket).shutdown(Shutdown::Both);
+            }
+        })
     }
 
     fn into_stream(self: Box<Self>) -> io::Result<Box<dyn Stream>> {
+        let mut socket = self.socket.lock();
         // `into_std` deregisters the socket from the listener's runtime. The socket stays non-blocking.
-        Ok(Box::new(TcpStream::from_std(self.stream.into_std()?)?))
+        *socket = socket.take().map(|socket| TcpStream::from_std(socket.into_std()?)).transpose()?;
+        drop(socket);
+        Ok(self)
+    }
+}
+
+impl Stream for AcceptedStream {
+    fn poll_send_file(&mut self, cx: &mut Context<'_>, bytes: &FileSlice) -> Option<Poll<io::Result<usize>>> {
+        self.socket.lock().as_mut()?.poll_send_file(cx, bytes)
+    }
+
+    fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        self.socket.lock().as_mut().map_or(Ok(()), Stream::move_to_current_runtime)
+    }
+
+    fn discard_unsent_on_close(&self) -> io::Result<()> {
+        self.socket.lock().as_ref().map_or(Ok(()), Stream::discard_unsent_on_close)
+    }
+}
+
+impl AsyncRead for AcceptedStream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.poll(|socket| socket.poll_read(cx, buf))
+    }
+}
+
+impl AsyncWrite for AcceptedStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll(|socket| socket.poll_write(cx, buf))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(|socket| socket.poll_write_vectored(cx, bufs))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(|socket| socket.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(|socket| socket.poll_shutdown(cx))
     }
 }
