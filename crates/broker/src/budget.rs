@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 
-use crate::origin::Origin;
+use crate::origin::{Origin, host_key};
 
 /// The period in milliseconds in which the rejections of one owner are logged only once.
 const LOG_WINDOW_MS: u64 = 10_000;
@@ -25,12 +25,12 @@ const MAX_FULL_BUDGETS: u64 = 16;
 const CONTENDED_DIVISOR: u64 = 64;
 
 /// The identity that state is charged to: a principal such as `User:alice`, or the IP address of an unauthenticated
-/// client. It is empty for stored state that does not name an owner.
+/// client (the /64 prefix for IPv6). It is empty for stored state that does not name an owner.
 pub(crate) type Owner = Arc<str>;
 
 pub(crate) fn owner_of(origin: &Origin) -> Owner {
     match origin.principal.name == "ANONYMOUS" && origin.principal.kind == Principal::USER {
-        true => origin.peer.ip().to_canonical().to_string().into(),
+        true => host_key(origin.peer.ip()).to_string().into(),
         false => origin.principal.to_string().into(),
     }
 }
@@ -135,7 +135,7 @@ impl Charge {
     }
 
     /// Lets `owner` add `added_bytes` to the object `resource`, unless it would then use more than `limit_bytes`. The
-    /// entire object is charged to `owner` from then on, so that one owner cannot use up the budget of another.
+    /// entire object is charged to `owner` from then on.
     pub(crate) fn grow(
         &mut self,
         owner: &Owner,

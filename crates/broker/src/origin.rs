@@ -1,7 +1,7 @@
 //! The connection and principal that a request came from.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -60,6 +60,15 @@ impl Origin {
             sequence_gaps: Arc::default(),
             has_queued_request: Arc::default(),
         }
+    }
+}
+
+/// Returns the key for per-host limits: an IPv4 address, or the /64 prefix of an IPv6 address, because a host can
+/// change the low 64 bits at will (RFC 8981).
+pub(crate) fn host_key(ip: IpAddr) -> IpAddr {
+    match ip.to_canonical() {
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        ip => ip,
     }
 }
 

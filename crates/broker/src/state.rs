@@ -28,7 +28,7 @@ pub(crate) enum Phase {
 /// The state of a broker's session with the controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Session {
-    /// No heartbeat response has shown the broker as unfenced yet. A standalone broker stays in this state.
+    /// The broker has not been unfenced yet, or the cluster has no controller. A standalone broker stays in this state.
     #[default]
     New,
     Active,
@@ -74,6 +74,8 @@ pub(crate) struct BrokerState {
     unanswered_since_ms: Option<u64>,
     /// The time since which the controller has reported a fencing that the local metadata does not show.
     stale_since_ms: Option<u64>,
+    /// Whether any heartbeat response has shown the broker as unfenced.
+    was_unfenced: bool,
     /// The time until which the session stays [`Session::FencedForDisk`].
     fenced_for_disk_until_ms: u64,
 }
@@ -87,15 +89,20 @@ impl BrokerState {
             Event::HeartbeatAnswered { now_ms, is_fenced, is_fenced_for_disk, is_fenced_locally } => {
                 self.unanswered_since_ms = None;
                 self.stale_since_ms = (is_fenced && !is_fenced_locally).then(|| self.stale_since_ms.unwrap_or(now_ms));
+                self.was_unfenced |= !is_fenced;
                 if is_fenced_for_disk {
                     self.fenced_for_disk_until_ms = now_ms + DISK_FENCING_HOLD_MS;
                 }
-                self.session = match self.session {
-                    _ if now_ms < self.fenced_for_disk_until_ms => Session::FencedForDisk,
-                    _ if has_timed_out(self.stale_since_ms, now_ms) => Session::Isolated,
-                    _ if !is_fenced => Session::Active,
-                    Session::New => Session::New,
-                    _ => Session::Fenced,
+                self.session = if now_ms < self.fenced_for_disk_until_ms {
+                    Session::FencedForDisk
+                } else if has_timed_out(self.stale_since_ms, now_ms) {
+                    Session::Isolated
+                } else if !is_fenced {
+                    Session::Active
+                } else if self.was_unfenced {
+                    Session::Fenced
+                } else {
+                    Session::New
                 };
             }
             Event::HeartbeatUnanswered { sent_ms } => _ = self.unanswered_since_ms.get_or_insert(sent_ms),
@@ -207,6 +214,17 @@ mod tests {
             state.apply(answered(now_ms, true, is_fenced_locally));
             assert_eq!(state.session, session, "after {now_ms} ms");
         }
+    }
+
+    #[test]
+    fn broker_that_is_still_fenced_after_an_election_is_not_ready() {
+        let mut state = running();
+        state.apply(Event::HeartbeatUnanswered { sent_ms: 0 });
+        for is_isolated in [true, false] {
+            state.apply(Event::IsolationChecked { is_isolated });
+        }
+        state.apply(answered(9_000, true, true));
+        assert_eq!(state.unready_reason(), Some("fenced by the controller"));
     }
 
     #[test]

@@ -102,6 +102,15 @@ impl LostEntriesDetector {
     ///
     /// Returns [`MessageError::LostAcknowledgedEntries`] once the same inconsistent heartbeat has arrived repeatedly.
     pub fn check(&mut self, message: &Message, raft: &Raft<Store>, tick: u64) -> Result<bool, MessageError> {
+        use MessageType::{MsgRequestPreVote, MsgRequestPreVoteResponse, MsgRequestVote, MsgRequestVoteResponse};
+        // A node that may have lost entries takes no part in elections until a valid heartbeat removes the doubt.
+        let is_election = matches!(
+            message.get_msg_type(),
+            MsgRequestVote | MsgRequestPreVote | MsgRequestVoteResponse | MsgRequestPreVoteResponse
+        );
+        if is_election && self.count > 0 {
+            return Ok(false);
+        }
         if message.get_msg_type() != MessageType::MsgHeartbeat || message.term < raft.term {
             return Ok(true);
         }

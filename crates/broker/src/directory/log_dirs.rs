@@ -141,7 +141,7 @@ fn remove_first(tasks: Arc<dyn Tasks>, disk: Arc<dyn Disk>, removals: Arc<Mutex<
         if let Err(e) = disk.remove_dir_all(&path)
             && e.kind() != io::ErrorKind::NotFound
         {
-            error!(dir = %path.display(), "cannot delete a directory that is no longer in use; its files still take up disk space: {e}");
+            error!(dir = %path.display(), "cannot delete a directory that is no longer in use; its files still use disk space: {e}");
         }
         let is_done = {
             let mut removals = removals.lock();

@@ -49,6 +49,8 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a connection's SASL credential and TLS certificate are checked for expiry and revocation.
 const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The number of bytes that the control thread reads from a connection that has not yet proved to be from a node.
+const MAX_UNIDENTIFIED_BYTES: usize = 256 << 10;
 /// A node that is isolated from the cluster disconnects its clients. A connection is exempt until it has been open for
 /// this long.
 const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(3);
@@ -171,6 +173,10 @@ impl Connection {
         match self.thread {
             _ if self.is_client => Thread::Worker,
             _ if self.is_node => Thread::Control,
+            // A client can imitate the first bytes of a node. A real node moves back at its first inter-node request.
+            Thread::Control if self.input.buffered_bytes() > MAX_UNIDENTIFIED_BYTES && is_authenticated() => {
+                Thread::Worker
+            }
             Thread::Handshake if is_authenticated() => Thread::Worker,
             thread => thread,
         }
@@ -567,7 +573,10 @@ impl Connection {
     /// Returns whether the frame is neither an inter-node request nor part of SASL authentication.
     fn is_kafka_request(&self, frame: &[u8]) -> bool {
         frame::api_key(frame) != Some(peer::API_KEY)
-            && self.authentication.as_ref().is_none_or(|sasl| !sasl.intercepts(frame))
+            && self
+                .authentication
+                .as_ref()
+                .is_none_or(|sasl| !sasl.intercepts(frame) || (!self.is_node && sasl.is_authenticated()))
     }
 
     /// Returns the response if the frame is part of SASL authentication or the session is no longer valid. Otherwise

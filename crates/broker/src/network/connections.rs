@@ -12,8 +12,8 @@ use chronik_env::net::Closer;
 use parking_lot::Mutex;
 
 use super::AuthRateLimiter;
-use super::authentication::host_key;
 use crate::backpressure::connection_budget;
+use crate::origin::host_key;
 
 /// The number of connection slots reserved for inter-node listeners and loopback clients, so that nodes and
 /// administrators can connect during a connection flood.

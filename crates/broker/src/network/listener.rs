@@ -227,7 +227,9 @@ fn serve_on(
     mut guard: ConnectionGuard,
 ) {
     let (tasks, connection_id) = (network.env.tasks.clone(), origin.connection_id);
-    guard.set_closer(connection_id, incoming.closer());
+    if thread != Thread::Control {
+        guard.set_closer(connection_id, incoming.closer());
+    }
     let served = async move {
         let stream = match incoming.into_stream() {
             Ok(stream) => stream,

@@ -4,6 +4,7 @@
 //! They do not wait for logs that are being opened, because such a log is published only if it matches the latest
 //! image.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_config::TopicConfig;
@@ -75,17 +76,19 @@ impl Partitions {
     ) -> Vec<(Arc<Partition>, Arc<TopicConfig>)> {
         let [old_defaults, new_defaults] = [old_image, new_image].map(|image| self.settings.dynamic_configs(image));
         let affects_all = old_defaults.into_iter().zip(new_defaults).any(|(old, new)| has_changed(old, new));
-        let topic_ids = match affects_all {
-            true => self.all_open().iter().map(|partition| partition.key.topic_id).collect(),
-            false => new_image.reconfigured_topics(old_image),
-        };
+        // A log that was opened with an image between the two may have a value that was set and then reverted.
+        let is_stale = |partition: &&Arc<Partition>| affects_all || partition.opened_at > old_image.offset();
+        let open = if new_image.shares_configs(old_image) { Vec::new() } else { self.all_open() };
+        let stale: BTreeSet<_> = open.iter().filter(is_stale).map(|partition| partition.key.topic_id).collect();
+        let mut topic_ids = stale.clone();
+        topic_ids.extend(new_image.reconfigured_topics(old_image));
         let mut reconfigured = Vec::new();
         // A topic that is not in `new_image` was deleted, or its partitions were opened with a newer image.
         for topic in topic_ids.into_iter().filter_map(|id| new_image.topic_by_id(id)) {
-            let (open, name) = (self.open.read().of_topic(topic.id), topic.name());
-            let is_new = old_image.topic_by_id(topic.id).is_none();
+            let (mut open, name) = (self.open.read().of_topic(topic.id), topic.name());
+            open.retain(|partition| partition.opened_at <= new_image.offset());
             let is_affected =
-                affects_all || is_new || has_changed(old_image.topic_configs(name), new_image.topic_configs(name));
+                stale.contains(&topic.id) || has_changed(old_image.topic_configs(name), new_image.topic_configs(name));
             if is_affected && !open.is_empty() {
                 let config = Arc::new(self.topic_config(new_image, name));
                 reconfigured.extend(open.into_iter().map(|partition| (partition, config.clone())));

@@ -92,7 +92,16 @@ impl Partitions {
                  a replica that lost files\" in the recovery guide");
         }
         let high_watermark = self.checkpoints.high_watermark(topic.as_str(), key.index);
-        let params = PartitionParams { key, topic: topic.clone(), log, config, metadata, high_watermark, lost_before };
+        let params = PartitionParams {
+            key,
+            topic: topic.clone(),
+            opened_at: image.offset(),
+            log,
+            config,
+            metadata,
+            high_watermark,
+            lost_before,
+        };
         let (now_ms, checkpoints) = (self.env.clock.monotonic_ms() as i64, self.checkpoints.clone());
         Ok(Partition::new(params, self.settings.node_id(), now_ms, checkpoints, self.dir.clone(), self.metrics.clone()))
     }

@@ -22,6 +22,11 @@ pub(super) struct Removals {
 }
 
 impl Removals {
+    /// Returns whether the partition's directory is queued while a batch is being processed.
+    pub(super) fn is_in_progress(&self, topic: &TopicName, index: PartitionId) -> bool {
+        self.batch_lock.is_locked() && self.contains(topic, index)
+    }
+
     pub(super) fn contains(&self, topic: &TopicName, index: PartitionId) -> bool {
         let of_directory = (topic.clone(), index, TopicId::nil())..=(topic.clone(), index, TopicId::max());
         self.queue.lock().range(of_directory).next().is_some()

@@ -39,6 +39,10 @@ impl Partitions {
                 Ok(partition)
             }
             None if self.is_slow_to_open(topic, index) => {
+                // Waiting for a long batch of removals must not occupy a thread that other partitions need.
+                while TopicName::new(topic.name()).is_ok_and(|name| self.removals.is_in_progress(&name, index)) {
+                    sleep(INITIAL_POLL_INTERVAL * 5).await;
+                }
                 let (partitions, topic) = (self.clone(), topic.clone());
                 let opened = blocking_on(&*self.env.tasks, Pool::LogIo, move || lookup(&partitions, &topic, index));
                 opened.await.unwrap_or(Err(ErrorCode::KafkaStorageError))

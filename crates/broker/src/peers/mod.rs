@@ -101,7 +101,7 @@ pub(crate) struct Peers {
     /// Maps each sending node's link ID to the highest connection sequence number seen in its controller requests. The
     /// link ID stays the same when the sender reconnects, and the sequence number increases.
     ///
-    /// A request from an older connection is stale, because its sender has given up on it and may have sent newer
+    /// A request from an older connection is stale, because its sender has abandoned it and may have sent newer
     /// requests.
     latest_connections: Mutex<HashMap<u64, u64>>,
     reported_addresses: Mutex<ReportedAddresses>,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use chronik_coordinator::{JoinRequest, Protocol};
 use chronik_metadata::Image;
 use chronik_metadata::request::{
-    BrokerHeartbeat, CommitOffsets, CreateTopics, NewTopic, RaiseLeaderEpochs, RegisterBroker, TopicDefaults,
-    UnregisterBroker,
+    BrokerHeartbeat, CommitOffsets, ConfigResource, CreateTopics, NewTopic, RaiseLeaderEpochs, RegisterBroker, Request,
+    ResourceChanges, SetConfigs, TopicDefaults, UnregisterBroker,
 };
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -19,6 +19,7 @@ use chronik_protocol::messages::{
 };
 use chronik_protocol::{StrBytes, Uuid};
 
+use super::Stage;
 use crate::groups::Committer;
 use crate::testing::TestBroker;
 
@@ -76,6 +77,39 @@ fn leader_epoch_bump_applies_to_open_log() {
         let response =
             tokio::time::timeout(Duration::from_secs(60), pending_fetch).await.expect("the waiting fetch completes");
         assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::FencedLeaderEpoch.code());
+    });
+    running.stop();
+}
+
+/// A stage that is busy skips images, and a log can be opened with one of them.
+#[test]
+fn reverted_config_does_not_stay_on_a_log_that_was_opened_with_it() {
+    let running = TestBroker::start();
+    let api = running.broker.api.clone();
+    running.run(async move {
+        let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
+        let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
+        let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
+        api.controller.create_topics(request).await.expect("the controller handles the request");
+        let set_retention = async |value: Option<&str>| {
+            let changes = [("retention.ms".to_owned(), value.map(str::to_owned))].into_iter().collect();
+            let resource = ConfigResource::Topic("t".to_owned());
+            let resources = vec![ResourceChanges { resource, changes, replace: false }];
+            let request = Request::SetConfigs(SetConfigs { resources, validate_only: false });
+            api.controller.submit(request).await.expect("the controller handles the request");
+            api.data.reconciler.wait_for(Stage::Logs).await;
+            api.controller.image()
+        };
+        let (partitions, before) = (&api.data.partitions, api.controller.image());
+        let skipped = set_retention(Some("1000")).await;
+        let partition = partitions.get_leader(skipped.topic("t").expect("the topic exists"), 0).expect("the log opens");
+        let after = set_retention(None).await;
+        let default_ms = partition.config().retention_ms;
+        // This restores the state that the log has if the stage never sees the image with the short retention.
+        partitions.reconfigure(&before, &skipped);
+        assert_ne!(partition.config().retention_ms, default_ms);
+        partitions.reconfigure(&before, &after);
+        assert_eq!(partition.config().retention_ms, default_ms);
     });
     running.stop();
 }

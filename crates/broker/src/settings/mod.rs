@@ -70,7 +70,14 @@ impl LiveSettings {
     }
 
     fn resolve(&self, cluster_wide: &Configs, per_broker: &Configs) -> Result<(Settings, BrokerConfig), ConfigError> {
-        pairs(cluster_wide).chain(pairs(per_broker)).try_for_each(|entry| self.check_path(entry))?;
+        // A file that is missing for a moment must not revert the setting to its static value.
+        let canonicalize = |path: &Path| {
+            let in_parent = || Some(self.disk.canonicalize(path.parent()?).ok()?.join(path.file_name()?));
+            self.disk.canonicalize(path).ok().or_else(in_parent)
+        };
+        for entry in pairs(cluster_wide).chain(pairs(per_broker)) {
+            check_dynamic_path(&self.static_settings.load(), entry, &canonicalize)?;
+        }
         let settings = self.static_settings.load().with_dynamic(pairs(cluster_wide), pairs(per_broker));
         BrokerConfig::resolve(&settings).map(|config| (settings, config))
     }

@@ -36,6 +36,12 @@ use crate::settings::{LiveSettings, Loggers};
 use crate::state::{Event, Phase, SharedState};
 use crate::stop::Stop;
 
+/// The upper bound on `broker.heartbeat.interval.ms`. With a longer interval, the controller would compare a slow disk
+/// with outdated reports from the other brokers (decision 0036).
+const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of ListOffsets searches by timestamp that may run at once. It is half of the smallest log I/O pool.
+const MAX_TIMESTAMP_SEARCHES: usize = 2;
+
 /// A node that owns its ports and its data directory, and answers other nodes, but has no metadata yet.
 pub(super) struct Node {
     pub(super) network: Arc<Network>,
@@ -160,6 +166,7 @@ impl Node {
                 throttle: ReplicationThrottle::new(ThrottleSide::Leader, settings.clone()),
                 producer_ids: ProducerIds::new(controller.clone(), config.node_id, broker_epoch),
                 producer_budget: producer_budget.clone(),
+                timestamp_searches: Arc::new(tokio::sync::Semaphore::new(MAX_TIMESTAMP_SEARCHES)),
                 responses: responses.clone(),
                 metrics: metrics.clone(),
             },
@@ -233,7 +240,7 @@ impl Node {
             peers: peers.clone(),
             node,
             broker_epoch,
-            heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms),
+            heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms).min(MAX_HEARTBEAT_INTERVAL),
             dir: dir.clone(),
             state: state.clone(),
         });

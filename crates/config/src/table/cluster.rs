@@ -20,7 +20,7 @@ pub(super) const KEYS: &[Key] = &[
          and group coordination move to other brokers if possible. This can only be set dynamically; use `chronik \
          node drain`.").is(Extension),
     broker("broker.heartbeat.interval.ms", Int, Some("2000"), AtLeast(1), Medium, ReadOnly,
-        "How often a broker sends a heartbeat to the controller.").is(Supported),
+        "How often a broker sends a heartbeat to the controller. Values above 2000 have the effect of 2000.").is(Supported),
     broker("broker.id", Int, Some("-1"), Any, High, ReadOnly,
         "Older name for `node.id`, used if `node.id` is not set. -1 means not set.").is(Supported),
     broker("broker.id.generation.enable", String, None, Any, Low, ReadOnly,

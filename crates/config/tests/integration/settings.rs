@@ -480,7 +480,7 @@ fn secrets_cannot_be_set_dynamically() {
 }
 
 /// A non-default value for every supported setting whose update mode is cluster-wide.
-const NON_DEFAULT_VALUES: [(&str, &str); 39] = [
+const NON_DEFAULT_VALUES: [(&str, &str); 40] = [
     ("broker.replacement.timeout.ms", "1"),
     ("compression.gzip.level", "9"),
     ("compression.type", "zstd"),
@@ -499,6 +499,7 @@ const NON_DEFAULT_VALUES: [(&str, &str); 39] = [
     ("log.cleaner.min.compaction.lag.ms", "1"),
     ("log.cleanup.policy", "compact"),
     ("log.dirs.min.free.bytes", "1"),
+    ("log.dirs.slow.sync.ms", "0"),
     ("log.index.interval.bytes", "1"),
     ("log.index.size.max.bytes", "100"),
     ("log.message.timestamp.after.max.ms", "1"),

@@ -77,7 +77,7 @@ impl EntryBuilder<'_> {
     }
 
     /// Checks a commit against the budget of `principal`, if it makes the group's offsets larger. The principal then
-    /// becomes the owner of all of the group's offsets, so that it cannot use up the budget of the previous owner.
+    /// becomes the owner of all of the group's offsets.
     fn charge(&self, commit: &mut OffsetCommit, principal: String, max_bytes: u64) -> Result<(), GroupError> {
         let stored = self.image.group(&commit.group_id);
         // If a commit repeats a partition, only the last offset is kept.

@@ -273,7 +273,10 @@ impl ControllerHandle {
         let timeout = if request.is_administrative() { CONTROLLER_WAIT_TIMEOUT } else { Duration::ZERO };
         let deadline = Instant::now() + timeout;
         loop {
-            let permit = Arc::clone(&self.admin_bytes).acquire_many_owned(bytes).await.ok();
+            // A request must not run long after its client has timed out and retried it on another node.
+            let acquire = Arc::clone(&self.admin_bytes).acquire_many_owned(bytes);
+            let permit =
+                tokio::time::timeout(CONTROLLER_WAIT_TIMEOUT, acquire).await.map_err(|_| SubmitError::Busy)?.ok();
             match self.send(request.clone(), RequestOrigin::Local, permit).await {
                 // Retrying is safe because the request was definitely not committed.
                 Err(SubmitError::NotController) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,

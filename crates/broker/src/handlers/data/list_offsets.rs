@@ -97,9 +97,13 @@ async fn look_up(
         time @ (MAX_TIMESTAMP | 0..) => {
             // A search by timestamp can load the indexes of many segments and decompress batches.
             let (reader, end) = (partition.reader().clone(), offsets.high_watermark);
-            let search = move || match time {
-                MAX_TIMESTAMP => reader.max_timestamp(end),
-                time => reader.offset_for_timestamp(time, end),
+            let permit = cx.broker.timestamp_searches.clone().acquire_owned().await;
+            let search = move || {
+                let _permit = permit;
+                match time {
+                    MAX_TIMESTAMP => reader.max_timestamp(end),
+                    time => reader.offset_for_timestamp(time, end),
+                }
             };
             timed(blocking_on(&*cx.broker.env.tasks, Pool::LogIo, search).await.ok_or(ErrorCode::KafkaStorageError)?)
         }

@@ -42,6 +42,8 @@ pub(crate) struct Services {
     pub(crate) throttle: ReplicationThrottle,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) producer_budget: Arc<ExpiringBudget>,
+    /// The permits for searches by timestamp, which must leave threads for opening logs and for first appends.
+    pub(crate) timestamp_searches: Arc<tokio::sync::Semaphore>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) metrics: Arc<Metrics>,
 }

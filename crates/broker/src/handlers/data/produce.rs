@@ -235,7 +235,7 @@ async fn append_partition(
                 e.code() == ErrorCode::UnknownTopicOrPartition && cx.version() >= FIRST_WITH_TOPIC_IDS;
             let rejection =
                 reject(if is_unknown_topic_id { ErrorCode::UnknownTopicId } else { e.code() }, Some(e.to_string()));
-            let needs_leader_check = is_replicated && e.code() == ErrorCode::OutOfOrderSequenceNumber;
+            let needs_leader_check = e.code() == ErrorCode::OutOfOrderSequenceNumber;
             ProduceRejection { leadership: needs_leader_check.then_some((partition.key, epoch)), ..rejection }
         })?;
     cx.broker.metrics.record_produce(count as u64, size as u64);

@@ -11,6 +11,6 @@ mod tls;
 pub(crate) use accounts::ListenerAccounts;
 pub(crate) use jwks::IdentityProviders;
 pub(crate) use node_accounts::NodeAccounts;
-pub(crate) use rate_limiter::{AuthRateLimiter, host_key};
+pub(crate) use rate_limiter::AuthRateLimiter;
 pub(crate) use sasl::{AUTHENTICATION_TIMEOUT, SaslAuthenticator};
 pub(crate) use tls::{TlsListeners, spawn_certificate_reloader, tls_handshake};

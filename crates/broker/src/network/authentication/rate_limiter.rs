@@ -2,9 +2,11 @@
 //! password guessing and handshake floods. On Kafka listeners, connections that authenticate are not counted.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 
 use tokio::time::{Duration, Instant};
+
+use crate::origin::host_key;
 
 /// The penalty for a connection that closes without authenticating. Penalties accumulate per IP address and drain in
 /// real time (a leaky bucket). An address is rate-limited once its total reaches `MAX_BACKLOG`. This allows a burst of
@@ -31,15 +33,6 @@ impl AuthRateLimiter {
 
     pub(crate) fn is_limited(&self, ip: IpAddr) -> bool {
         self.0.get(&host_key(ip)).is_some_and(|drained_at| *drained_at >= Instant::now() + MAX_BACKLOG)
-    }
-}
-
-/// Returns the key for per-host limits: an IPv4 address, or the /64 prefix of an IPv6 address, because a host can
-/// change the low 64 bits at will (RFC 8981).
-pub(crate) fn host_key(ip: IpAddr) -> IpAddr {
-    match ip.to_canonical() {
-        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
-        ip => ip,
     }
 }
 

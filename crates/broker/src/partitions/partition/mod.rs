@@ -51,6 +51,8 @@ pub(crate) struct Offsets {
 pub(crate) struct Partition {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
+    /// The offset of the metadata image with which the log was opened.
+    pub(crate) opened_at: Offset,
     dir: Arc<DataDir>,
     checkpoints: Arc<Checkpoints>,
     reader: LogReader,
@@ -110,6 +112,8 @@ const MAX_UNCOMMITTED_APPENDS: usize = 16_384;
 pub(crate) struct PartitionParams<'a> {
     pub(crate) key: PartitionKey,
     pub(crate) topic: TopicName,
+    /// The offset of the metadata image with which the log was opened.
+    pub(crate) opened_at: Offset,
     pub(crate) log: Log,
     pub(crate) config: Arc<TopicConfig>,
     pub(crate) metadata: &'a chronik_metadata::Partition,
@@ -131,10 +135,11 @@ impl Partition {
         dir: Arc<DataDir>,
         metrics: Arc<LogMetrics>,
     ) -> Self {
-        let PartitionParams { key, topic, mut log, config, metadata, high_watermark, lost_before } = params;
+        let PartitionParams { key, topic, opened_at, mut log, config, metadata, high_watermark, lost_before } = params;
         let role = Role::new(node_id, metadata, &mut log, high_watermark, &config, now_ms);
         Partition {
             key,
+            opened_at,
             traffic: metrics.get_or_create(key.topic_id),
             metrics,
             topic,

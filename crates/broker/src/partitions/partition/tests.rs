@@ -89,6 +89,7 @@ impl Fixture {
         let checkpoints = Arc::new(Checkpoints::open(dir.clone()).expect("the checkpoints load"));
         let params = PartitionParams {
             key,
+            opened_at: 0,
             topic,
             log,
             config: config(mode),
