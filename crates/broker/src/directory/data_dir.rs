@@ -350,20 +350,23 @@ impl DataDir {
             Ok(space) => space.free_bytes,
             Err(e) => return warn!(dir = %self.path.display(), "cannot determine the free disk space: {e}"),
         };
-        let (now_ms, was_full) = (self.env.clock.monotonic_ms(), self.health().state() == DiskState::Full);
-        let state = self.update(|health| health.poll_space(free_bytes, min_free_bytes, now_ms), DiskHealth::state);
-        if was_full && state.is_some_and(|state| state < DiskState::Full) {
-            info!(free_bytes, "the disk is no longer full: accepting writes again");
+        let observe = |health: &DiskHealth| (health.state() == DiskState::Full, health.is_low_on_space);
+        let (now_ms, (was_full, was_low)) = (self.env.clock.monotonic_ms(), observe(&self.health()));
+        let changed = self.update(|health| health.poll_space(free_bytes, min_free_bytes, now_ms), observe);
+        let Some((is_full, is_low)) = changed else { return };
+        match (was_full, is_full) {
+            (false, true) => warn!(free_bytes, "disk full: writes are rejected until space is freed"),
+            (true, false) => info!(free_bytes, "the disk is no longer full: accepting writes again"),
+            _ => {}
         }
-        match state {
-            Some(DiskState::Full) => warn!(free_bytes, "disk full: writes are rejected until space is freed"),
-            Some(DiskState::Low) => warn!(
+        match (was_low, is_low) {
+            (false, true) => warn!(
                 free_bytes,
                 min_free_bytes,
                 "free disk space is below log.dirs.min.free.bytes: rejecting produce requests and pausing \
                  out-of-sync replicas until space is freed"
             ),
-            Some(DiskState::Writable) if !was_full => {
+            (true, false) => {
                 info!(free_bytes, "free disk space is back above log.dirs.min.free.bytes: accepting produce requests")
             }
             _ => {}

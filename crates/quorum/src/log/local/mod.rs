@@ -5,7 +5,8 @@
 //! that they cover are deleted.
 //!
 //! A standalone node is the leader from startup, and every entry on its disk is committed. Once the log records a
-//! quorum, the same task continues as a Raft member ([`crate::log::raft`]). The switch is transparent to users of the log.
+//! quorum, the same task continues as a Raft member ([`crate::log::raft`]). The switch is transparent to users of the
+//! log.
 
 pub(crate) mod batch;
 mod opened;
