@@ -329,6 +329,11 @@ class Cluster(Endpoint):
     def cut_power(self, *nodes: Node) -> None:
         """Cuts the power of `nodes` together, which discards their unflushed data. The nodes stay down."""
         self.assert_running()
+        # The processes must not outlive their disks. An fsync that overlaps the shutdown of an ext4 file system can
+        # return success although its data is discarded, and a running node would then acknowledge that data.
+        for node in nodes:
+            if node.process:
+                node.process.kill()
         for node in nodes:
             node.ext4.power_off()
         for node in nodes:

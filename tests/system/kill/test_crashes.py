@@ -6,8 +6,6 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
-from confluent_kafka import KafkaError
-
 from system.harness.cluster import SMALL_DISK
 from system.harness.disks import Ext4Disk
 from system.harness.workers import LOST_RESPONSE_ERRORS
@@ -34,9 +32,7 @@ def test_no_acknowledged_data_is_lost_after_kill_9(start_cluster, option):
 
 def test_no_acknowledged_data_is_lost_after_power_loss(start_cluster, option):
     cluster = start_cluster(settings=SETTINGS | SMALL_DISK, disk=(Ext4Disk, 512))
-    # The broker briefly runs without its disk, which causes two more errors.
-    errors = LOST_RESPONSE_ERRORS | {KafkaError.KAFKA_STORAGE_ERROR, KafkaError.NOT_CONTROLLER}
-    with single_node_load(cluster, option("rate", RECORDS_PER_S), errors) as load:
+    with single_node_load(cluster, option("rate", RECORDS_PER_S), LOST_RESPONSE_ERRORS) as load:
         rng = random.Random(f"{option('seed')} power")
         run_cycles(load, lambda: cluster.cut_power(*cluster), option("rounds", 10), 5, rng)
 
