@@ -10,8 +10,6 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from system.harness.cluster import Cluster, Node
 from system.harness.process import run
 
-pytestmark = pytest.mark.serial
-
 PARTITIONS = 6
 STALL_MS = 3_600_000
 CLIENT_TIMEOUT_S = 25
