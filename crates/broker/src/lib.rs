@@ -82,6 +82,8 @@ mod quotas;
 
 mod authorization;
 
+mod wire;
+
 mod audit;
 
 mod topics;

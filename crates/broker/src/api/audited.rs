@@ -14,7 +14,7 @@ use chronik_security::scram::Hash;
 use serde_json::{Value, json};
 
 use crate::authorization::{Access, AuditedChanges};
-use crate::handlers::admin::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
 /// A request that modifies state and is recorded in the audit log.
 pub(super) trait Audited: Request {

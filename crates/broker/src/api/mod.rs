@@ -5,7 +5,6 @@
 
 mod audited;
 mod cost;
-mod guards;
 mod outgoing;
 
 use std::collections::VecDeque;
@@ -27,7 +26,7 @@ use tracing::error;
 
 pub(crate) use self::outgoing::Outgoing;
 use crate::audit::Audit;
-use crate::authorization::Access;
+use crate::authorization::{Access, guards};
 use crate::handlers::{Meter, RequestContext, Throttled, Timed, admin, cluster, data, group};
 use crate::metrics::Metrics;
 use crate::offload::offload_if_many;

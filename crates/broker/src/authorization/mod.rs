@@ -1,9 +1,9 @@
 //! Authorization: decides what an authenticated principal may do, and which connections are cluster nodes.
 //!
-//! The guards in `api/guards` list the permissions that each API needs. They are in a higher layer, because they build
-//! their error responses with the handlers' code.
+//! `guards` lists the permissions that each API needs, and `access` checks them against the ACLs.
 
 mod access;
+pub(crate) mod guards;
 mod nodes;
 
 pub(crate) use access::{Access, AuditedChanges};

@@ -12,26 +12,19 @@ mod metering;
 mod operations;
 
 use chronik_metadata::request::{NewTopic, TopicDefaults};
+use chronik_protocol::StrBytes;
 use chronik_protocol::messages::{BrokerId, TopicName as WireTopicName};
-use chronik_protocol::{MAX_STRING_BYTES, StrBytes};
 
 pub(crate) use self::context::RequestContext;
 pub(crate) use self::metering::{Meter, Throttled, Timed};
 use crate::settings::metadata_limits;
+use crate::wire::text;
 
 /// The message that Apache Kafka sends with `THROTTLING_QUOTA_EXCEEDED`.
 const QUOTA_EXCEEDED: &str = "The throttling quota has been exceeded.";
 
 /// The error message for a topic request whose timeout is 0 or negative. As in Kafka, such a request changes nothing.
 const TIMEOUT_NOT_POSITIVE: &str = "The request timeout is zero or negative, so no changes were made.";
-
-/// Converts a string to the protocol's string type. Truncates a string that no response could contain, such as an error
-/// message that quotes a long ID, because it would make the whole response fail.
-pub(crate) fn text(s: impl Into<String>) -> StrBytes {
-    let mut text = s.into();
-    text.truncate(text.floor_char_boundary(MAX_STRING_BYTES));
-    StrBytes::from_string(text)
-}
 
 /// Converts a topic name to the protocol's topic name type.
 fn wire_name(name: &str) -> WireTopicName {

@@ -22,7 +22,7 @@ use crate::authorization::locked_out_principal;
 use crate::handlers::text;
 
 /// An error code and message for one ACL or filter.
-pub(crate) type AclApiError = (ErrorCode, String);
+type AclApiError = (ErrorCode, String);
 
 fn require_authorizer(cx: &Context<'_>) -> Result<(), AclApiError> {
     cx.access.map(drop).ok_or_else(|| (ErrorCode::SecurityDisabled, "No Authorizer is configured.".into()))
@@ -101,7 +101,7 @@ pub(crate) async fn create(cx: &Context<'_>, request: CreateAclsRequest) -> Crea
     create_response(results)
 }
 
-pub(crate) fn create_response(results: Vec<Result<(), AclApiError>>) -> CreateAclsResponse {
+fn create_response(results: Vec<Result<(), AclApiError>>) -> CreateAclsResponse {
     let result = |result: Result<(), AclApiError>| match result {
         Ok(()) => AclCreationResult::default(),
         Err((error, message)) => {
@@ -140,7 +140,7 @@ pub(crate) async fn delete(cx: &Context<'_>, request: DeleteAclsRequest) -> Dele
     delete_response(results)
 }
 
-pub(crate) fn delete_response(results: Vec<Result<Vec<AclRecord>, AclApiError>>) -> DeleteAclsResponse {
+fn delete_response(results: Vec<Result<Vec<AclRecord>, AclApiError>>) -> DeleteAclsResponse {
     let result = |result: Result<Vec<AclRecord>, AclApiError>| match result {
         Ok(deleted) => DeleteAclsFilterResult::default()
             .with_error_message(None)

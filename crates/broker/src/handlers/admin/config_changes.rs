@@ -16,11 +16,9 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::Context;
-use crate::handlers::admin::{
-    broker_loggers,
-    resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
-};
+use crate::handlers::admin::broker_loggers;
 use crate::reconciler::Stage;
+use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
 /// The error code and message for a resource whose config changes were rejected.
 pub(super) type AlterConfigError = (ErrorCode, String);

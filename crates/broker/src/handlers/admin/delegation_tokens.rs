@@ -8,7 +8,6 @@ use chronik_env::task::blocking;
 use chronik_metadata::image::scram_mechanism;
 use chronik_metadata::record::DelegationTokenRecord;
 use chronik_metadata::request::{ChangeDelegationToken, CreateDelegationToken};
-use chronik_protocol::StrBytes;
 use chronik_protocol::error::ErrorCode;
 use chronik_protocol::id::encode_id;
 use chronik_protocol::messages::describe_delegation_token_response::{
@@ -24,11 +23,8 @@ use chronik_security::delegation::TokenHmac;
 use chronik_security::scram::{Credential, DEFAULT_ITERATIONS, Hash, SALT_BYTES};
 
 use super::Context;
-use crate::handlers::text;
-
-/// The first version whose responses include the token requester (KIP-373).
-const FIRST_WITH_REQUESTER: i16 = 3;
-const NO_TIMESTAMP: i64 = -1;
+use crate::wire::text;
+use crate::wire::tokens::{FIRST_WITH_REQUESTER, NO_TIMESTAMP, base_response, owner, split_principal};
 
 /// Returns the delegation token config if tokens are enabled and the client may use the token APIs. Anonymous clients
 /// may not. Neither may clients that authenticated with a token, because they could extend their access indefinitely.
@@ -42,25 +38,6 @@ fn check_token_access(cx: &Context<'_>) -> Result<DelegationTokenConfig, ErrorCo
 /// Returns `requested_ms` capped at `max_ms`, or `max_ms` if `requested_ms` is not positive.
 fn at_most(requested_ms: i64, max_ms: i64) -> i64 {
     if requested_ms > 0 { requested_ms.min(max_ms) } else { max_ms }
-}
-
-/// Returns the owner of the new token, which defaults to the requester.
-pub(crate) fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> Principal {
-    let kind = request.owner_principal_type.as_deref().unwrap_or_default().to_owned();
-    let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
-    name.map_or_else(|| requester.clone(), |name| Principal { kind, name: name.to_owned() })
-}
-
-/// Returns a response with only the principals filled in, which both success and error responses contain.
-pub(crate) fn base_response(owner: &Principal, requester: &Principal, version: i16) -> CreateDelegationTokenResponse {
-    let mut response = CreateDelegationTokenResponse::default();
-    (response.principal_type, response.principal_name) = (text(&owner.kind), text(&owner.name));
-    if version >= FIRST_WITH_REQUESTER {
-        (response.token_requester_principal_type, response.token_requester_principal_name) =
-            split_principal(&requester.to_string());
-    }
-    [response.issue_timestamp_ms, response.expiry_timestamp_ms, response.max_timestamp_ms] = [NO_TIMESTAMP; 3];
-    response
 }
 
 pub(crate) async fn create(cx: &Context<'_>, request: CreateDelegationTokenRequest) -> CreateDelegationTokenResponse {
@@ -184,10 +161,4 @@ fn described(token: &DelegationTokenRecord, config: &DelegationTokenConfig, vers
             split_principal(&token.requester);
     }
     response
-}
-
-/// Splits a principal string such as `User:alice` into its type and name.
-fn split_principal(principal: &str) -> (StrBytes, StrBytes) {
-    let (kind, name) = principal.split_once(':').unwrap_or_default();
-    (text(kind), text(name))
 }

@@ -20,9 +20,9 @@ use chronik_protocol::types::TopicName;
 
 use super::Context;
 use crate::handlers::admin::broker_loggers;
-use crate::handlers::admin::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::handlers::text;
 use crate::topics::META;
+use crate::wire::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 
 /// The maximum number of groups and client metrics subscriptions in one request. Every name has default configs to
 /// describe, so the size of the cluster does not limit the response.

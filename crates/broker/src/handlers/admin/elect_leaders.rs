@@ -7,34 +7,16 @@ use chronik_metadata::Image;
 use chronik_metadata::error::ElectLeaderError;
 use chronik_metadata::request::ElectLeaders;
 use chronik_protocol::error::ErrorCode;
-use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 
 use super::Context;
-use crate::handlers::text;
+use crate::wire::elections::{error_response, result};
+use crate::wire::text;
 
 /// The `election_type` value for a preferred leader election.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// The first version with a top-level error code.
-const FIRST_WITH_ERROR: i16 = 1;
-
-/// Returns the response for a request that failed as a whole. The error is set on every partition, because v0 has no
-/// top-level error code.
-pub(crate) fn error_response(
-    requested: Option<Vec<TopicPartitions>>,
-    version: i16,
-    error: ErrorCode,
-    reason: &str,
-) -> ElectLeadersResponse {
-    let topics = requested.into_iter().flatten().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|index| result(index, error, reason));
-        ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(partitions.collect())
-    });
-    let response = ElectLeadersResponse::default().with_replica_election_results(topics.collect());
-    if version < FIRST_WITH_ERROR { response } else { response.with_error_code(error.code()) }
-}
 
 pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let unclean = match request.election_type {
@@ -97,9 +79,4 @@ pub(crate) async fn handle(cx: &Context<'_>, request: ElectLeadersRequest) -> El
 
 fn name_of(image: &Image, topic_id: chronik_protocol::Uuid) -> Option<TopicName> {
     Some(TopicName(text(image.topic_by_id(topic_id)?.name().to_owned())))
-}
-
-fn result(index: i32, error: ErrorCode, reason: &str) -> PartitionResult {
-    let message = (error != ErrorCode::None).then(|| text(reason.to_owned()));
-    PartitionResult::default().with_partition_id(index).with_error_code(error.code()).with_error_message(message)
 }

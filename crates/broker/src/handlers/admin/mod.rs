@@ -18,7 +18,6 @@ pub(crate) mod incremental_alter_configs;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_transactions;
 pub(crate) mod partition_reassignments;
-pub(crate) mod resource_type;
 pub(crate) mod unregister_broker;
 pub(crate) mod update_features;
 pub(crate) mod user_scram_credentials;

@@ -23,9 +23,9 @@ use tracing::info;
 
 use super::ListenerAccounts;
 use crate::api::{self, HandledRequest, Outgoing, Reply};
-use crate::handlers::text;
 use crate::network::Network;
 use crate::origin::Origin;
+use crate::wire::text;
 
 /// The time limit for a new connection to complete SASL authentication.
 pub(crate) const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);

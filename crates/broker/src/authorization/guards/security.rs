@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use chronik_protocol::error::ErrorCode;
+use chronik_protocol::messages::create_acls_response::AclCreationResult;
+use chronik_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use chronik_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
     DeleteAclsRequest, DeleteAclsResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
@@ -13,20 +15,20 @@ use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded};
 use crate::authorization::Access;
-use crate::handlers::admin::{acls, delegation_tokens};
+use crate::wire::{text, tokens};
 
-fn authorization_errors<T: Clone>(count: usize) -> Vec<Result<T, acls::AclApiError>> {
-    vec![Err((ErrorCode::ClusterAuthorizationFailed, "Cluster authorization failed.".to_owned())); count]
-}
+const CLUSTER_DENIED: &str = "Cluster authorization failed.";
 
 impl Guarded for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        match access.authorize_cluster(Operation::Alter) {
-            true => Ok(Allowed::whole(self)),
-            false => Err(acls::create_response(authorization_errors(self.creations.len()))),
+        if access.authorize_cluster(Operation::Alter) {
+            return Ok(Allowed::whole(self));
         }
+        let result = AclCreationResult::default().with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+        let result = result.with_error_message(Some(text(CLUSTER_DENIED)));
+        Err(CreateAclsResponse::default().with_results(vec![result; self.creations.len()]))
     }
 }
 
@@ -34,10 +36,12 @@ impl Guarded for DeleteAclsRequest {
     type Response = DeleteAclsResponse;
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
-        match access.authorize_cluster(Operation::Alter) {
-            true => Ok(Allowed::whole(self)),
-            false => Err(acls::delete_response(authorization_errors(self.filters.len()))),
+        if access.authorize_cluster(Operation::Alter) {
+            return Ok(Allowed::whole(self));
         }
+        let result = DeleteAclsFilterResult::default().with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+        let result = result.with_error_message(Some(text(CLUSTER_DENIED)));
+        Err(DeleteAclsResponse::default().with_filter_results(vec![result; self.filters.len()]))
     }
 }
 
@@ -46,11 +50,11 @@ impl Guarded for CreateDelegationTokenRequest {
 
     fn guard(self, access: &Arc<Access>) -> Result<Allowed<Self>, Self::Response> {
         let requester = access.principal();
-        let owner = delegation_tokens::owner(&self, requester);
+        let owner = tokens::owner(&self, requester);
         if owner == *requester || access.authorize(Operation::CreateTokens, ResourceType::User, &owner.to_string()) {
             return Ok(Allowed::whole(self));
         }
-        let response = delegation_tokens::base_response(&owner, requester, access.version);
+        let response = tokens::base_response(&owner, requester, access.version);
         Err(response.with_error_code(ErrorCode::DelegationTokenAuthorizationFailed.code()))
     }
 }

@@ -35,9 +35,8 @@ use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded, take_denied};
 use crate::authorization::Access;
-use crate::handlers::admin::elect_leaders;
-use crate::handlers::admin::resource_type::{GROUP, TOPIC};
-use crate::handlers::text;
+use crate::wire::resource_type::{GROUP, TOPIC};
+use crate::wire::{elections, text};
 
 const CLUSTER_DENIED: i16 = ErrorCode::ClusterAuthorizationFailed as i16;
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
@@ -90,7 +89,7 @@ impl Guarded for ElectLeadersRequest {
             false => {
                 let error = ErrorCode::ClusterAuthorizationFailed;
                 let message = "Cluster authorization failed.";
-                Err(elect_leaders::error_response(self.topic_partitions, access.version, error, message))
+                Err(elections::error_response(self.topic_partitions, access.version, error, message))
             }
         }
     }

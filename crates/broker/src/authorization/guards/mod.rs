@@ -22,14 +22,14 @@ use crate::authorization::Access;
 
 /// Proof that a request has passed its ACL checks. Only this module can create one, and a handler's context cannot be
 /// obtained without it.
-pub(super) struct Permit(());
+pub(crate) struct Permit(());
 
 /// A callback that completes a handler's response, by adding errors for denied resources or filtering out unauthorized
 /// ones.
 type ResponseFinisher<R> = Box<dyn FnOnce(&mut R) + Send>;
 
 /// A request that is authorized against ACLs before it is handled.
-pub(super) trait Guarded: Sized {
+pub(crate) trait Guarded: Sized {
     type Response;
 
     /// Removes the unauthorized resources from the request and returns the rest.
@@ -41,10 +41,10 @@ pub(super) trait Guarded: Sized {
 }
 
 /// The authorized part of a request, with the callback that adds the errors for the denied parts to its response.
-pub(super) struct Allowed<R: Guarded> {
-    pub(super) request: R,
-    pub(super) permit: Permit,
-    pub(super) complete: ResponseFinisher<R::Response>,
+pub(crate) struct Allowed<R: Guarded> {
+    pub(crate) request: R,
+    pub(crate) permit: Permit,
+    pub(crate) complete: ResponseFinisher<R::Response>,
 }
 
 impl<R: Guarded> Allowed<R> {
@@ -67,7 +67,7 @@ impl Guarded for ApiVersionsRequest {
 }
 
 /// Authorizes a request. The whole request is allowed if no authorizer is configured (`access` is `None`).
-pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Result<Allowed<R>, R::Response> {
+pub(crate) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Result<Allowed<R>, R::Response> {
     match access {
         None => Ok(Allowed::whole(request)),
         Some(access) => request.guard(access),
@@ -76,7 +76,7 @@ pub(super) fn guard<R: Guarded>(access: Option<&Arc<Access>>, request: R) -> Res
 
 /// Removes the denied topics from a Produce request and returns their error responses. Produce does not use
 /// [`Guarded`], which adds the errors to the handler's response, because with `acks=0` there is no response.
-pub(super) fn guard_produce(
+pub(crate) fn guard_produce(
     access: Option<&Arc<Access>>,
     request: &mut ProduceRequest,
 ) -> (Permit, Vec<TopicProduceResponse>) {
@@ -85,7 +85,7 @@ pub(super) fn guard_produce(
 
 /// Authorizes a Metadata request and returns the callback that filters its response by ACL. The callback is `None` if
 /// the principal is unrestricted, which allows the cached all-topics response to be sent as is.
-pub(super) fn guard_metadata(
+pub(crate) fn guard_metadata(
     access: Option<&Arc<Access>>,
     request: &mut MetadataRequest,
 ) -> (Permit, Option<ResponseFinisher<MetadataResponse>>) {
@@ -101,7 +101,7 @@ pub(super) fn guard_metadata(
 
 /// Lets a Fetch request through without checking ACLs. The Fetch handler checks them itself each time it reads a
 /// partition, because ACLs can change while a fetch is waiting or during a fetch session.
-pub(super) fn guard_fetch(_: &FetchRequest) -> Permit {
+pub(crate) fn guard_fetch(_: &FetchRequest) -> Permit {
     Permit(())
 }
 

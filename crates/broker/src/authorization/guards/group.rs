@@ -28,7 +28,7 @@ use chronik_security::acl::{Operation, ResourceType};
 
 use super::{Allowed, Guarded, take_denied, take_denied_with_errors};
 use crate::authorization::Access;
-use crate::handlers::text;
+use crate::wire::text;
 
 const GROUP_DENIED: i16 = ErrorCode::GroupAuthorizationFailed as i16;
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed as i16;
