@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, ClientError, Metadata, PartitionInfo, Reassignment};
+use chronik_metadata::error::PlacementError;
 use chronik_metadata::image::BrokerLoad;
-use chronik_metadata::placement::{BrokerCandidate, PlacementError, ReplicaPlacer};
+use chronik_metadata::placement::{BrokerCandidate, ReplicaPlacer};
 use chronik_protocol::messages::DescribeLogDirsRequest;
 
 use crate::node::{is_drained, partitions};

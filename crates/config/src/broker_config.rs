@@ -16,7 +16,7 @@ use crate::listener::{self, HostPort, Listener};
 use crate::quorum::{self, QuorumConfig};
 use crate::sasl::{self, DelegationTokenConfig};
 use crate::security_checks::{self, IncompleteSetting};
-use crate::settings::Settings;
+use crate::settings::{Settings, get_u64, get_usize};
 
 /// The `flush.mode` setting: whether a batch is flushed to disk before the broker acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -372,16 +372,8 @@ fn optional_limit<T: TryFrom<i64>>(settings: &Settings, key: &'static str) -> Op
     if value < 0 { None } else { T::try_from(value).ok() }
 }
 
-pub(crate) fn get_u64(settings: &Settings, key: &'static str) -> u64 {
-    u64::try_from(settings.long(key)).expect("the setting's validator should reject negative values")
-}
-
 fn quota_windows(settings: &Settings, count_key: &'static str, seconds_key: &'static str) -> (usize, i64) {
     (get_usize(settings, count_key), i64::from(settings.int(seconds_key)))
-}
-
-pub(crate) fn get_usize(settings: &Settings, key: &'static str) -> usize {
-    usize::try_from(settings.int(key)).expect("the setting's validator should reject negative values")
 }
 
 fn get_u32(settings: &Settings, key: &'static str) -> u32 {

@@ -1,8 +1,7 @@
 //! The typed configuration of the group coordinator.
 
-use crate::broker_config::{get_u64, get_usize};
 use crate::error::ConfigError;
-use crate::settings::Settings;
+use crate::settings::{Settings, get_u64, get_usize};
 
 /// Group coordinator settings, for both the classic and the consumer group protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]

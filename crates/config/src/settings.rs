@@ -291,3 +291,11 @@ fn has_shared_prefix(variable: &str) -> bool {
 fn is_likely_typo(name: &str, suggestion: &str) -> bool {
     strsim::levenshtein(name, suggestion) <= 2
 }
+
+pub(crate) fn get_u64(settings: &Settings, key: &'static str) -> u64 {
+    u64::try_from(settings.long(key)).expect("the setting's validator should reject negative values")
+}
+
+pub(crate) fn get_usize(settings: &Settings, key: &'static str) -> usize {
+    usize::try_from(settings.int(key)).expect("the setting's validator should reject negative values")
+}

@@ -1,6 +1,6 @@
 //! Estimates of the memory that group members use, which the broker charges to a budget.
 
-use crate::Protocol;
+use chronik_metadata::record::ClassicProtocol;
 
 /// The additional memory that a request makes a group keep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +28,6 @@ pub(crate) fn string_bytes<'a>(strings: impl IntoIterator<Item = &'a String>) ->
     strings.into_iter().map(|string| 32 + string.len()).sum()
 }
 
-pub(crate) fn protocol_bytes(protocols: &[Protocol]) -> usize {
+pub(crate) fn protocol_bytes(protocols: &[ClassicProtocol]) -> usize {
     protocols.iter().map(|protocol| 64 + protocol.name.len() + protocol.metadata.len()).sum()
 }

@@ -12,7 +12,27 @@ pub use self::membership::{
     ActivateError, HeartbeatError, JoinQuorumError, RegisterBrokerError, UnregisterBrokerError,
 };
 pub use self::security::{AclError, AlterQuotasError, AlterScramError, DelegationTokenError};
-use crate::placement::PlacementError;
+
+/// An error placing replicas on brokers.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum PlacementError {
+    /// Fewer brokers are available than the replication factor requires.
+    #[error("the replication factor {requested} is larger than the number of available brokers ({available})")]
+    TooFewBrokers {
+        /// The requested replication factor.
+        #[serde(rename = "asked")]
+        requested: usize,
+        /// The number of available brokers, or 0 if all of them are fenced.
+        available: usize,
+    },
+}
+
+impl PlacementError {
+    /// Returns the Kafka error code for this error.
+    pub fn code(&self) -> ErrorCode {
+        ErrorCode::InvalidReplicationFactor
+    }
+}
 
 /// A request would exceed one of the [`Limits`](crate::request::Limits) on the size of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]

@@ -1,31 +1,9 @@
 //! Places replicas on the least loaded brokers, spread across racks. The placement is deterministic.
 
-use chronik_protocol::error::ErrorCode;
 use chronik_protocol::types::BrokerId;
-use serde::{Deserialize, Serialize};
 
+use crate::error::PlacementError;
 use crate::image::{BrokerLoad, Image};
-
-/// An error placing replicas on brokers.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum PlacementError {
-    /// Fewer brokers are available than the replication factor requires.
-    #[error("the replication factor {requested} is larger than the number of available brokers ({available})")]
-    TooFewBrokers {
-        /// The requested replication factor.
-        #[serde(rename = "asked")]
-        requested: usize,
-        /// The number of available brokers, or 0 if all of them are fenced.
-        available: usize,
-    },
-}
-
-impl PlacementError {
-    /// Returns the Kafka error code for this error.
-    pub fn code(&self) -> ErrorCode {
-        ErrorCode::InvalidReplicationFactor
-    }
-}
 
 /// The properties of a broker that affect replica placement.
 #[derive(Clone, Debug)]

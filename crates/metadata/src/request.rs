@@ -26,6 +26,7 @@ use crate::error::{
     ElectLeaderError, GroupError, JoinQuorumError, LimitError, ReassignmentError, RegisterBrokerError, SetConfigsError,
     UnregisterBrokerError, UpdateFeaturesError,
 };
+pub use crate::image::ConfigResource;
 use crate::image::Fingerprint;
 use crate::record::{AclRecord, DelegationTokenRecord, Endpoint, QuorumMember};
 
@@ -483,19 +484,6 @@ pub struct CreatePartitionsResult {
     pub name: String,
     /// The error, if the partitions were not added.
     pub result: Result<(), CreatePartitionsError>,
-}
-
-/// A resource that can have dynamic configs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ConfigResource {
-    /// A topic, by name.
-    Topic(String),
-    /// A broker by ID, or the cluster-wide broker defaults if `None`.
-    Broker(Option<BrokerId>),
-    /// A client metrics subscription, by name.
-    ClientMetrics(String),
-    /// A group, by ID. The group does not have to exist.
-    Group(String),
 }
 
 /// A request to set or remove dynamic configs. The caller has already validated the keys and values.

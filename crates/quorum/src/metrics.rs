@@ -9,8 +9,7 @@ use chronik_protocol::types::LeaderEpoch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::controller::Lane;
-use crate::controller::SubmitError;
+use crate::controller::{Lane, SubmitError};
 use crate::log::LeaderInfo;
 
 /// The length of one [`Latency`] sample window, which matches Kafka's default.

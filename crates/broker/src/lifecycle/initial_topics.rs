@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use chronik_config::InitialTopic;
-use chronik_metadata::error::CreateTopicError;
-use chronik_metadata::placement::PlacementError;
+use chronik_metadata::error::{CreateTopicError, PlacementError};
 use chronik_metadata::request::{CreateTopics, NewTopic};
 use chronik_quorum::ControllerHandle;
 use tokio::time::{Instant, sleep};

@@ -51,12 +51,12 @@ use crate::metrics::LogMetrics;
 use crate::settings::LiveSettings;
 use crate::topics::ResolvedTopic;
 
-pub(crate) use self::partition::{LeaderResponse, NextFetch, Offsets, Partition, ProduceError};
+pub(crate) use self::partition::{LeaderResponse, NextFetch, Offsets, Partition, ProduceError, batch_headers};
 pub(crate) use self::produce_rules::produce_rules;
 #[cfg(test)]
 pub(crate) use self::purgatory::Watches;
 pub(crate) use self::purgatory::{Waiter, Watch};
-pub(crate) use self::readable::{NO_EPOCH, Readable, batch_headers};
+pub(crate) use self::readable::{NO_EPOCH, Readable};
 pub(crate) use self::recovery::recover;
 pub(crate) use self::throttle::{ReplicationThrottle, ThrottleSide};
 

@@ -11,7 +11,7 @@ use chronik_protocol::types::{LeaderEpoch, Offset};
 use chronik_storage::{LogReader, ReadError};
 
 use crate::metrics::TopicTraffic;
-use crate::partitions::{Offsets, Partition};
+use crate::partitions::{Offsets, Partition, batch_headers};
 use crate::time_slice::TimeSlice;
 
 /// The leader epoch that a client sends if it does not know the epoch.
@@ -19,15 +19,6 @@ pub(crate) const NO_EPOCH: LeaderEpoch = -1;
 
 /// Number of bytes read per step while searching for the next non-empty batch.
 const SCAN_BYTES: usize = 16 * 1024;
-
-/// Iterates over the headers of consecutive record batches.
-pub(crate) fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
-    std::iter::from_fn(move || {
-        let header = BatchHeader::parse(batches)?;
-        batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
-        Some(header)
-    })
-}
 
 /// A readable log: a topic partition or the metadata log.
 pub(crate) enum Readable {

@@ -7,8 +7,7 @@ use bytes::{Buf, BytesMut};
 use chronik_env::net::Stream;
 use chronik_protocol::request::{self, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use super::dialer::with_timeout;
+use tokio::time::timeout;
 
 /// The client ID of the Kafka requests that nodes send to each other.
 pub(crate) const NODE_CLIENT_ID: &str = "replica-fetcher";
@@ -98,4 +97,8 @@ impl Connection {
             _ => Ok(()),
         }
     }
+}
+
+pub(super) async fn with_timeout<T>(limit: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, operation).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -15,9 +15,8 @@ use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::Principal;
 use chronik_security::sasl::ClientExchange;
 use chronik_tls::{Connector, TlsError};
-use tokio::time::timeout;
 
-use super::connection::Connection;
+use super::connection::{Connection, with_timeout};
 use super::resolver::Resolver;
 use crate::error::StartError;
 
@@ -178,8 +177,4 @@ pub(crate) async fn connect_to_host(env: &Env, address: &HostPort) -> io::Result
 
 fn connector(env: &Env, listener: &Listener) -> Result<Option<Connector>, TlsError> {
     listener.tls.as_ref().map(|tls| Connector::for_nodes(tls, &*env.disk)).transpose()
-}
-
-pub(super) async fn with_timeout<T>(limit: Duration, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(limit, operation).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -46,13 +46,25 @@ pub use topics::{PartitionDelta, Topic};
 use crate::features::feature;
 use crate::hash::Fnv128;
 use crate::record::{DelegationTokenRecord, Endpoint, QuorumMember};
-use crate::request::ConfigResource;
 use groups::Groups;
 use load::BrokerLoads;
 use partition::Interner;
 use quotas::ClientQuotas;
 use tombstones::Tombstones;
 use topics::Topics;
+
+/// A resource that can have dynamic configs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ConfigResource {
+    /// A topic, by name.
+    Topic(String),
+    /// A broker by ID, or the cluster-wide broker defaults if `None`.
+    Broker(Option<BrokerId>),
+    /// A client metrics subscription, by name.
+    ClientMetrics(String),
+    /// A group, by ID. The group does not have to exist.
+    Group(String),
+}
 
 /// Kafka's config resource type ID for topics.
 pub const RESOURCE_TOPIC: i32 = 2;

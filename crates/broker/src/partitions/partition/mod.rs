@@ -38,6 +38,15 @@ use crate::partitions::purgatory::Watches;
 pub(crate) use self::append::{Appended, ProduceError};
 pub(crate) use self::replication::{LeaderResponse, NextFetch};
 
+/// Iterates over the headers of consecutive record batches.
+pub(crate) fn batch_headers(mut batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    std::iter::from_fn(move || {
+        let header = BatchHeader::parse(batches)?;
+        batches = header.size().and_then(|size| batches.get(size..)).unwrap_or_default();
+        Some(header)
+    })
+}
+
 /// The offsets and leader epoch of a partition, as reported to readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Offsets {

@@ -14,8 +14,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::role::{Role, assignment, log_state};
-use super::{Partition, State};
-use crate::partitions::batch_headers;
+use super::{Partition, State, batch_headers};
 
 /// Number of bytes that the scrubber reads per step.
 const SCRUB_READ_BYTES: usize = 1 << 20;

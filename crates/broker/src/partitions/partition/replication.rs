@@ -19,8 +19,7 @@ use tracing::{error, info, warn};
 
 use super::append_times::AppendTimes;
 use super::role::{Role, log_state};
-use super::{Partition, State};
-use crate::partitions::batch_headers;
+use super::{Partition, State, batch_headers};
 
 /// The leader's Fetch response for one partition.
 pub(crate) struct LeaderResponse<'a> {

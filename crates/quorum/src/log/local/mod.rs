@@ -35,7 +35,7 @@ use crate::log::{
 use crate::metrics::QuorumMetrics;
 pub use batch::BatchError;
 pub use opened::OpenedLog;
-pub(crate) use opened::RecoveredLog;
+pub(crate) use replay::RecoveredLog;
 
 /// The name of the metadata log's directory within the data directory.
 pub const DIRECTORY: &str = "__meta-0";

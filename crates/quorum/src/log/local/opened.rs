@@ -3,32 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use chronik_consensus::{MemberId, RestoredState};
+use chronik_consensus::MemberId;
 use chronik_env::Env;
 use chronik_env::fs::{Disk, OpenMode};
 use chronik_env::task::blocking;
 use chronik_metadata::Image;
 use chronik_metadata::record::QuorumMember;
 use chronik_protocol::types::{BrokerId, LeaderEpoch};
-use chronik_storage::{Log, RecoveryReport};
+use chronik_storage::RecoveryReport;
 use tokio::sync::mpsc;
 
 use super::standalone::{QuorumHandoff, StandaloneWriter};
-use super::{DIRECTORY, LocalLog, LocalOptions, LogLocation, MAX_QUEUED_INPUTS, OpenError, SinceSnapshot, replay};
+use super::{DIRECTORY, LocalLog, LocalOptions, LogLocation, MAX_QUEUED_INPUTS, OpenError, RecoveredLog, replay};
 use crate::log::LeaderInfo;
 use crate::log::published::PublishedState;
 use crate::log::raft::{Driver, LogStorage, Membership, Peers, QuorumStateError, disk, quorum_state};
-
-/// The metadata log and its state after recovery.
-pub(crate) struct RecoveredLog {
-    pub log: Log,
-    /// The metadata image of all entries that are known to be committed.
-    pub image: Image,
-    pub since_snapshot: SinceSnapshot,
-    pub recovery: RecoveryReport,
-    /// The initial Raft state. `None` if the node was standalone, in which case every entry is committed.
-    pub restored: Option<RestoredState>,
-}
 
 /// A metadata log that has been opened and recovered but is not running yet.
 pub struct OpenedLog {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_consensus::RestoredState;
 use chronik_env::block::BlockPool;
 use chronik_env::fs::read_file;
 use chronik_metadata::Image;
@@ -16,9 +17,19 @@ use chronik_storage::{
 };
 
 use super::batch::{self, BatchError};
-use super::opened::RecoveredLog;
 use super::snapshots;
 use super::{LocalOptions, LogLocation, META_TOPIC_ID, OpenError, SinceSnapshot};
+
+/// The metadata log and its state after recovery.
+pub(crate) struct RecoveredLog {
+    pub log: Log,
+    /// The metadata image of all entries that are known to be committed.
+    pub image: Image,
+    pub since_snapshot: SinceSnapshot,
+    pub recovery: RecoveryReport,
+    /// The initial Raft state. `None` if the node was standalone, in which case every entry is committed.
+    pub restored: Option<RestoredState>,
+}
 
 /// The maximum size of one log read, in bytes.
 const READ_BYTES: usize = 1 << 20;

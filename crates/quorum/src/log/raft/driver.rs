@@ -22,14 +22,12 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::disk::{self, StoreError};
 use super::fingerprints::Fingerprints;
-use super::{Peers, elections};
+use super::{Peers, TICK_MS, elections};
 use crate::log::local::snapshots::{self, SnapshotId};
 use crate::log::local::{LocalOptions, LogCommand, LogLocation, Reply, SinceSnapshot};
 use crate::log::published::PublishedState;
 use crate::log::{BarrierError, LeaderInfo, MemberProgress, Proposal, ProposeError, TransferError};
 
-/// The interval between Raft ticks, in milliseconds.
-pub(super) const TICK_MS: u64 = 50;
 /// The number of heartbeat intervals without a response after which a member that refuses connections is considered
 /// down. A refused connection alone is not sufficient, because the refusal may be outdated.
 const MISSED_HEARTBEATS_UNTIL_DOWN: u64 = 4;

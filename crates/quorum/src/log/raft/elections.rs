@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use chronik_consensus::{ElectionCause, MemberId};
 use chronik_protocol::types::BrokerId;
 
-use super::driver::TICK_MS;
+use super::TICK_MS;
 use crate::metrics::ElectionCounts;
 
 /// Logs the `cause` of a metadata quorum election and increments its counter. `node` maps a Raft member ID to its node

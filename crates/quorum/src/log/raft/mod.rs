@@ -18,6 +18,9 @@ pub(crate) use driver::{Driver, LogStorage, Membership};
 pub use quorum_state::QuorumStateError;
 pub use recovery::{LogPosition, SurvivingLog};
 
+/// The interval between Raft ticks, in milliseconds.
+const TICK_MS: u64 = 50;
+
 /// The transport for Raft messages to the other quorum members.
 pub trait Peers: Send + Sync + 'static {
     /// Sends a message without blocking. The message may be lost. For a snapshot message, the implementation must
