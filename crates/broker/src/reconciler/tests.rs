@@ -18,6 +18,7 @@ use chronik_protocol::messages::{
     FetchRequest, GroupId, HeartbeatRequest, OffsetDeleteRequest, OffsetFetchRequest, TopicName as WireTopicName,
 };
 use chronik_protocol::{StrBytes, Uuid};
+use chronik_quorum::ControllerHandle;
 
 use super::Stage;
 use crate::groups::Committer;
@@ -32,10 +33,7 @@ fn leader_epoch_bump_applies_to_open_log() {
     let address = running.broker.addresses()[0];
     let api = running.broker.api.clone();
     running.run(async move {
-        let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
-        let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
-        let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
-        api.controller.create_topics(request).await.expect("the controller handles the request");
+        create_topic(&api.controller).await;
         let leader = || {
             let image = api.controller.image();
             api.data
@@ -87,10 +85,7 @@ fn reverted_config_does_not_stay_on_a_log_that_was_opened_with_it() {
     let running = TestBroker::start();
     let api = running.broker.api.clone();
     running.run(async move {
-        let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
-        let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
-        let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
-        api.controller.create_topics(request).await.expect("the controller handles the request");
+        create_topic(&api.controller).await;
         let set_retention = async |value: Option<&str>| {
             let changes = [("retention.ms".to_owned(), value.map(str::to_owned))].into_iter().collect();
             let resource = ConfigResource::Topic("t".to_owned());
@@ -196,6 +191,14 @@ fn groups_move_as_brokers_register_and_unregister() {
         assert_eq!(commit(&local_group).await, Ok(()));
     });
     running.stop();
+}
+
+/// Creates the topic `t` with one partition and one replica.
+async fn create_topic(controller: &ControllerHandle) {
+    let topic = NewTopic { name: "t".to_owned(), num_partitions: 1, replication_factor: 1, ..NewTopic::default() };
+    let defaults = TopicDefaults { num_partitions: 1, replication_factor: 1 };
+    let request = CreateTopics { topics: vec![topic], validate_only: false, defaults };
+    controller.create_topics(request).await.expect("the controller handles the request");
 }
 
 /// Sends requests of several group APIs for the group and returns the error code from each response.

@@ -22,8 +22,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::partitions::{Partitions, ReplicationThrottle, ThrottleSide};
-use crate::peers::Peers;
-use crate::peers::{Connection, FETCH_VERSION};
+use crate::peers::{Connection, FETCH_VERSION, Peers};
 use crate::settings::LiveSettings;
 use session::{PARTITION_BACKOFF, ReplicaFetchSession};
 
@@ -48,14 +47,19 @@ pub(super) struct FollowerAssignment {
 /// The partitions to fetch from one leader.
 type FollowedPartitions = Arc<BTreeMap<PartitionKey, FollowerAssignment>>;
 
-/// Manager of the replica fetchers, one per leader broker.
-pub(crate) struct ReplicaFetchers {
+/// The broker components that all replica fetchers use.
+struct FetcherContext {
     env: Env,
     settings: Arc<LiveSettings>,
     controller: ControllerHandle,
     partitions: Arc<Partitions>,
     peers: Arc<Peers>,
-    throttle: Arc<ReplicationThrottle>,
+    throttle: ReplicationThrottle,
+}
+
+/// Manager of the replica fetchers, one per leader broker.
+pub(crate) struct ReplicaFetchers {
+    context: Arc<FetcherContext>,
     by_leader: Mutex<BTreeMap<BrokerId, watch::Sender<FollowedPartitions>>>,
 }
 
@@ -67,14 +71,15 @@ impl ReplicaFetchers {
         partitions: Arc<Partitions>,
         peers: Arc<Peers>,
     ) -> Self {
-        let throttle = Arc::new(ReplicationThrottle::new(ThrottleSide::Follower, settings.clone()));
-        ReplicaFetchers { env, settings, controller, partitions, peers, throttle, by_leader: Mutex::default() }
+        let throttle = ReplicationThrottle::new(ThrottleSide::Follower, settings.clone());
+        let context = Arc::new(FetcherContext { env, settings, controller, partitions, peers, throttle });
+        ReplicaFetchers { context, by_leader: Mutex::default() }
     }
 
     /// Starts, updates and stops fetchers for the partitions that differ between two images, so that each of this
     /// broker's follower replicas fetches from its leader in `new_image`.
     pub(crate) fn apply_changes(&self, old_image: &Image, new_image: &Image) {
-        let node_id = self.settings.node_id();
+        let node_id = self.context.settings.node_id();
         let is_followed =
             |state: &&Partition| state.leader >= 0 && state.leader != node_id && state.has_replica_on(node_id);
         let mut changes = BTreeMap::<BrokerId, BTreeMap<PartitionKey, Option<FollowerAssignment>>>::new();
@@ -110,17 +115,8 @@ impl ReplicaFetchers {
             let followed = sender.is_closed().then(|| sender.subscribe());
             by_leader.insert(leader, sender);
             let Some(followed) = followed else { continue };
-            let fetcher = Fetcher {
-                env: self.env.clone(),
-                settings: self.settings.clone(),
-                controller: self.controller.clone(),
-                partitions: self.partitions.clone(),
-                peers: self.peers.clone(),
-                throttle: self.throttle.clone(),
-                leader,
-                followed,
-            };
-            self.env.tasks.spawn_on(leader as usize, Box::pin(fetcher.run()));
+            let fetcher = Fetcher { context: self.context.clone(), leader, followed };
+            self.context.env.tasks.spawn_on(leader as usize, Box::pin(fetcher.run()));
         }
     }
 
@@ -131,12 +127,7 @@ impl ReplicaFetchers {
 }
 
 struct Fetcher {
-    env: Env,
-    settings: Arc<LiveSettings>,
-    controller: ControllerHandle,
-    partitions: Arc<Partitions>,
-    peers: Arc<Peers>,
-    throttle: Arc<ReplicationThrottle>,
+    context: Arc<FetcherContext>,
     leader: BrokerId,
     followed: watch::Receiver<FollowedPartitions>,
 }
@@ -182,12 +173,12 @@ impl Fetcher {
     /// Opens the logs of the partitions that are due to be fetched and are not open yet.
     async fn open_logs(&self, mut session: ReplicaFetchSession) -> ReplicaFetchSession {
         if session.has_unopened_logs() {
-            let partitions = self.partitions.clone();
+            let partitions = self.context.partitions.clone();
             let open = move || {
                 session.open_logs(|key| partitions.get_follower(key));
                 session
             };
-            return blocking_on(&*self.env.tasks, Pool::Replication, open).await.unwrap_or_default();
+            return blocking_on(&*self.context.env.tasks, Pool::Replication, open).await.unwrap_or_default();
         }
         session
     }
@@ -198,16 +189,16 @@ impl Fetcher {
         session: &mut ReplicaFetchSession,
         fetch_timeout: Duration,
     ) -> io::Result<FetchResponse> {
-        let config = self.settings.config();
-        let node_id = self.settings.node_id();
-        let broker_epoch = self.controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
-        let request = session.build_request((node_id, broker_epoch), &config, &self.throttle);
+        let config = self.context.settings.config();
+        let node_id = self.context.settings.node_id();
+        let broker_epoch = self.context.controller.image().broker(node_id).map_or(-1, |broker| broker.epoch);
+        let request = session.build_request((node_id, broker_epoch), &config, &self.context.throttle);
         if session.is_empty() {
             sleep(PARTITION_BACKOFF).await;
         }
         let fetch_timeout = fetch_timeout + Duration::from_millis(request.max_wait_ms.max(0) as u64);
         if connection.is_none() {
-            *connection = Some(self.peers.connect(self.leader).await?);
+            *connection = Some(self.context.peers.connect(self.leader).await?);
         }
         let Some(connection) = connection else { return Err(io::ErrorKind::NotConnected.into()) };
         let fetch_id = connection.write_request(&request, FETCH_VERSION, fetch_timeout).await?;
@@ -229,13 +220,12 @@ impl Fetcher {
     /// Appends the fetched records and waits until they are flushed as `flush.mode` requires, because the next fetch
     /// offset acknowledges them to the leader.
     async fn process_response(&self, mut session: ReplicaFetchSession, response: FetchResponse) -> ReplicaFetchSession {
-        let (clock, topic_count) = (self.env.clock.clone(), response.responses.len());
-        let throttle = self.throttle.clone();
+        let (context, topic_count) = (self.context.clone(), response.responses.len());
         let apply = move || {
-            session.handle_response(response, clock.wall_ms(), &throttle);
+            session.handle_response(response, context.env.clock.wall_ms(), &context.throttle);
             session
         };
-        match blocking_on(&*self.env.tasks, Pool::Replication, apply).await {
+        match blocking_on(&*self.context.env.tasks, Pool::Replication, apply).await {
             Some(session) => session,
             None => {
                 warn!(
