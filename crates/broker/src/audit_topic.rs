@@ -63,17 +63,12 @@ pub(crate) struct AuditTopicWriter {
 }
 
 impl AuditTopicWriter {
-    pub(crate) fn start(self, mut stop: Stop) {
+    pub(crate) fn start(self, stop: Stop) {
         if !self.settings.config().has_audit_topic {
             return;
         }
-        self.env.tasks.clone().spawn_control(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = stop.wait() => {}
-                () = self.run() => {}
-            }
-        }));
+        let tasks = self.env.tasks.clone();
+        stop.spawn(&*tasks, Box::pin(async move { self.run().await }));
     }
 
     async fn run(&self) {

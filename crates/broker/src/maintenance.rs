@@ -1,5 +1,4 @@
-//! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing, ISR shrinking and expiry of
-//! offsets.
+//! Periodic background tasks: disk checks, checkpoints, retention, compaction, scrubbing and ISR shrinking.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,21 +104,14 @@ pub(crate) fn start(broker: &Arc<MaintenanceContext>) {
         },
     );
     let shared = broker.clone();
-    broker.env.tasks.spawn_control(Box::pin(async move {
-        let mut stop = shared.stop.clone();
-        let scrub_loop = async {
-            loop {
-                shared.partitions.scrub().await;
-                let delay = Duration::from_millis(shared.settings.config().log_check_interval_ms);
-                tokio::time::sleep(delay.max(CHECK_INTERVAL)).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = stop.wait() => {}
-            () = scrub_loop => {}
+    let scrub_loop = async move {
+        loop {
+            shared.partitions.scrub().await;
+            let delay = Duration::from_millis(shared.settings.config().log_check_interval_ms);
+            tokio::time::sleep(delay.max(CHECK_INTERVAL)).await;
         }
-    }));
+    };
+    broker.stop.spawn(&*broker.env.tasks, Box::pin(scrub_loop));
     schedule_blocking(broker, Pool::Background, scan_lock, retention_interval, |broker| {
         broker.partitions.apply_retention(&broker.controller.image())
     });

@@ -76,14 +76,8 @@ pub(crate) fn serve(network: &Arc<Network>, broker: &HttpState, listener: Box<dy
         .route("/metrics", get(metrics))
         .layer(middleware::from_fn_with_state(network.clone(), check_host))
         .with_state(broker.clone());
-    let (shared, mut stop) = (network.clone(), network.stop.clone());
-    network.env.tasks.spawn_control(Box::pin(async move {
-        tokio::select! {
-            biased;
-            () = stop.wait() => {}
-            () = server::accept(&shared, listener, routes) => {}
-        }
-    }));
+    let shared = network.clone();
+    network.stop.spawn(&*network.env.tasks, Box::pin(async move { server::accept(&shared, listener, routes).await }));
 }
 
 /// Rejects a request whose `Host` header is not a name of this node, which prevents DNS rebinding attacks. A request

@@ -66,21 +66,18 @@ impl BrokerLifecycle {
 
     /// Spawns the tasks that send heartbeats and detect isolation and removal until the broker stops. Call this after
     /// log recovery.
-    pub(crate) fn start(self: &Arc<Self>, mut stop: Stop) {
+    pub(crate) fn start(self: &Arc<Self>, stop: Stop) {
         let lifecycle = self.clone();
-        self.env.tasks.spawn_control(Box::pin(async move {
+        let work = async move {
             let run = async {
                 // A standalone broker is its own controller and needs no heartbeats, so they start only when it becomes
                 // a quorum member.
                 let _ = lifecycle.controller.subscribe().wait_for(|image| lifecycle.node.is_member(image)).await;
                 tokio::join!(biased; lifecycle.send_heartbeats(), lifecycle.watch_for_isolation());
             };
-            tokio::select! {
-                biased;
-                () = stop.wait() => {}
-                _ = async { tokio::join!(biased; lifecycle.watch_for_removal(), run) } => {}
-            }
-        }));
+            tokio::join!(biased; lifecycle.watch_for_removal(), run);
+        };
+        stop.spawn(&*self.env.tasks, Box::pin(work));
     }
 
     async fn send_heartbeats(&self) {

@@ -129,7 +129,7 @@ pub(crate) fn accept(network: &Arc<Network>, mut bound: BoundListener) {
 /// Spawns a task that closes client connections while the broker is fenced for its disk. A connection normally closes
 /// itself, but its worker may be blocked on the stalled disk or on a lock that another blocked thread holds.
 pub(crate) fn spawn_forced_closer(network: &Arc<Network>) {
-    let (shared, mut stop) = (network.clone(), network.stop.clone());
+    let shared = network.clone();
     let close_while_fenced = async move {
         loop {
             shared.state.wait_for(|state| state.session == Session::FencedForDisk).await;
@@ -137,13 +137,7 @@ pub(crate) fn spawn_forced_closer(network: &Arc<Network>) {
             tokio::time::sleep(FORCED_CLOSE_INTERVAL).await;
         }
     };
-    network.env.tasks.spawn_control(Box::pin(async move {
-        tokio::select! {
-            biased;
-            () = stop.wait() => {}
-            () = close_while_fenced => {}
-        }
-    }));
+    network.stop.spawn(&*network.env.tasks, Box::pin(close_while_fenced));
 }
 
 /// Records a new connection against the broker, listener and per-IP creation rate quotas (KIP-612). Returns the

@@ -56,15 +56,9 @@ enum RepairResult {
 }
 
 impl ReplicaRepairer {
-    pub(crate) fn start(self, mut stop: Stop) {
+    pub(crate) fn start(self, stop: Stop) {
         let tasks = self.env.tasks.clone();
-        tasks.spawn_control(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = stop.wait() => {}
-                () = self.run() => {}
-            }
-        }));
+        stop.spawn(&*tasks, Box::pin(async move { self.run().await }));
     }
 
     async fn run(&self) {

@@ -84,7 +84,7 @@ impl IdentityProviders {
 }
 
 impl IdentityProvider {
-    async fn start(env: &Env, listener: &str, config: &OAuthConfig, mut stop: Stop) -> Result<Arc<Self>, StartError> {
+    async fn start(env: &Env, listener: &str, config: &OAuthConfig, stop: Stop) -> Result<Arc<Self>, StartError> {
         let error = |reason: String| StartError::Jwks { listener: listener.to_owned(), reason };
         let versions = TlsVersions { v1_2: true, v1_3: true };
         let client =
@@ -102,13 +102,7 @@ impl IdentityProvider {
             provider.refresh().await.map_err(|e| error(format!("{}: {e}", path.display())))?;
         }
         let shared = provider.clone();
-        env.tasks.spawn_control(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = stop.wait() => {}
-                () = shared.refresh_loop() => {}
-            }
-        }));
+        stop.spawn(&*env.tasks, Box::pin(async move { shared.refresh_loop().await }));
         Ok(provider)
     }
 
